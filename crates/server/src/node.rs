@@ -7,6 +7,7 @@ mod tls;
 mod known_hosts;
 mod first_user;
 mod amqp_gateway;
+mod http_api;
 mod system_group;
 pub mod http;
 pub mod preflight;
@@ -56,6 +57,7 @@ use crate::node::amqp_gateway::AmqpGateway;
 use crate::node::environment::Environment;
 use crate::node::error::ServerError;
 use crate::node::first_user::FirstUser;
+use crate::node::http_api::HttpApi;
 use crate::node::stores::Stores;
 use crate::node::system_group::SystemGroup;
 use crate::router::admit::Router;
@@ -87,6 +89,7 @@ pub struct Node {
     host: ReplicaManager,
     hosting_context: HostingContext,
     amqp: AmqpGateway,
+    api: HttpApi,
     fences: Arc<Fences>,
     client_incoming: Incoming,
     peer_incoming: Incoming,
@@ -136,6 +139,7 @@ impl Node {
         let stopping = Shutdown::default();
         let amqp_incoming = amqp_gateway::listen(&config, &*environment.amqp_transport).await?;
         let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
+        let api = HttpApi::bind(&config, environment.api_transport.as_deref(), &registry).await?;
         let traces = Traces::start(&config, &registry)?;
         let restorer =
             Restorer::start(cluster_view.clone(), storage.directories.clone(), &storage.resources, &registry)?;
@@ -193,6 +197,7 @@ impl Node {
             host,
             hosting_context,
             amqp,
+            api,
             fences,
             client_incoming,
             peer_incoming,
@@ -231,6 +236,7 @@ impl Node {
             host,
             hosting_context,
             amqp,
+            api,
             fences,
             client_incoming,
             peer_incoming,
@@ -261,9 +267,10 @@ impl Node {
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
             .add_routes(grpc.clone().routes(Port::Client))
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
+        let api_server = api.serve(router.clone(), &resources).map(Ok);
         // Wait for the AMQP gateway too, so that the unacknowledged messages of AMQP clients are requeued before the
         // node exits.
-        let client_servers = futures::future::try_join(client_server, amqp.serve(router).map(Ok));
+        let client_servers = futures::future::try_join3(client_server, api_server, amqp.serve(router).map(Ok));
         let peer_server = peer::serve(peer_incoming, groups, grpc.routes(Port::Peer), std::future::pending());
         let unhealthy = async {
             stopping.started().await;

@@ -129,6 +129,7 @@ impl SimulatedNode {
             clock: self.clock.clone(),
             client_transport: Arc::new(SimulatedNetwork),
             amqp_transport: Arc::new(SimulatedNetwork),
+            api_transport: None,
             peer_transport: Arc::new(SimulatedNetwork),
             logs: Some(logs.clone()),
             state_compacts: false,

@@ -16,6 +16,8 @@ use crate::config::Config;
 const PEER_CONNECTIONS_MAX: usize = 1000;
 /// The maximum number of connections to the HTTP port, which serves metrics and health checks.
 const HTTP_CONNECTIONS_MAX: usize = 500;
+/// The maximum number of connections to the HTTP API. A browser opens up to six.
+const API_CONNECTIONS_MAX: usize = 2000;
 /// The recommended open file limit. With a lower limit, a busy node rejects clients that it could otherwise serve.
 const FILES_RECOMMENDED: usize = 8192;
 /// The minimum number of file descriptors that the storage layer requires.
@@ -53,6 +55,8 @@ pub struct ConnectionLimits {
     pub clients: ConnectionLimiter,
     /// The limiter for the AMQP port.
     pub amqp: ConnectionLimiter,
+    /// The limiter for the port of the HTTP API.
+    pub api: ConnectionLimiter,
     /// The limiter for the peer port.
     pub peers: ConnectionLimiter,
     /// The limiter for the HTTP port, which serves metrics and health checks.
@@ -71,7 +75,7 @@ impl ConnectionLimits {
             );
         }
         let help = "Connections refused because the port was at its connection limit or the source address had used \
-            its share, by port: `clients`, `amqp`, `peers` or `http`.";
+            its share, by port: `clients`, `amqp`, `api`, `peers` or `http`.";
         let refused = registry.counter_vec("dwell_connections_refused_total", help, &["port"])?;
         let limiter = |port: &'static str, slots: usize| {
             let (refused, throttle) = (refused.with_label_values(&[port]), LogThrottle::default());
@@ -90,17 +94,18 @@ impl ConnectionLimits {
         };
         let clients = limiter("clients", config.connections_max.min(files / 4));
         let amqp = limiter("amqp", config.connections_max.min(files / 4));
+        let api = limiter("api", API_CONNECTIONS_MAX.min(config.connections_max).min(files / 16));
         let peers = limiter("peers", PEER_CONNECTIONS_MAX.min(files / 16));
         let http = limiter("http", HTTP_CONNECTIONS_MAX.min(files / 32));
-        let help = "Open connections, by port: `clients`, `amqp`, `peers` or `http`.";
+        let help = "Open connections, by port: `clients`, `amqp`, `api`, `peers` or `http`.";
         let taken = IntGaugeVec::new(Opts::new("dwell_connections", help), &["port"])?;
-        let ports = [("clients", &clients), ("amqp", &amqp), ("peers", &peers), ("http", &http)];
+        let ports = [("clients", &clients), ("amqp", &amqp), ("api", &api), ("peers", &peers), ("http", &http)];
         let ports = ports.map(|(port, limiter)| (port, limiter.clone()));
         registry.on_scrape(taken, move |gauge| {
             for (port, limiter) in &ports {
                 gauge.with_label_values(&[port]).set(limiter.used() as i64);
             }
         })?;
-        Ok(ConnectionLimits { clients, amqp, peers, http })
+        Ok(ConnectionLimits { clients, amqp, api, peers, http })
     }
 }

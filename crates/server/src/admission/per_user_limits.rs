@@ -179,8 +179,17 @@ impl PerUserLimits {
         self.reserve_response(principal, PAGE_BYTES.min(self.responses.capacity() / 4)).map(drop)
     }
 
-    fn reserve_response(&self, principal: Principal, bytes: usize) -> Result<Share<Principal>, Status> {
-        self.responses.take(principal, bytes).ok_or_else(|| {
+    /// Reserves memory for a request that is not framed by gRPC.
+    pub fn reserve_request(&self, principal: Principal, bytes: usize) -> Result<Share<Principal>, Status> {
+        self.requests.take(principal, bytes).ok_or_else(|| {
+            self.refused_requests.inc();
+            overloaded(request_buffer_full(bytes, self.requests.capacity()))
+        })
+    }
+
+    /// Reserves memory for a response until the client has read it. A response that exceeds the pool reserves all of it.
+    pub fn reserve_response(&self, principal: Principal, bytes: usize) -> Result<Share<Principal>, Status> {
+        self.responses.take(principal, bytes.min(self.responses.capacity())).ok_or_else(|| {
             self.refused_responses.inc();
             Status::resource_exhausted(format!(
                 "response buffer full: cannot reserve {} within this client's share of the buffer ({} for all \
@@ -238,6 +247,14 @@ fn is_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::InvalidArgument | Code::OutOfRange | Code::PermissionDenied | Code::ResourceExhausted)
 }
 
+fn request_buffer_full(bytes: usize, capacity: usize) -> String {
+    format!(
+        "request buffer full: need {}, which exceeds this client's remaining share of the node's {}; retry with backoff",
+        format_bytes(bytes as u64),
+        format_bytes(capacity as u64)
+    )
+}
+
 /// A request body that reserves memory for its messages. See [`PerUserLimits::meter_requests`].
 pub struct MeteredRequests {
     body: Body,
@@ -287,12 +304,7 @@ impl MeteredRequests {
 
     fn refuse(&self, bytes: usize) -> Status {
         self.refused.inc();
-        let reason = format!(
-            "request buffer full: need {}, which exceeds this client's remaining share of the node's {}; retry with \
-             backoff",
-            format_bytes(bytes as u64),
-            format_bytes(self.requests.capacity() as u64)
-        );
+        let reason = request_buffer_full(bytes, self.requests.capacity());
         // An overload error implies that nothing was stored, but earlier requests on a stream may have been. For a
         // stream, report `UNAVAILABLE` instead, as if the connection had broken.
         if self.is_stream { unavailable(reason) } else { overloaded(reason) }

@@ -47,6 +47,7 @@ impl Config {
         self.check_tls(&mut problems);
         self.check_authentication(&mut problems);
         self.check_amqp(&mut problems);
+        self.check_api(&mut problems);
         let endpoint = self.otlp_endpoint().map(parse_otlp_endpoint).transpose();
         problems.extend(endpoint.err().map(|problem| Problem::new("otlp_endpoint", problem)));
         problems
@@ -70,6 +71,22 @@ impl Config {
         }
         if self.amqp_certificate_auth && self.client_tls_ca_file.is_none() {
             problems.push(Problem::new("amqp_certificate_auth", "requires `client_tls_ca_file`"));
+        }
+    }
+
+    /// Ignores `allow_insecure`, because any web page can make a browser send requests into a trusted network.
+    fn check_api(&self, problems: &mut Vec<Problem>) {
+        let exposed = self.api_address.filter(|address| self.api_enabled && !address.ip().is_loopback());
+        if let Some(address) = exposed.filter(|_| !self.authentication || self.client_tls().is_none()) {
+            let problem = format!(
+                "{address} can be reached from other machines; set `authentication` and \
+                 `client_tls_certificate_file`, or use a loopback address"
+            );
+            problems.push(Problem::new("api_address", problem));
+        }
+        if let Some(host) = self.api_allowed_hosts.iter().find(|host| host.contains([':', '/', '*'])) {
+            let problem = format!("contains `{host}`: list host names without a scheme, port or wildcard");
+            problems.push(Problem::new("api_allowed_hosts", problem));
         }
     }
 

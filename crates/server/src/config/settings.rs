@@ -87,6 +87,15 @@ settings! {
     peer_address: SocketAddr = ([127, 0, 0, 1], 7601).into();
     /// The address on which to serve metrics and health checks over HTTP. This port does not use TLS.
     http_address: SocketAddr = ([127, 0, 0, 1], 7602).into();
+    /// Whether to serve the HTTP API and the web console. See docs/reference/http-api.md.
+    api_enabled: bool = true;
+    /// The address to listen on for the HTTP API and the web console. If unset, the node listens on 127.0.0.1:7603, or
+    /// logs a warning and runs without them if that port is in use. This port uses the same TLS settings as
+    /// `client_address`. A non-loopback address requires TLS and `authentication`, even with `allow_insecure`.
+    api_address: Option<SocketAddr> = None, example = r#""127.0.0.1:7603""#;
+    /// The host names that the HTTP API accepts in the `Host` header, in addition to `localhost` and IP addresses. If
+    /// the list is empty, a node with TLS and `authentication` accepts any name.
+    api_allowed_hosts: Vec<String> = Vec::new(), example = r#"["dwell.example.com"]"#;
     /// The initial members that bootstrap the cluster. The list must be the same on every node. If it is empty, the
     /// node forms a single-node cluster. Once a node has data, its membership comes from the Raft log instead. On the
     /// command line, repeat `--member ID=PEER_ADDRESS,CLIENT_ADDRESS` for each member.

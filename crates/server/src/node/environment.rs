@@ -14,6 +14,8 @@ pub struct Environment {
     pub client_transport: Arc<dyn Transport>,
     /// The transport for AMQP clients.
     pub amqp_transport: Arc<dyn Transport>,
+    /// The transport for clients of the HTTP API. If `None`, the API is not served.
+    pub api_transport: Option<Arc<dyn Transport>>,
     /// The transport for connections to and from peers.
     pub peer_transport: Arc<dyn Transport>,
     /// The Raft logs. If `None`, they are stored in the data directory.
@@ -29,6 +31,7 @@ impl Default for Environment {
             clock: Arc::new(SystemClock),
             client_transport: Arc::new(Tcp::default()),
             amqp_transport: Arc::new(Tcp::default()),
+            api_transport: None,
             peer_transport: Arc::new(Tcp::default()),
             logs: None,
             state_compacts: true,

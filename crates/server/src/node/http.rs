@@ -32,6 +32,10 @@ use crate::telemetry::metrics::{QueueLatency, Replica, Scraper};
 /// nodes' agreed wall-clock time.
 const CLOCK_WARNING_US: i64 = 500_000;
 
+/// The response at `/`, for people who are looking for the console.
+const INDEX: &str = "This port serves /metrics, /healthz and /readyz.\n\
+    The web console and the HTTP API listen on `api_address`, port 7603 by default.\n";
+
 /// The response of `/readyz` on a node that is no longer a member.
 const REMOVED: &str = "this node was removed from the cluster; stop it, and never reuse its ID\n";
 
@@ -83,6 +87,7 @@ pub struct Node {
 pub fn router(node: Node) -> Router {
     let scraper = Arc::new(Scraper::default());
     Router::new()
+        .route("/", get(async || INDEX))
         .route("/metrics", get(move |node| metrics(node, scraper.clone())))
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))

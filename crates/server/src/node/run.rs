@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::Group;
 use dwell_metrics::RegistryExt as _;
-use dwell_transport::{Checksummed, KnownHosts};
+use dwell_transport::{Checksummed, KnownHosts, Tls};
 use futures::future::{BoxFuture, join_all};
 use prometheus::Registry;
 use tokio::net::TcpListener;
@@ -64,6 +64,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
     let environment = Environment {
         client_transport: tls.clients.transport(limits.clients, |tls| tls.with_node_hosts(known)),
         amqp_transport: tls.clients.transport(limits.amqp, |tls| tls),
+        api_transport: Some(tls.clients.transport(limits.api, Tls::with_http1)),
         peer_transport,
         ..Environment::default()
     };

@@ -31,7 +31,7 @@ impl Port {
 
 /// The TLS configuration of a node's ports.
 pub struct TlsPorts {
-    /// The TLS configuration shared by the gRPC and AMQP client ports.
+    /// The TLS configuration shared by the gRPC, AMQP and HTTP API ports.
     pub clients: Port,
     pub peers: Port,
     expiry: IntGaugeVec,

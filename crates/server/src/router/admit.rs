@@ -31,7 +31,7 @@ use crate::router::forward::Forwarder;
 use crate::router::permit::Permit;
 use crate::router::target::Targets;
 
-/// A node's entry point for all client requests, from both gRPC and AMQP.
+/// A node's entry point for all client requests, from gRPC, AMQP and HTTP.
 pub struct Router {
     access: Access,
     lease: LeaseHolder,

@@ -1,0 +1,52 @@
+//! The services that the HTTP API needs from a node.
+
+use std::sync::Arc;
+
+use dwell_broker::Broker;
+use dwell_transport::Remote;
+use futures::future::BoxFuture;
+use http::HeaderValue;
+use tonic::Status;
+
+/// Memory that counts toward a user's limit until it is dropped.
+pub type Reservation = Box<dyn Send + Sync>;
+
+/// The node behind the API.
+pub trait Backend: Send + Sync {
+    /// Authenticates a client by the value of an `Authorization` header, or else by its certificate.
+    ///
+    /// # Errors
+    /// Fails with `UNAUTHENTICATED` if authentication is enabled and the credentials are missing or invalid.
+    fn authenticate(
+        &self,
+        client: Remote,
+        credentials: Option<HeaderValue>,
+    ) -> BoxFuture<'_, Result<Arc<dyn Account>, Status>>;
+}
+
+/// An authenticated client, for the duration of one request.
+pub trait Account: Send + Sync {
+    /// Returns the broker. Each call to it must carry the client's credentials.
+    fn broker(&self) -> &dyn Broker;
+
+    /// Returns the user's name, or `None` if authentication is disabled.
+    fn user(&self) -> Option<&str>;
+
+    /// Returns whether the user is an administrator. Always true if authentication is disabled.
+    fn is_administrator(&self) -> bool;
+
+    /// Returns whether the user may know about the queue or exchange `name`.
+    fn may_list(&self, namespace: &str, name: &str) -> bool;
+
+    /// Reserves memory for a request body.
+    ///
+    /// # Errors
+    /// Fails with `RESOURCE_EXHAUSTED` if the user's share is used up.
+    fn reserve_request(&self, bytes: usize) -> Result<Reservation, Status>;
+
+    /// Reserves memory for a response body.
+    ///
+    /// # Errors
+    /// Fails with `RESOURCE_EXHAUSTED` if the user's share is used up.
+    fn reserve_response(&self, bytes: usize) -> Result<Reservation, Status>;
+}

@@ -1,0 +1,172 @@
+//! Extractors that bound their input and report errors as problem details.
+
+use std::time::Duration;
+
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::response::{IntoResponse, Response};
+use futures::StreamExt as _;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{Extensions, Uri};
+use http_body::Body as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::backend::Reservation;
+use crate::caller::Caller;
+use crate::problem::{ErrorCode, Problem, Result};
+
+const JSON: &str = "application/json";
+/// The maximum size of a request body, except for a publish.
+const BODY_BYTES_MAX: usize = 256 * 1024;
+/// Bodies up to this size bypass the per-user memory limit. The connection limit already bounds their total size.
+pub const SMALL_BYTES: usize = 16 * 1024;
+/// The time allowed for receiving a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Caller> {
+        caller_of(&parts.extensions)
+    }
+}
+
+fn caller_of(extensions: &Extensions) -> Result<Caller> {
+    extensions.get().cloned().ok_or_else(|| Problem::new(ErrorCode::Unauthenticated, "authentication required"))
+}
+
+/// The parameters in a request's path.
+pub struct Path<T>(pub T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Path<T>> {
+        let path = axum::extract::Path::from_request_parts(parts, state).await;
+        path.map(|path| Path(path.0)).map_err(|rejection| Problem::invalid(rejection.body_text()))
+    }
+}
+
+/// The parameters in a request's query string.
+pub struct Query<T>(pub T);
+
+impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Query<T>> {
+        parse_query(&parts.uri).map(Query)
+    }
+}
+
+pub fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T> {
+    let deserializer = serde_html_form::Deserializer::from_bytes(uri.query().unwrap_or_default().as_bytes());
+    serde_path_to_error::deserialize(deserializer).map_err(|error| Problem::invalid(format!("invalid query: {error}")))
+}
+
+/// A JSON request body that has been received but not parsed.
+pub struct JsonBody {
+    text: Vec<u8>,
+    memory: Vec<Reservation>,
+}
+
+impl JsonBody {
+    /// Receives a body of at most `bytes_max` bytes. An empty body is equivalent to `{}`.
+    pub async fn receive(request: Request, bytes_max: usize) -> Result<JsonBody> {
+        let content_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+        let is_json = content_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(JSON) || it.ends_with("+json"));
+        let mut body =
+            tokio::time::timeout(BODY_TIMEOUT, JsonBody::read(request, bytes_max)).await.map_err(|_| {
+                Problem::new(
+                    ErrorCode::RequestTimeout,
+                    format!("the request body did not arrive within {BODY_TIMEOUT:?}"),
+                )
+            })??;
+        match body.text.trim_ascii_start().first() {
+            None => body.text = b"{}".to_vec(),
+            Some(_) if !is_json => {
+                let detail =
+                    format!("the request needs `Content-Type: {JSON}`; with curl, use `--json` instead of `-d`");
+                return Err(Problem::new(ErrorCode::UnsupportedMediaType, detail));
+            }
+            Some(b'{') => {}
+            Some(_) => return Err(Problem::invalid("the request body must be a JSON object")),
+        }
+        Ok(body)
+    }
+
+    async fn read(request: Request, bytes_max: usize) -> Result<JsonBody> {
+        let (head, body) = request.into_parts();
+        let mut needed = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+        let (mut chunks, mut reserved) = (body.into_data_stream(), SMALL_BYTES);
+        let mut body = JsonBody { text: Vec::new(), memory: Vec::new() };
+        loop {
+            if needed > bytes_max {
+                let detail = format!("the request body has at least {needed} bytes, but the limit is {bytes_max}");
+                return Err(Problem::new(ErrorCode::TooLarge, detail));
+            }
+            if needed > reserved {
+                let more = (needed - reserved).max(SMALL_BYTES);
+                body.memory.push(caller_of(&head.extensions)?.account.reserve_request(more)?);
+                reserved += more;
+            }
+            let Some(chunk) = chunks.next().await else { return Ok(body) };
+            body.text
+                .extend(chunk.map_err(|error| Problem::invalid(format!("cannot read the body: {error}")))?.as_ref());
+            needed = body.text.len();
+        }
+    }
+
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
+        let invalid = |error: &dyn std::error::Error| Problem::invalid(format!("invalid request body: {error}"));
+        let mut deserializer = serde_json::Deserializer::from_slice(&self.text);
+        let value = serde_path_to_error::deserialize(&mut deserializer).map_err(|error| invalid(&error))?;
+        deserializer.end().map_err(|error| invalid(&error))?;
+        Ok(value)
+    }
+
+    /// Parses and converts the body, off the async runtime if it is large. The reservation passes to the result.
+    pub async fn convert<T: DeserializeOwned, U: Send + 'static>(
+        self,
+        convert: impl FnOnce(T) -> Result<U> + Send + 'static,
+    ) -> Result<(U, Vec<Reservation>)> {
+        let is_small = self.text.len() <= BODY_BYTES_MAX;
+        let work = move || {
+            let parsed = self.parse()?;
+            drop(self.text);
+            Ok((convert(parsed)?, self.memory))
+        };
+        if is_small {
+            return work();
+        }
+        tokio::task::spawn_blocking(work).await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
+    }
+}
+
+impl<S: Sync> FromRequest<S> for JsonBody {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<JsonBody> {
+        JsonBody::receive(request, BODY_BYTES_MAX).await
+    }
+}
+
+/// A JSON request or response body.
+pub struct Json<T>(pub T);
+
+impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &S) -> Result<Json<T>> {
+        JsonBody::from_request(request, state).await?.parse().map(Json)
+    }
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        match serde_json::to_string(&self.0) {
+            Ok(text) => ([(CONTENT_TYPE, JSON)], text + "\n").into_response(),
+            Err(error) => Problem::new(ErrorCode::Internal, error.to_string()).into_response(),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The JSON representation of times, collections and enums.
+
+mod bounded;
+mod time;
+
+pub use self::bounded::{Headers, list};
+pub use self::time::{Duration, Timestamp};
+
+/// Returns `None` for zero and for the empty string, which protobuf uses for absent values.
+pub fn present<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
+/// Defines a JSON enum with the name and variants of a `dwell.v1` enum, except for `Unspecified`. The conversion is
+/// exhaustive, so a variant that is added to the protobuf enum must be added here too.
+macro_rules! proto_enum {
+    ($(#[$attribute:meta])* $name:ident { $($variant:ident),+ $(,)? }) => {
+        $(#[$attribute])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
+        #[serde(rename_all = "snake_case")]
+        pub enum $name {
+            $($variant),+
+        }
+
+        impl $crate::json::ProtoEnum for $name {
+            fn from_proto(number: i32) -> Option<$name> {
+                match dwell_proto::v1::$name::try_from(number).ok()? {
+                    dwell_proto::v1::$name::Unspecified => None,
+                    $(dwell_proto::v1::$name::$variant => Some($name::$variant)),+
+                }
+            }
+
+            fn to_proto(self) -> i32 {
+                match self {
+                    $($name::$variant => dwell_proto::v1::$name::$variant.into()),+
+                }
+            }
+        }
+    };
+}
+pub(crate) use proto_enum;
+
+/// An enum that mirrors a protobuf enum.
+pub trait ProtoEnum: Sized {
+    /// Returns `None` if the value is unspecified, or was added by a newer version.
+    fn from_proto(number: i32) -> Option<Self>;
+
+    fn to_proto(self) -> i32;
+}

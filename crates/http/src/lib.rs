@@ -1,0 +1,28 @@
+//! The HTTP API, the monitoring routes of RabbitMQ's management API, and the web console.
+//!
+//! This crate is an adapter: it converts JSON requests to calls on a [`dwell_broker::Broker`], which authorizes,
+//! validates and forwards them as it does for gRPC. A request passes through these steps:
+//!
+//! 1. `browser_policy` rejects foreign hosts and origins.
+//! 2. `authentication` identifies the user by credentials or by a session cookie, before the body is read.
+//! 3. A handler in `v1` or `management` calls the broker through a `Caller`.
+
+mod backend;
+mod problem;
+mod json;
+mod sessions;
+mod rates;
+mod state;
+mod caller;
+mod extract;
+mod browser_policy;
+mod authentication;
+mod v1;
+mod management;
+mod console;
+mod metrics;
+mod server;
+
+pub use self::backend::{Account, Backend, Reservation};
+pub use self::server::{DEFAULT_PORT, Server};
+pub use self::state::Options;

@@ -1,0 +1,110 @@
+//! The routes of `/api/v1`. The doc comments on handlers and on their types become the OpenAPI document.
+
+mod openapi;
+mod common;
+mod idempotency;
+mod message;
+mod new_message;
+mod publish;
+mod leases;
+mod browse;
+mod mutations;
+mod bulk;
+mod queue_settings;
+mod queues;
+mod dead_letters;
+mod timeline;
+mod exchanges;
+mod schedule_definition;
+mod schedules;
+mod namespaces;
+mod cluster;
+mod session;
+
+use std::sync::LazyLock;
+
+use axum::Router;
+use axum::extract::{MatchedPath, Request};
+use axum::middleware::{from_fn_with_state, map_request};
+use axum::routing::{any, get};
+use http::header::CONTENT_TYPE;
+use http::{Method, Uri};
+use utoipa_axum::router::OpenApiRouter;
+
+use self::openapi::{BASE_PATH, Document};
+use crate::authentication;
+use crate::caller::Caller;
+use crate::extract::parse_query;
+use crate::problem::{ErrorCode, Problem, Result};
+use crate::state::AppState;
+
+static DOCUMENT: LazyLock<Document> = LazyLock::new(|| {
+    Document::new(namespaced().into_openapi(), cluster_wide().merge(session::login_route()).into_openapi())
+});
+
+/// Returns the routes that take the `namespace` query parameter.
+fn namespaced() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default()
+        .merge(publish::routes())
+        .merge(leases::routes())
+        .merge(browse::routes())
+        .merge(mutations::routes())
+        .merge(bulk::routes())
+        .merge(queues::routes())
+        .merge(dead_letters::routes())
+        .merge(timeline::routes())
+        .merge(exchanges::routes())
+        .merge(schedules::routes())
+}
+
+fn cluster_wide() -> OpenApiRouter<AppState> {
+    namespaces::routes().merge(cluster::routes()).merge(session::routes())
+}
+
+pub fn routes(app: &AppState) -> Router<AppState> {
+    let routes = Router::from(namespaced().merge(cluster_wide()))
+        .route_layer(map_request(apply_query))
+        .route_layer(from_fn_with_state(app.clone(), authentication::require))
+        .merge(session::login_route())
+        .route("/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], DOCUMENT.text())))
+        .route("/", any(not_found))
+        .route("/{*path}", any(not_found))
+        .method_not_allowed_fallback(method_not_allowed);
+    Router::new().nest(BASE_PATH, routes)
+}
+
+/// Selects the namespace, and rejects unknown query parameters. Ignoring a misspelled `namespace` or `if_empty` could
+/// delete the wrong messages.
+async fn apply_query(route: MatchedPath, caller: Caller, mut request: Request) -> Result<Request> {
+    let mut namespace = None;
+    for (name, value) in parse_query::<Vec<(String, String)>>(request.uri())? {
+        let known = DOCUMENT.query_parameters(request.method(), route.as_str());
+        if !known.contains(&name) {
+            return Err(Problem::invalid(format!("unknown query parameter `{name}`; this route accepts {known:?}")));
+        }
+        if name == "namespace" && namespace.replace(value).is_some() {
+            return Err(Problem::invalid("`namespace` must not be repeated"));
+        }
+    }
+    if let Some(namespace) = namespace {
+        request.extensions_mut().insert(caller.in_namespace(&namespace)?);
+    }
+    Ok(request)
+}
+
+async fn not_found(uri: Uri) -> Problem {
+    let detail = format!("there is no route {BASE_PATH}{}; {BASE_PATH}/openapi.json lists all routes", uri.path());
+    Problem::new(ErrorCode::NotFound, detail)
+}
+
+async fn method_not_allowed(method: Method) -> Problem {
+    Problem::new(ErrorCode::MethodNotAllowed, format!("this route does not support {method}; see the `Allow` header"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_reference_is_up_to_date() {
+        dwell_test_support::docs::assert_generated("reference/openapi.json", super::DOCUMENT.text());
+    }
+}

@@ -1,0 +1,197 @@
+//! Reading messages and their history without leasing them.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use dwell_proto::v1;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::common::{Paging, convert_all, invalid_page_token};
+use super::message::{Message, MessageState};
+use crate::caller::Caller;
+use crate::extract::{Json, Path, Query};
+use crate::json::{ProtoEnum as _, Timestamp, present, proto_enum};
+use crate::problem::{ErrorCode, Problem, Result};
+use crate::state::AppState;
+
+pub fn routes() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default().routes(routes!(list_messages)).routes(routes!(get_message)).routes(routes!(get_history))
+}
+
+#[derive(Default, PartialEq, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct Search {
+    /// The state of the messages. Defaults to `scheduled`.
+    state: Option<MessageState>,
+    /// A header that the messages must have, as `NAME=VALUE`. Can be repeated.
+    header: Vec<String>,
+    /// The earliest due time, inclusive.
+    due_from: Option<Timestamp>,
+    /// The latest due time, exclusive.
+    due_before: Option<Timestamp>,
+    /// Whether to include the bodies.
+    bodies: bool,
+    /// A message ID to look up in all states. Cannot be combined with other conditions.
+    id: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessagePage {
+    messages: Vec<Message>,
+    next_page_token: Option<String>,
+}
+
+/// Browse or search messages
+///
+/// Scheduled messages are ordered by due time, and ready messages are in delivery order. A page ends after 2 MiB, or
+/// after 2,000 messages have been examined.
+#[utoipa::path(
+    get, path = "/queues/{queue}/messages", tag = "Messages", params(Search, Paging),
+    responses((status = 200, body = MessagePage))
+)]
+async fn list_messages(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(mut search): Query<Search>,
+    Query(paging): Query<Paging>,
+) -> Result<Json<MessagePage>> {
+    if let Some(id) = search.id.take() {
+        if search != (Search { bodies: search.bodies, ..Search::default() }) {
+            return Err(Problem::invalid("`id` cannot be combined with `state`, `header`, `due_from` or `due_before`"));
+        }
+        return find_by_id(&caller, queue, id, search.bodies, paging).await.map(Json);
+    }
+    let parse_header = |text: &String| match text.split_once('=') {
+        Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+        None => Err(Problem::invalid(format!("`header` must have the form NAME=VALUE (got `{text}`)"))),
+    };
+    let request = v1::BrowseMessagesRequest {
+        queue,
+        state: search.state.unwrap_or(MessageState::Scheduled).to_proto(),
+        page_size: paging.page_size,
+        page_token: BASE64_URL_SAFE_NO_PAD.decode(paging.page_token).map_err(invalid_page_token)?.into(),
+        with_bodies: search.bodies,
+        filter: Some(v1::Filter {
+            headers: search.header.iter().map(parse_header).collect::<Result<_>>()?,
+            due_from_ms: search.due_from.map(Timestamp::ms),
+            due_before_ms: search.due_before.map(Timestamp::ms),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let page = caller.read(request).await?;
+    let next_page_token = present(BASE64_URL_SAFE_NO_PAD.encode(page.next_page_token));
+    Ok(Json(MessagePage { messages: convert_all(page.messages), next_page_token }))
+}
+
+async fn find_by_id(
+    caller: &Caller,
+    queue: String,
+    message_id: String,
+    bodies: bool,
+    paging: Paging,
+) -> Result<MessagePage> {
+    let after = present(paging.page_token).map_or(Ok(0), |token| token.parse()).map_err(invalid_page_token)?;
+    let request = v1::GetMessageRequest { queue: queue.clone(), message_id, after, ..Default::default() };
+    let found = match caller.read(request).await {
+        // A search without matches succeeds, provided that the queue exists.
+        Err(problem) if problem.code == ErrorCode::NotFound => {
+            caller.read(v1::GetQueueCountsRequest { queue, ..Default::default() }).await?;
+            v1::GetMessageResponse::default()
+        }
+        result => result?,
+    };
+    let mut all = found.message.into_iter().chain(found.additional);
+    let mut messages: Vec<_> = all.by_ref().take(present(paging.page_size).unwrap_or(100) as usize).collect();
+    if !bodies {
+        messages.iter_mut().flat_map(|stored| &mut stored.message).for_each(|content| content.body.clear());
+    }
+    let last = messages.last().filter(|_| found.has_more || all.next().is_some());
+    let next_page_token = last.and_then(|last| Some(last.handle.as_ref()?.sequence.to_string()));
+    Ok(MessagePage { messages: convert_all(messages), next_page_token })
+}
+
+/// Get a message
+#[utoipa::path(
+    get, path = "/queues/{queue}/messages/{sequence}", tag = "Messages",
+    responses((status = 200, body = Message))
+)]
+async fn get_message(caller: Caller, Path((queue, sequence)): Path<(String, u64)>) -> Result<Json<Message>> {
+    let found = caller.read(v1::GetMessageRequest { queue, sequence, ..Default::default() }).await?;
+    Ok(Json(found.message.unwrap_or_default().into()))
+}
+
+proto_enum! {
+    /// The kind of an event in a message's history.
+    HistoryEventKind {
+        Published, Rescheduled, Delivered, Failed, TimedOut, ConsumerLost, Snoozed, Returned, Acknowledged, Recalled,
+        Revoked, Replaced, Expired, Rejected, Exhausted, Evicted, Redriven, Routed,
+    }
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct HistoryQuery {
+    /// The message ID.
+    id: String,
+    /// The sequence number, instead of `id`.
+    sequence: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct History {
+    /// The newest 1,000 events, oldest first.
+    events: Vec<HistoryEvent>,
+    /// True if older events were omitted.
+    truncated: bool,
+    /// Whether the queue records history.
+    enabled: bool,
+    /// True if the history reaches back to the creation of the queue.
+    complete: bool,
+    /// The start of the period that the history covers.
+    since: Option<Timestamp>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct HistoryEvent {
+    kind: Option<HistoryEventKind>,
+    at: Timestamp,
+    sequence: u64,
+    /// The number of the delivery attempt, starting at 1.
+    attempt: Option<u32>,
+    /// The due time after a publish, a reschedule or a delayed retry.
+    due_at: Option<Timestamp>,
+    /// The error that the consumer reported.
+    reason: Option<String>,
+    dead_lettered: bool,
+}
+
+/// Get a message's history
+///
+/// Includes messages that have left the queue. By default, only the failures of a message without an ID are recorded.
+#[utoipa::path(
+    get, path = "/queues/{queue}/history", tag = "Messages", params(HistoryQuery),
+    responses((status = 200, body = History))
+)]
+async fn get_history(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(query): Query<HistoryQuery>,
+) -> Result<Json<History>> {
+    let request = v1::GetHistoryRequest { queue, message_id: query.id, sequence: query.sequence, ..Default::default() };
+    let v1::GetHistoryResponse { events, truncated, enabled, complete, since_at_ms } = caller.read(request).await?;
+    let events = events.into_iter().map(|event| HistoryEvent {
+        kind: HistoryEventKind::from_proto(event.kind),
+        at: Timestamp(event.at_ms),
+        sequence: event.sequence,
+        attempt: present(event.attempt),
+        due_at: Timestamp::nonzero(event.due_at_ms),
+        reason: present(event.reason),
+        dead_lettered: event.dead_lettered,
+    });
+    Ok(Json(History { events: events.collect(), truncated, enabled, complete, since: Timestamp::nonzero(since_at_ms) }))
+}

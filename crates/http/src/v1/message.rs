@@ -1,0 +1,165 @@
+//! The JSON form of stored and delivered messages.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use dwell_proto::v1;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::common::convert_all;
+use crate::json::{Headers, ProtoEnum as _, Timestamp, present, proto_enum};
+use crate::problem::{Problem, Result};
+
+proto_enum! {
+    /// The state of a message. A retained message is a dead letter that has no route to its destination.
+    MessageState { Scheduled, Ready, Leased, Retained }
+}
+
+proto_enum! {
+    /// The reason that a message was dead-lettered.
+    DeathReason { Expired, Rejected, DeliveryLimit, Overflow }
+}
+
+/// The encoding of `body`. Responses use `text` for UTF-8 without control characters other than whitespace.
+#[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Encoding {
+    Text,
+    Base64,
+}
+
+impl Encoding {
+    /// Chooses the encoding of a body, and applies it. JSON would expand each control character to six bytes.
+    pub fn encode(body: &[u8]) -> (String, Encoding) {
+        match str::from_utf8(body) {
+            Ok(text) if body.iter().all(|it| *it >= b' ' || it.is_ascii_whitespace()) => (text.into(), Encoding::Text),
+            _ => (BASE64_STANDARD.encode(body), Encoding::Base64),
+        }
+    }
+
+    pub fn decode(self, body: String) -> Result<Bytes> {
+        match self {
+            Encoding::Text => Ok(body.into()),
+            Encoding::Base64 => BASE64_STANDARD
+                .decode(body)
+                .map(Bytes::from)
+                .map_err(|error| Problem::invalid(format!("`body` is not valid Base64: {error}"))),
+        }
+    }
+}
+
+/// A message in a queue.
+#[derive(Serialize, ToSchema)]
+pub struct Message {
+    queue: String,
+    /// The number that identifies the message in its namespace.
+    sequence: u64,
+    state: Option<MessageState>,
+    /// The ID that the publisher set.
+    id: Option<String>,
+    /// The body, or null if it was not requested.
+    body: Option<String>,
+    encoding: Option<Encoding>,
+    body_bytes: u64,
+    content_type: Option<String>,
+    headers: Headers,
+    correlation_id: Option<String>,
+    reply_to: Option<String>,
+    priority: u32,
+    /// The ordering group.
+    group: Option<String>,
+    exchange: Option<String>,
+    routing_key: String,
+    /// The number of earlier delivery attempts.
+    delivery_count: u32,
+    published_at: Timestamp,
+    /// The time at which the message becomes or became ready.
+    due_at: Timestamp,
+    expires_at: Option<Timestamp>,
+    lease_expires_at: Option<Timestamp>,
+    /// The streaming consumer that holds the lease.
+    consumer_id: Option<String>,
+    /// The dead-letter history, newest first.
+    deaths: Vec<Death>,
+}
+
+impl From<v1::StoredMessage> for Message {
+    fn from(stored: v1::StoredMessage) -> Message {
+        let (handle, content) = (stored.handle.unwrap_or_default(), stored.message.unwrap_or_default());
+        let has_body = content.body.len() as u64 == stored.body_bytes;
+        let (body, encoding) = has_body.then(|| Encoding::encode(&content.body)).unzip();
+        Message {
+            queue: handle.queue,
+            sequence: handle.sequence,
+            state: MessageState::from_proto(stored.state),
+            id: present(content.message_id),
+            body,
+            encoding,
+            body_bytes: stored.body_bytes,
+            content_type: present(content.content_type),
+            headers: Headers(content.headers),
+            correlation_id: present(content.correlation_id),
+            reply_to: present(content.reply_to),
+            priority: content.priority,
+            group: present(stored.group),
+            exchange: present(stored.exchange),
+            routing_key: stored.routing_key,
+            delivery_count: stored.delivery_count,
+            published_at: Timestamp(stored.published_at_ms),
+            due_at: Timestamp(stored.ready_at_ms),
+            expires_at: Timestamp::nonzero(stored.expires_at_ms),
+            lease_expires_at: Timestamp::nonzero(stored.lease_deadline_ms),
+            consumer_id: present(stored.consumer_id),
+            deaths: convert_all(stored.deaths),
+        }
+    }
+}
+
+impl From<v1::Delivery> for Message {
+    fn from(delivery: v1::Delivery) -> Message {
+        Message::from(v1::StoredMessage {
+            handle: delivery.handle,
+            state: v1::MessageState::Leased.into(),
+            body_bytes: delivery.message.as_ref().map_or(0, |message| message.body.len() as u64),
+            message: delivery.message,
+            delivery_count: delivery.delivery_count,
+            published_at_ms: delivery.published_at_ms,
+            ready_at_ms: delivery.ready_at_ms,
+            lease_deadline_ms: delivery.lease_deadline_ms,
+            exchange: delivery.exchange,
+            routing_key: delivery.routing_key,
+            group: delivery.group,
+            deaths: delivery.deaths,
+            ..Default::default()
+        })
+    }
+}
+
+/// The occasions on which one queue dead-lettered a message for one reason.
+#[derive(Serialize, ToSchema)]
+pub struct Death {
+    queue: String,
+    reason: Option<DeathReason>,
+    /// The error that the consumer reported.
+    error: Option<String>,
+    count: u64,
+    first_at: Timestamp,
+    last_at: Timestamp,
+    /// Whether the message was redriven afterward.
+    redriven: bool,
+}
+
+impl From<v1::Death> for Death {
+    fn from(death: v1::Death) -> Death {
+        Death {
+            queue: death.queue,
+            reason: DeathReason::from_proto(death.reason),
+            error: present(death.explanation),
+            count: death.count,
+            first_at: Timestamp(death.first_at_ms),
+            last_at: Timestamp(death.last_at_ms),
+            redriven: death.redriven,
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Recalling, rescheduling and expiring messages by ID or sequence number.
+
+use dwell_proto::v1;
+use dwell_proto::v1::new_time::Visible;
+use dwell_proto::v1::target::By;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::idempotency::IdempotencyKey;
+use crate::caller::Caller;
+use crate::extract::{Json, Path};
+use crate::json::{Duration, ProtoEnum as _, Timestamp, proto_enum};
+use crate::problem::{Problem, Result};
+use crate::state::AppState;
+
+pub fn routes() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default().routes(routes!(recall)).routes(routes!(reschedule)).routes(routes!(expire))
+}
+
+/// Messages, selected by either `id` or `sequences`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Target {
+    /// The message ID. One request affects at most 1,000 messages.
+    id: Option<String>,
+    #[schema(min_items = 1, max_items = 1000)]
+    sequences: Option<Vec<u64>>,
+    /// If true, leased messages are included and their leases are revoked.
+    #[serde(default)]
+    revoke: bool,
+    /// The last sequence number in the previous response, if it had `has_more`.
+    #[serde(default)]
+    after: u64,
+}
+
+impl Target {
+    fn in_queue(self, queue: String) -> Result<v1::Target> {
+        let by = match (self.id, self.sequences) {
+            (Some(id), None) => By::MessageId(id),
+            (None, Some(sequences)) => By::Sequences(v1::Sequences { sequences }),
+            _ => return Err(Problem::invalid("set either `id` or `sequences`")),
+        };
+        Ok(v1::Target { queue, by: Some(by), revoke: self.revoke, after: self.after })
+    }
+}
+
+/// The fields of a `Target`, and either `delay` or `due_at`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Reschedule {
+    id: Option<String>,
+    #[schema(min_items = 1, max_items = 1000)]
+    sequences: Option<Vec<u64>>,
+    #[serde(default)]
+    revoke: bool,
+    #[serde(default)]
+    after: u64,
+    /// The time from now until the messages are due. `0s` makes them ready immediately.
+    delay: Option<Duration>,
+    due_at: Option<Timestamp>,
+}
+
+pub fn new_time(delay: Option<Duration>, due_at: Option<Timestamp>) -> Result<v1::NewTime> {
+    match (delay, due_at) {
+        (Some(delay), None) => Ok(v1::NewTime { visible: Some(Visible::DelayMs(delay.ms())) }),
+        (None, Some(due_at)) => Ok(v1::NewTime { visible: Some(Visible::DeliverAtMs(due_at.ms())) }),
+        _ => Err(Problem::invalid("set either `delay` or `due_at`")),
+    }
+}
+
+proto_enum! {
+    /// The outcome for one message. `done` means success, and `revoked` means success although a consumer may have
+    /// started to process the message. The other values tell why the message was not changed.
+    MutationOutcome { Done, Leased, Gone, Unknown, Recalled, Acknowledged, Expired, Discarded, Revoked, Replaced }
+}
+
+#[derive(Serialize, ToSchema)]
+struct Mutated {
+    /// One result per message. If no message has the ID, there is one result without a sequence number.
+    results: Vec<MutationResult>,
+    /// Whether more messages have the ID. Continue with `after`.
+    has_more: bool,
+    /// True if this is the stored response to an earlier request with the same idempotency key.
+    duplicate: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MutationResult {
+    sequence: Option<u64>,
+    outcome: Option<MutationOutcome>,
+}
+
+fn mutated(response: v1::MutationResponse) -> Json<Mutated> {
+    let results = response.mutated.into_iter().map(|result| MutationResult {
+        sequence: result.handle.map(|handle| handle.sequence),
+        outcome: MutationOutcome::from_proto(result.outcome),
+    });
+    Json(Mutated { results: results.collect(), has_more: response.has_more, duplicate: response.duplicate })
+}
+
+/// Recall messages
+///
+/// Removes messages so that they are never delivered. Check each `outcome` even if the request succeeds.
+#[utoipa::path(
+    post, path = "/queues/{queue}/recall", tag = "Messages", params(IdempotencyKey), request_body = Target,
+    responses((status = 200, body = Mutated))
+)]
+async fn recall(
+    caller: Caller,
+    Path(queue): Path<String>,
+    key: IdempotencyKey,
+    Json(body): Json<Target>,
+) -> Result<Json<Mutated>> {
+    let target = Some(body.in_queue(queue)?);
+    key.write(&caller, |producer| v1::RecallRequest { target, producer, ..Default::default() }).await.map(mutated)
+}
+
+/// Reschedule messages
+///
+/// Check each `outcome` even if the request succeeds.
+#[utoipa::path(
+    post, path = "/queues/{queue}/reschedule", tag = "Messages", params(IdempotencyKey), request_body = Reschedule,
+    responses((status = 200, body = Mutated))
+)]
+async fn reschedule(
+    caller: Caller,
+    Path(queue): Path<String>,
+    key: IdempotencyKey,
+    Json(body): Json<Reschedule>,
+) -> Result<Json<Mutated>> {
+    let Reschedule { id, sequences, revoke, after, delay, due_at } = body;
+    let (target, time) =
+        (Some(Target { id, sequences, revoke, after }.in_queue(queue)?), Some(new_time(delay, due_at)?));
+    let request = |producer| v1::RescheduleRequest { target, time, producer, ..Default::default() };
+    key.write(&caller, request).await.map(mutated)
+}
+
+/// Expire messages
+///
+/// Dead-letters the messages, or drops them if the queue has no dead-letter destination.
+#[utoipa::path(
+    post, path = "/queues/{queue}/expire", tag = "Messages", params(IdempotencyKey), request_body = Target,
+    responses((status = 200, body = Mutated))
+)]
+async fn expire(
+    caller: Caller,
+    Path(queue): Path<String>,
+    key: IdempotencyKey,
+    Json(body): Json<Target>,
+) -> Result<Json<Mutated>> {
+    let target = Some(body.in_queue(queue)?);
+    key.write(&caller, |producer| v1::ExpireNowRequest { target, producer, ..Default::default() }).await.map(mutated)
+}

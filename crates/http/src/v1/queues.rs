@@ -1,0 +1,204 @@
+//! Queues.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use axum::extract::State;
+use dwell_proto::v1;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::common::{Declared, Paging};
+use super::queue_settings::QueueSettings;
+use crate::caller::Caller;
+use crate::extract::{Json, JsonBody, Path, Query};
+use crate::json::{Timestamp, present};
+use crate::problem::{Problem, Result};
+use crate::rates::Rates;
+use crate::state::AppState;
+
+pub fn routes() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default().routes(routes!(list_queues)).routes(routes!(
+        get_queue,
+        declare_queue,
+        update_queue,
+        delete_queue
+    ))
+}
+
+/// A queue with its effective settings and statistics.
+#[derive(Serialize, ToSchema)]
+struct Queue {
+    name: String,
+    counts: QueueCounts,
+    totals: QueueTotals,
+    /// Null until this node has seen the queue's counters twice.
+    rates: Option<Rates>,
+    /// The due time of the oldest message that is waiting for a consumer. Its age is the queue's current lateness.
+    oldest_ready_at: Option<Timestamp>,
+    /// The number of streaming consumers.
+    consumers: u32,
+    settings: QueueSettings,
+    /// The policy that contributes to `settings`.
+    policy: Option<String>,
+    /// Configuration problems that can cause messages to be lost or retained.
+    warnings: Vec<String>,
+    /// The user who declared the queue.
+    owner: Option<String>,
+    created_at: Timestamp,
+}
+
+impl Queue {
+    fn new(app: &AppState, caller: &Caller, queue: v1::Queue) -> Queue {
+        let v1::QueueTotals { published, delivered, acknowledged, returned, expired, recalled, dead_lettered, .. } =
+            queue.totals.unwrap_or_default();
+        Queue {
+            rates: app.rates.observe(caller.namespace(), &queue, Instant::now()),
+            name: queue.name,
+            counts: queue.counts.into(),
+            totals: QueueTotals { published, delivered, acknowledged, returned, expired, recalled, dead_lettered },
+            oldest_ready_at: Timestamp::nonzero(queue.oldest_ready_at_ms),
+            consumers: queue.consumers,
+            settings: queue.settings.unwrap_or_default().into(),
+            policy: present(queue.policy),
+            warnings: queue.problems,
+            owner: present(queue.owner),
+            created_at: Timestamp(queue.created_at_ms),
+        }
+    }
+}
+
+/// The current number of messages in each state.
+#[derive(Serialize, ToSchema)]
+pub struct QueueCounts {
+    scheduled: u64,
+    ready: u64,
+    leased: u64,
+    retained: u64,
+    /// The total size of bodies and headers.
+    bytes: u64,
+}
+
+impl From<Option<v1::QueueCounts>> for QueueCounts {
+    fn from(counts: Option<v1::QueueCounts>) -> QueueCounts {
+        let v1::QueueCounts { scheduled, ready, leased, retained, bytes } = counts.unwrap_or_default();
+        QueueCounts { scheduled, ready, leased, retained, bytes }
+    }
+}
+
+/// Counters since the creation of a queue.
+#[derive(Serialize, ToSchema)]
+struct QueueTotals {
+    published: u64,
+    delivered: u64,
+    acknowledged: u64,
+    /// The number of times that a leased message was returned to the queue.
+    returned: u64,
+    expired: u64,
+    recalled: u64,
+    dead_lettered: u64,
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct QueueSearch {
+    /// Text that the names must contain.
+    search: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct QueuePage {
+    queues: Vec<Queue>,
+    next_page_token: Option<String>,
+}
+
+/// List queues
+///
+/// Returns the queues on which the user has a permission, ordered by name.
+#[utoipa::path(
+    get, path = "/queues", tag = "Queues", params(QueueSearch, Paging),
+    responses((status = 200, body = QueuePage))
+)]
+async fn list_queues(
+    State(app): State<AppState>,
+    caller: Caller,
+    Query(query): Query<QueueSearch>,
+    Query(Paging { page_size, page_token }): Query<Paging>,
+) -> Result<Json<QueuePage>> {
+    let request = v1::ListQueuesRequest { name_contains: query.search, page_size, page_token, ..Default::default() };
+    let page = caller.read(request).await?;
+    let queues = page.queues.into_iter().map(|queue| Queue::new(&app, &caller, queue)).collect();
+    Ok(Json(QueuePage { queues, next_page_token: present(page.next_page_token) }))
+}
+
+/// Get a queue
+#[utoipa::path(get, path = "/queues/{queue}", tag = "Queues", responses((status = 200, body = Queue)))]
+async fn get_queue(State(app): State<AppState>, caller: Caller, Path(queue): Path<String>) -> Result<Json<Queue>> {
+    let found = caller.read(v1::DescribeQueueRequest { queue, ..Default::default() }).await?;
+    Ok(Json(Queue::new(&app, &caller, found.queue.unwrap_or_default())))
+}
+
+/// Create a queue
+///
+/// Succeeds if the queue exists with the same settings, and fails with `already_exists` if they differ.
+#[utoipa::path(
+    put, path = "/queues/{queue}", tag = "Queues", request_body = QueueSettings,
+    responses((status = 201, body = Declared), (status = 200, body = Declared))
+)]
+async fn declare_queue(caller: Caller, Path(queue): Path<String>, Json(body): Json<QueueSettings>) -> Result<Declared> {
+    let request = v1::DeclareQueueRequest { queue, settings: Some(body.into()), ..Default::default() };
+    let v1::DeclareQueueResponse { created, warnings } = caller.write_idempotent(request).await?;
+    Ok(Declared { created, warnings })
+}
+
+/// Update, pause or resume a queue
+///
+/// Replaces only the settings that appear in the body. Null restores a setting's default.
+#[utoipa::path(
+    patch, path = "/queues/{queue}", tag = "Queues", request_body = QueueSettings,
+    responses((status = 200, body = Declared))
+)]
+async fn update_queue(caller: Caller, Path(queue): Path<String>, body: JsonBody) -> Result<Declared> {
+    let settings = Some(body.parse::<QueueSettings>()?.into());
+    let names: BTreeMap<String, IgnoredAny> = body.parse()?;
+    if names.is_empty() {
+        return Err(Problem::invalid("the body must contain at least one setting"));
+    }
+    let fields = names.into_keys().map(super::queue_settings::proto_field).collect();
+    let request = v1::UpdateQueueRequest { queue, settings, fields, ..Default::default() };
+    Ok(Declared { created: false, warnings: caller.write_idempotent(request).await?.warnings })
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct DeleteConditions {
+    /// If true, the request fails if the queue has messages.
+    if_empty: bool,
+    /// If true, the request fails if the queue has consumers.
+    if_unused: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct QueueDeleted {
+    /// The number of messages that were deleted.
+    messages: u64,
+}
+
+/// Delete a queue and its messages
+#[utoipa::path(
+    delete, path = "/queues/{queue}", tag = "Queues", params(DeleteConditions),
+    responses((status = 200, body = QueueDeleted))
+)]
+async fn delete_queue(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(DeleteConditions { if_empty, if_unused }): Query<DeleteConditions>,
+) -> Result<Json<QueueDeleted>> {
+    let deleted = caller.write(v1::DeleteQueueRequest { queue, if_empty, if_unused, ..Default::default() }).await?;
+    Ok(Json(QueueDeleted { messages: deleted.messages }))
+}

@@ -1,0 +1,165 @@
+//! The JSON form of a schedule's definition.
+
+use dwell_proto::v1;
+use dwell_proto::v1::schedule_definition::Recurrence;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::new_message::NewMessage;
+use crate::json::{Duration, ProtoEnum as _, Timestamp, present, proto_enum};
+use crate::problem::{Problem, Result};
+
+proto_enum! {
+    /// The system that a cron expression was written for. Defaults to `dwell`.
+    CronDialect { Dwell, Kubernetes, Spring, Quartz, Eventbridge }
+}
+
+proto_enum! {
+    /// The policy for missed firings. Defaults to `once`.
+    Misfire { Skip, Once, All }
+}
+
+proto_enum! {
+    /// The policy for a due time at which the previous run is unfinished. Defaults to `allow`.
+    Overlap { Allow, Skip }
+}
+
+/// A message and the times at which to publish it. Set one of `cron`, `every`, `every_days`, `every_months` and `dates`.
+#[derive(Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"cron": "0 9 * * MON-FRI", "time_zone": "Europe/Vienna", "message": {"queue": "reports"}}))]
+pub struct ScheduleDefinition {
+    /// A cron expression with five fields, or six with seconds first.
+    cron: Option<String>,
+    dialect: Option<CronDialect>,
+    /// A fixed interval of at least 100 ms.
+    every: Option<Duration>,
+    /// An interval in calendar days, at the local time of `anchor`.
+    every_days: Option<u32>,
+    /// An interval in calendar months, at the local time of `anchor`.
+    every_months: Option<u32>,
+    /// Explicit due times, in ascending order.
+    #[schema(max_items = 1000)]
+    dates: Option<Vec<Timestamp>>,
+    /// The IANA time zone for `cron`, `every_days` or `every_months`. Defaults to UTC.
+    time_zone: Option<String>,
+    /// The time from which an interval is counted. Defaults to `start_at`, or else to now.
+    anchor: Option<Timestamp>,
+    /// The earliest due time, inclusive.
+    start_at: Option<Timestamp>,
+    /// The latest due time, exclusive.
+    end_at: Option<Timestamp>,
+    /// The maximum random delay of each firing.
+    jitter: Option<Duration>,
+    misfire: Option<Misfire>,
+    /// The lateness at which a firing counts as missed. Defaults to one minute.
+    misfire_after: Option<Duration>,
+    /// The maximum number of missed firings to make up for, if `misfire` is `all`.
+    misfires_max: Option<u32>,
+    /// The number of firings after which the schedule finishes.
+    firings_max: Option<u32>,
+    overlap: Option<Overlap>,
+    /// The message, with a `queue` or an `exchange`. At most 64 KiB. A preview needs no message.
+    message: Option<NewMessage>,
+}
+
+impl ScheduleDefinition {
+    /// Removes and converts the fields of the recurrence. Fails if any remain, because they would be ignored.
+    fn take_recurrence(&mut self) -> Result<Recurrence> {
+        let mut time_zone = || self.time_zone.take().unwrap_or_default();
+        let mut anchor_ms = || self.anchor.take().map(Timestamp::ms);
+        let recurrence = match (self.cron.take(), self.every, (self.every_days, self.every_months), self.dates.take()) {
+            (Some(expression), None, (None, None), None) => {
+                let dialect = self.dialect.take().map_or(0, CronDialect::to_proto);
+                Recurrence::Cron(v1::Cron { expression, time_zone: time_zone(), dialect })
+            }
+            (None, Some(every), (None, None), None) => {
+                Recurrence::Interval(v1::Interval { every_ms: every.ms(), anchor_ms: anchor_ms() })
+            }
+            (None, None, (days, months), None) if days.xor(months).is_some() => {
+                let (days, months) = (days.unwrap_or_default(), months.unwrap_or_default());
+                Recurrence::CalendarInterval(v1::CalendarInterval {
+                    days,
+                    months,
+                    anchor_ms: anchor_ms(),
+                    time_zone: time_zone(),
+                })
+            }
+            (None, None, (None, None), Some(dates)) => {
+                Recurrence::Dates(v1::Dates { at_ms: dates.into_iter().map(Timestamp::ms).collect() })
+            }
+            _ => {
+                return Err(Problem::invalid(
+                    "set exactly one of `cron`, `every`, `every_days`, `every_months` and `dates`",
+                ));
+            }
+        };
+        match self {
+            Self { dialect: Some(_), .. } => Err(Problem::invalid("`dialect` requires `cron`")),
+            Self { anchor: Some(_), .. } => {
+                Err(Problem::invalid("`anchor` requires `every`, `every_days` or `every_months`"))
+            }
+            Self { time_zone: Some(_), .. } => {
+                Err(Problem::invalid("`time_zone` requires `cron`, `every_days` or `every_months`"))
+            }
+            _ => Ok(recurrence),
+        }
+    }
+
+    fn with_recurrence(recurrence: Recurrence) -> Self {
+        match recurrence {
+            Recurrence::Cron(cron) => {
+                Self { cron: Some(cron.expression), time_zone: present(cron.time_zone), ..Self::default() }
+            }
+            Recurrence::Interval(it) => {
+                Self { every: Some(Duration(it.every_ms)), anchor: it.anchor_ms.map(Timestamp), ..Self::default() }
+            }
+            Recurrence::CalendarInterval(interval) => Self {
+                every_days: present(interval.days),
+                every_months: present(interval.months),
+                anchor: interval.anchor_ms.map(Timestamp),
+                time_zone: present(interval.time_zone),
+                ..Self::default()
+            },
+            Recurrence::Dates(dates) => {
+                Self { dates: Some(dates.at_ms.into_iter().map(Timestamp).collect()), ..Self::default() }
+            }
+        }
+    }
+}
+
+impl TryFrom<ScheduleDefinition> for v1::ScheduleDefinition {
+    type Error = Problem;
+
+    fn try_from(mut json: ScheduleDefinition) -> Result<Self> {
+        Ok(Self {
+            recurrence: Some(json.take_recurrence()?),
+            start_at_ms: json.start_at.map(Timestamp::ms),
+            end_at_ms: json.end_at.map(Timestamp::ms),
+            jitter_ms: json.jitter.map_or(0, Duration::ms),
+            misfire: json.misfire.map_or(0, Misfire::to_proto),
+            misfire_after_ms: json.misfire_after.map_or(0, Duration::ms),
+            misfires_max: json.misfires_max.unwrap_or_default(),
+            firings_max: json.firings_max.unwrap_or_default(),
+            overlap: json.overlap.map_or(0, Overlap::to_proto),
+            message: json.message.map(TryInto::try_into).transpose()?,
+        })
+    }
+}
+
+impl From<v1::ScheduleDefinition> for ScheduleDefinition {
+    fn from(proto: v1::ScheduleDefinition) -> Self {
+        Self {
+            start_at: proto.start_at_ms.map(Timestamp),
+            end_at: proto.end_at_ms.map(Timestamp),
+            jitter: Duration::nonzero(proto.jitter_ms),
+            misfire: Misfire::from_proto(proto.misfire),
+            misfire_after: Duration::nonzero(proto.misfire_after_ms),
+            misfires_max: present(proto.misfires_max),
+            firings_max: present(proto.firings_max),
+            overlap: Overlap::from_proto(proto.overlap),
+            message: proto.message.map(Into::into),
+            ..proto.recurrence.map(Self::with_recurrence).unwrap_or_default()
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Recurring schedules.
+
+use dwell_proto::v1;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::common::{Declared, Paging, convert_all};
+use super::schedule_definition::ScheduleDefinition;
+use crate::caller::Caller;
+use crate::extract::{Json, Path, Query};
+use crate::json::{ProtoEnum as _, Timestamp, present, proto_enum};
+use crate::problem::Result;
+use crate::state::AppState;
+
+const UPCOMING_DEFAULT: u32 = 10;
+
+pub fn routes() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default()
+        .routes(routes!(list_schedules))
+        .routes(routes!(get_schedule, declare_schedule, delete_schedule))
+        .routes(routes!(pause_schedule))
+        .routes(routes!(resume_schedule))
+        .routes(routes!(trigger_schedule))
+        .routes(routes!(preview_schedule))
+}
+
+#[derive(Serialize, ToSchema)]
+struct Schedule {
+    name: String,
+    definition: ScheduleDefinition,
+    paused: bool,
+    /// Null if the schedule is paused or finished.
+    next_due_at: Option<Timestamp>,
+    /// The number of firings so far.
+    fired: u64,
+    /// The number of firings until `firings_max` is reached.
+    firings_left: Option<u32>,
+    /// Configuration problems that keep the schedule from working.
+    warnings: Vec<String>,
+    owner: Option<String>,
+    created_at: Timestamp,
+}
+
+impl From<v1::Schedule> for Schedule {
+    fn from(schedule: v1::Schedule) -> Schedule {
+        Schedule {
+            name: schedule.name,
+            definition: schedule.definition.unwrap_or_default().into(),
+            paused: schedule.paused,
+            next_due_at: Timestamp::nonzero(schedule.next_due_ms),
+            fired: schedule.fired,
+            firings_left: schedule.firings_left,
+            warnings: schedule.problems,
+            owner: present(schedule.owner),
+            created_at: Timestamp(schedule.created_at_ms),
+        }
+    }
+}
+
+proto_enum! {
+    /// The outcome of a firing. Only `stored` means that a message was published.
+    FiringOutcome { Stored, Duplicate, Unroutable, Rejected, Skipped, Overlapped }
+}
+
+#[derive(Serialize, ToSchema)]
+struct Firing {
+    /// Null if the schedule was triggered manually.
+    due_at: Option<Timestamp>,
+    fired_at: Timestamp,
+    outcome: Option<FiringOutcome>,
+    /// The sequence numbers of the stored messages.
+    sequences: Vec<u64>,
+    /// The reason that no message was stored.
+    error: Option<String>,
+}
+
+impl From<v1::Firing> for Firing {
+    fn from(firing: v1::Firing) -> Firing {
+        Firing {
+            due_at: Timestamp::nonzero(firing.due_ms),
+            fired_at: Timestamp(firing.fired_ms),
+            outcome: FiringOutcome::from_proto(firing.outcome),
+            sequences: firing.sequences,
+            error: present(firing.problem),
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct DueTime {
+    at: Timestamp,
+    /// The offset of the schedule's time zone at that time. It changes at a daylight saving time transition.
+    utc_offset_seconds: i32,
+}
+
+impl From<v1::DueTime> for DueTime {
+    fn from(due: v1::DueTime) -> DueTime {
+        DueTime { at: Timestamp(due.at_ms), utc_offset_seconds: due.utc_offset_s }
+    }
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct ScheduleSearch {
+    /// Text that the names must start with.
+    prefix: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SchedulePage {
+    schedules: Vec<Schedule>,
+    next_page_token: Option<String>,
+}
+
+/// List schedules
+///
+/// Returns the schedules that the user may read, ordered by name.
+#[utoipa::path(
+    get, path = "/schedules", tag = "Schedules", params(ScheduleSearch, Paging),
+    responses((status = 200, body = SchedulePage))
+)]
+async fn list_schedules(
+    caller: Caller,
+    Query(ScheduleSearch { prefix }): Query<ScheduleSearch>,
+    Query(Paging { page_size, page_token }): Query<Paging>,
+) -> Result<Json<SchedulePage>> {
+    let page = caller.read(v1::ListSchedulesRequest { prefix, page_size, page_token, ..Default::default() }).await?;
+    Ok(Json(SchedulePage { schedules: convert_all(page.schedules), next_page_token: present(page.next_page_token) }))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Upcoming {
+    /// The number of upcoming due times to return. Defaults to 10.
+    #[param(minimum = 1, maximum = 1000)]
+    upcoming: Option<u32>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ScheduleDetails {
+    #[serde(flatten)]
+    schedule: Schedule,
+    /// The latest 20 firings, oldest first.
+    history: Vec<Firing>,
+    upcoming: Vec<DueTime>,
+}
+
+/// Get a schedule
+#[utoipa::path(
+    get, path = "/schedules/{schedule}", tag = "Schedules", params(Upcoming),
+    responses((status = 200, body = ScheduleDetails))
+)]
+async fn get_schedule(
+    caller: Caller,
+    Path(schedule): Path<String>,
+    Query(query): Query<Upcoming>,
+) -> Result<Json<ScheduleDetails>> {
+    let next_max = query.upcoming.unwrap_or(UPCOMING_DEFAULT);
+    let found = caller.read(v1::DescribeScheduleRequest { schedule, next_max, ..Default::default() }).await?;
+    let schedule = found.schedule.unwrap_or_default().into();
+    Ok(Json(ScheduleDetails { schedule, history: convert_all(found.history), upcoming: convert_all(found.next_due) }))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct Replace {
+    /// If true, an existing schedule is updated. Otherwise, a different definition fails with `already_exists`.
+    replace: bool,
+}
+
+/// Create or update a schedule
+#[utoipa::path(
+    put, path = "/schedules/{schedule}", tag = "Schedules", params(Replace), request_body = ScheduleDefinition,
+    responses((status = 201, body = Declared), (status = 200, body = Declared))
+)]
+async fn declare_schedule(
+    caller: Caller,
+    Path(schedule): Path<String>,
+    Query(Replace { replace }): Query<Replace>,
+    Json(body): Json<ScheduleDefinition>,
+) -> Result<Declared> {
+    let request =
+        v1::DeclareScheduleRequest { schedule, definition: Some(body.try_into()?), replace, ..Default::default() };
+    let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
+    Ok(Declared { created, warnings })
+}
+
+/// Delete a schedule
+#[utoipa::path(delete, path = "/schedules/{schedule}", tag = "Schedules", responses((status = 204)))]
+async fn delete_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<StatusCode> {
+    caller.write(v1::DeleteScheduleRequest { schedule, ..Default::default() }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Pause a schedule
+#[utoipa::path(post, path = "/schedules/{schedule}/pause", tag = "Schedules", responses((status = 204)))]
+async fn pause_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<StatusCode> {
+    caller.write_idempotent(v1::PauseScheduleRequest { schedule, ..Default::default() }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Resume a schedule
+#[utoipa::path(post, path = "/schedules/{schedule}/resume", tag = "Schedules", responses((status = 204)))]
+async fn resume_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<StatusCode> {
+    caller.write_idempotent(v1::ResumeScheduleRequest { schedule, ..Default::default() }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Fire a schedule now
+///
+/// Regular firings are not affected. Check `outcome` even if the request succeeds.
+#[utoipa::path(
+    post, path = "/schedules/{schedule}/trigger", tag = "Schedules",
+    responses((status = 200, body = Firing))
+)]
+async fn trigger_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<Json<Firing>> {
+    let triggered = caller.write(v1::TriggerScheduleRequest { schedule, ..Default::default() }).await?;
+    Ok(Json(triggered.firing.unwrap_or_default().into()))
+}
+
+#[derive(Serialize, ToSchema)]
+struct SchedulePreview {
+    /// The meaning of the definition, in English.
+    description: String,
+    /// The cron expression in canonical form.
+    cron: Option<String>,
+    /// Signs that the cron expression may not mean what its author intended.
+    warnings: Vec<String>,
+    upcoming: Vec<DueTime>,
+}
+
+/// Preview a schedule
+///
+/// Computes the upcoming due times without creating a schedule.
+#[utoipa::path(
+    post, path = "/schedule-preview", tag = "Schedules", params(Upcoming), request_body = ScheduleDefinition,
+    responses((status = 200, body = SchedulePreview))
+)]
+async fn preview_schedule(
+    caller: Caller,
+    Query(query): Query<Upcoming>,
+    Json(body): Json<ScheduleDefinition>,
+) -> Result<Json<SchedulePreview>> {
+    let (definition, next_max) = (Some(body.try_into()?), query.upcoming.unwrap_or(UPCOMING_DEFAULT));
+    let v1::PreviewScheduleResponse { description, expression, warnings, next_due, .. } =
+        caller.read(v1::PreviewScheduleRequest { definition, next_max }).await?;
+    Ok(Json(SchedulePreview { description, cron: present(expression), warnings, upcoming: convert_all(next_due) }))
+}

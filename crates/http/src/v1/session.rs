@@ -1,0 +1,117 @@
+//! Logging in and out of the web console.
+
+use std::time::Instant;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::response::IntoResponse;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use dwell_transport::Remote;
+use http::header::SET_COOKIE;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use crate::authentication::{find_session, session_cookie};
+use crate::backend::Account;
+use crate::caller::Caller;
+use crate::extract::{Json, JsonBody};
+use crate::problem::{Problem, Result};
+use crate::sessions::Session;
+use crate::state::AppState;
+
+pub fn routes() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default().routes(routes!(get_session, log_out))
+}
+
+/// Returns the only route that does its own authentication.
+pub fn login_route() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default().routes(routes!(log_in))
+}
+
+/// The authenticated user.
+#[derive(Serialize, ToSchema)]
+struct Identity {
+    /// Null if authentication is disabled.
+    user: Option<String>,
+    administrator: bool,
+    /// The value that a session must send as `X-CSRF-Token` with every method other than GET.
+    csrf_token: Option<String>,
+}
+
+fn identity(account: &dyn Account, session: Option<Session>) -> Json<Identity> {
+    let (user, csrf_token) = (account.user().map(str::to_owned), session.map(|session| session.csrf_token));
+    Json(Identity { user, administrator: account.is_administrator(), csrf_token })
+}
+
+/// Either a user name and password, or a token.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Credentials {
+    user: Option<String>,
+    #[schema(format = Password)]
+    password: Option<String>,
+    /// A JSON Web Token.
+    token: Option<String>,
+}
+
+impl Credentials {
+    fn into_header(self) -> Result<HeaderValue> {
+        let text = match (self.user, self.password, self.token) {
+            (Some(user), Some(password), None) => {
+                format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+            }
+            (None, None, Some(token)) => format!("Bearer {}", token.trim()),
+            _ => return Err(Problem::invalid("set either `user` and `password`, or `token`")),
+        };
+        let mut header =
+            HeaderValue::try_from(text).map_err(|_| Problem::invalid("`token` contains control characters"))?;
+        header.set_sensitive(true);
+        Ok(header)
+    }
+}
+
+/// Log in
+///
+/// Opens a session for 12 hours, and sets its cookie. The session is valid only on the responding node. Programs should
+/// send an `Authorization` header with each request instead.
+#[utoipa::path(
+    post, path = "/session", tag = "Sessions", security(()), request_body = Credentials,
+    responses((status = 200, body = Identity))
+)]
+async fn log_in(
+    State(app): State<AppState>,
+    Extension(client): Extension<Remote>,
+    headers: HeaderMap,
+    request: Request,
+) -> Result<impl IntoResponse> {
+    let credentials =
+        JsonBody::receive(request, crate::extract::SMALL_BYTES).await?.parse::<Credentials>()?.into_header()?;
+    let account = app.backend.authenticate(client, Some(credentials.clone())).await?;
+    if let Some(previous) = find_session(&app, &headers) {
+        app.sessions.close(&previous);
+    }
+    let session = account.user().map(|user| app.sessions.open(user, credentials, Instant::now()));
+    let cookie = session.as_ref().map(|it| [(SET_COOKIE, session_cookie(&app, &headers, &it.id).to_string())]);
+    Ok((cookie, identity(&*account, session)))
+}
+
+/// Get the authenticated user
+#[utoipa::path(get, path = "/session", tag = "Sessions", responses((status = 200, body = Identity)))]
+async fn get_session(caller: Caller, session: Option<Extension<Session>>) -> Json<Identity> {
+    identity(&*caller.account, session.map(|session| session.0))
+}
+
+/// Log out
+#[utoipa::path(delete, path = "/session", tag = "Sessions", responses((status = 204)))]
+async fn log_out(State(app): State<AppState>, headers: HeaderMap) -> impl IntoResponse {
+    if let Some(session) = find_session(&app, &headers) {
+        app.sessions.close(&session);
+    }
+    let mut cookie = session_cookie(&app, &headers, "");
+    cookie.make_removal();
+    (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie.to_string())])
+}

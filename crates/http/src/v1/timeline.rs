@@ -1,0 +1,139 @@
+//! Forecasts of what becomes due.
+
+use dwell_proto::v1;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::queues::QueueCounts;
+use crate::caller::Caller;
+use crate::extract::{Json, Path, Query};
+use crate::json::{Duration, Timestamp, present};
+use crate::problem::Result;
+use crate::state::AppState;
+
+const HOUR_MS: i64 = 60 * 60 * 1000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+pub fn routes() -> OpenApiRouter<AppState> {
+    OpenApiRouter::default().routes(routes!(get_timeline)).routes(routes!(get_forecast))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct TimelineQuery {
+    /// The queue. Defaults to all queues on which the user has a permission.
+    queue: String,
+    /// The start of the range. Defaults to now.
+    from: Option<Timestamp>,
+    /// The length of the range, at most 10 years. Defaults to one day.
+    span: Option<Duration>,
+    /// The desired number of buckets. Defaults to 100. The response can have fewer, or one more.
+    #[param(maximum = 500)]
+    buckets: u32,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Timeline {
+    /// The current cluster time.
+    now: Timestamp,
+    /// The start of the first bucket.
+    from: Timestamp,
+    /// The width of each bucket in milliseconds, which is a multiple of 4,096.
+    bucket_ms: i64,
+    /// The number of scheduled messages that become due, per bucket.
+    messages: Vec<u64>,
+    /// The number of times that a schedule is due, per bucket.
+    firings: Vec<u64>,
+    /// The 50 queues with the most scheduled messages in the range, in descending order.
+    queues: Vec<TimelineQueue>,
+    /// The counts of the selected queues, regardless of the range.
+    counts: QueueCounts,
+    /// True if the firings of a schedule were extrapolated, because it is due more than 1,500 times.
+    firings_estimated: bool,
+    /// True if some queues or schedules were omitted to limit the cost. Select one queue or a shorter range.
+    truncated: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct TimelineQueue {
+    name: String,
+    messages: u64,
+}
+
+/// Get a histogram of what becomes due
+///
+/// Reads stored counts, so the cost is independent of the number of messages. The range is widened to whole buckets,
+/// for which the message counts are exact. To see which queues make up a bucket, request its range with `buckets=1`.
+#[utoipa::path(
+    get, path = "/timeline", tag = "Forecasts", params(TimelineQuery),
+    responses((status = 200, body = Timeline))
+)]
+async fn get_timeline(caller: Caller, Query(query): Query<TimelineQuery>) -> Result<Json<Timeline>> {
+    let TimelineQuery { queue, from, span, buckets } = query;
+    let (from_ms, span_ms) = (from.map(Timestamp::ms), span.map_or(DAY_MS, Duration::ms));
+    let timeline =
+        caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, buckets, ..Default::default() }).await?;
+    Ok(Json(Timeline {
+        now: Timestamp(timeline.now_ms),
+        from: Timestamp(timeline.from_ms),
+        bucket_ms: timeline.bucket_ms,
+        messages: timeline.buckets.iter().map(|bucket| bucket.messages).collect(),
+        firings: timeline.buckets.iter().map(|bucket| bucket.firings).collect(),
+        queues: timeline.queues.into_iter().map(|it| TimelineQueue { name: it.name, messages: it.messages }).collect(),
+        counts: timeline.counts.into(),
+        firings_estimated: timeline.firings_estimated,
+        truncated: timeline.truncated,
+    }))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct ForecastQuery {
+    /// How far to look ahead. Can be repeated up to 100 times. Defaults to an hour, a day and a week.
+    within: Vec<Duration>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Forecast {
+    now: Timestamp,
+    counts: QueueCounts,
+    due: Vec<DueWithin>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DueWithin {
+    within: Duration,
+    /// The number of scheduled messages.
+    messages: u64,
+    /// The number of messages that schedules will publish.
+    firings: u64,
+    /// False if a count is an estimate.
+    exact: bool,
+}
+
+/// Count the messages that become due within given periods
+#[utoipa::path(
+    get, path = "/queues/{queue}/forecast", tag = "Forecasts", params(ForecastQuery),
+    responses((status = 200, body = Forecast))
+)]
+async fn get_forecast(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(query): Query<ForecastQuery>,
+) -> Result<Json<Forecast>> {
+    let requested = query.within.into_iter().map(Duration::ms).collect();
+    let horizons_ms = present(requested).unwrap_or_else(|| vec![HOUR_MS, DAY_MS, 7 * DAY_MS]);
+    let forecast = caller.read(v1::ForecastRequest { queue, horizons_ms, ..Default::default() }).await?;
+    let convert = |v1::Due { horizon_ms, messages, firings, exact }| DueWithin {
+        within: Duration(horizon_ms),
+        messages,
+        firings,
+        exact,
+    };
+    let due = forecast.due.into_iter().map(convert).collect();
+    Ok(Json(Forecast { now: Timestamp(forecast.now_ms), counts: forecast.counts.into(), due }))
+}

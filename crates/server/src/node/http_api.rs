@@ -1,0 +1,142 @@
+//! Connects the HTTP API to the node's broker, users and memory limits.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use dwell_broker::Broker;
+use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Reservation, Server};
+use dwell_transport::{Incoming, Remote, Transport};
+use futures::future::BoxFuture;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request};
+use prometheus::Registry;
+use tonic::Status;
+
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::principal::Principal;
+use crate::auth::{Access, Caller, Login, Requirement};
+use crate::broker::resources::Resources;
+use crate::config::Config;
+use crate::node::error::ServerError;
+use crate::router::admit::Router;
+use crate::router::node_broker::NodeBroker;
+
+/// The HTTP API server and, if it is listening, its incoming connections.
+pub(crate) struct HttpApi {
+    server: Server,
+    incoming: Option<Incoming>,
+}
+
+impl HttpApi {
+    /// Binds the port, unless the API is disabled.
+    ///
+    /// # Errors
+    /// Fails if an explicitly configured address is unavailable.
+    pub async fn bind(
+        config: &Config,
+        transport: Option<&dyn Transport>,
+        registry: &Registry,
+    ) -> Result<HttpApi, ServerError> {
+        let uses_tls = config.client_tls().is_some();
+        let accepts_any_host = uses_tls && config.authentication && config.api_allowed_hosts.is_empty();
+        let options = Options {
+            uses_tls,
+            allowed_hosts: (!accepts_any_host).then(|| config.api_allowed_hosts.clone()),
+            publish_bytes_max: config.request_bytes_max,
+        };
+        let incoming = match transport.filter(|_| config.api_enabled) {
+            Some(transport) => listen(config.api_address, transport).await?,
+            None => None,
+        };
+        Ok(HttpApi { server: Server::new(options, registry)?, incoming })
+    }
+
+    /// Serves clients until the node drains and all responses have been sent.
+    pub async fn serve(self, router: Arc<Router>, system: &Resources) {
+        let Some(incoming) = self.incoming else { return };
+        let backend = NodeBackend { router, access: system.access.clone(), limits: system.in_flight.clone() };
+        self.server.serve(incoming, Arc::new(backend), system.stopping.drain_token()).await;
+    }
+}
+
+async fn listen(configured: Option<SocketAddr>, transport: &dyn Transport) -> Result<Option<Incoming>, ServerError> {
+    let address = configured.unwrap_or((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into());
+    match transport.listen(address).await {
+        Ok(incoming) => {
+            let scheme = if transport.is_secure() { "https" } else { "http" };
+            tracing::info!(url = format!("{scheme}://{address}"), "serving the web console and the HTTP API");
+            Ok(Some(incoming))
+        }
+        Err(source) if configured.is_some() => Err(ServerError::Listen { address, purpose: "the HTTP API", source }),
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                "cannot listen on {address}, so this node runs without the HTTP API; set `api_address` to use another \
+                 port, or `api_enabled = false` to disable the API"
+            );
+            Ok(None)
+        }
+    }
+}
+
+struct NodeBackend {
+    router: Arc<Router>,
+    access: Access,
+    limits: PerUserLimits,
+}
+
+impl Backend for NodeBackend {
+    fn authenticate(
+        &self,
+        client: Remote,
+        credentials: Option<HeaderValue>,
+    ) -> BoxFuture<'_, Result<Arc<dyn Account>, Status>> {
+        Box::pin(async move {
+            let mut head = Request::new(());
+            head.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value)));
+            head.extensions_mut().insert(client.clone());
+            // No catalog lease is required here, so that the cluster's status is available without a quorum. The broker
+            // authenticates each operation again, and requires the lease for all others.
+            Login::verify(&self.access, None, &mut head).await?;
+            Ok(Arc::new(NodeAccount {
+                broker: NodeBroker::new(self.router.clone(), client),
+                caller: Caller::new(head.headers(), &self.access)?,
+                principal: Principal::of(&head),
+                limits: self.limits.clone(),
+            }) as _)
+        })
+    }
+}
+
+struct NodeAccount {
+    broker: NodeBroker,
+    caller: Caller,
+    principal: Principal,
+    limits: PerUserLimits,
+}
+
+impl Account for NodeAccount {
+    fn broker(&self) -> &dyn Broker {
+        &self.broker
+    }
+
+    fn user(&self) -> Option<&str> {
+        if let Principal::User(name) = &self.principal { Some(name) } else { None }
+    }
+
+    fn is_administrator(&self) -> bool {
+        self.caller.meets(&Requirement::Administrator(""))
+    }
+
+    fn may_list(&self, namespace: &str, name: &str) -> bool {
+        self.caller.clone().within(namespace).meets(&Requirement::List(name))
+    }
+
+    fn reserve_request(&self, bytes: usize) -> Result<Reservation, Status> {
+        Ok(Box::new(self.limits.reserve_request(self.principal.clone(), bytes)?))
+    }
+
+    fn reserve_response(&self, bytes: usize) -> Result<Reservation, Status> {
+        Ok(Box::new(self.limits.reserve_response(self.principal.clone(), bytes)?))
+    }
+}
