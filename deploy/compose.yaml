@@ -2,7 +2,8 @@
 #   docker compose --file deploy/compose.yaml up --build
 #   docker compose --file deploy/compose.yaml exec dwell-1 /usr/local/bin/dwell cluster status
 # For production, use deploy/helm or deploy/kubernetes. This setup does not survive the loss of the machine. It has no
-# TLS or authentication, so its ports are published on loopback only.
+# TLS or authentication, so its ports are published on loopback only. The web console is not published, because it
+# requires both to listen on a container's address. To try the console, run `dwell dev`.
 name: dwell
 
 x-node: &node

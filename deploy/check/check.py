@@ -57,6 +57,7 @@ metadata:
     pod-security.kubernetes.io/enforce: restricted
 """
 
+API_WITH_INGRESS = {"exposed": True, "ingress": {"enabled": True, "host": "dwell.example.com"}}
 # Invalid Helm values, each paired with text that the resulting error message must contain.
 REFUSED = [
     ({"replicaCount": 0}, "replicaCount"),
@@ -64,6 +65,15 @@ REFUSED = [
     ({"bootstrapNodes": 1}, "bootstrapNodes"),
     ({"config": {"node_id": 7}}, "config.node_id"),
     ({"config": {"amqp_address": "0.0.0.0:5672"}}, "config.amqp_address"),
+    ({"config": {"api_address": "0.0.0.0:7604"}}, "config.api_address"),
+    ({"config": {"api_allowed_hosts": ["dwell.example.com"]}}, "config.api_allowed_hosts"),
+    ({"api": {"exposed": True}, "config": {"api_enabled": False}}, "config.api_enabled"),
+    ({"api": {"exposed": True}, "insecure": True, "authentication": {"enabled": False}}, "api.exposed requires"),
+    ({"api": {"exposed": True}, "insecure": True, "tls": {"enabled": False}}, "api.exposed requires"),
+    ({"api": {"allowedHosts": ["https://dwell.example.com"]}}, "allowedHosts"),
+    ({"api": {"exposed": True, "ingress": {"enabled": True}}}, "api.ingress.host"),
+    ({"api": {**API_WITH_INGRESS, "exposed": False}}, "requires api.exposed"),
+    ({"api": API_WITH_INGRESS, "tls": {"existingSecret": "x"}}, "client_tls_certificate_required"),
     ({"lifecycle": {"terminationGracePeriodSeconds": 20}}, "terminationGracePeriodSeconds"),
     ({"config": {"stop_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
     ({"config": {"shutdown_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
@@ -96,7 +106,7 @@ REFUSED = [
     ({"backup": {"keep": 0}}, "keep"),
     ({"restore": {"backup": "x"}}, "restore.claim"),
     # `helm upgrade --reuse-values` omits the defaults that v0.1.0 did not have.
-    ({"backup": None, "restore": None, "jobResources": None}, "--reset-then-reuse-values"),
+    ({"api": None, "backup": None, "restore": None, "jobResources": None}, "--reset-then-reuse-values"),
     ({"probes": {"liveness": {"periodSeconds": 0}}}, "periodSeconds"),
     ({"persistence": {"size": "plenty"}}, "persistence"),
     ({"antiAffinity": "always"}, "antiAffinity"),
@@ -399,10 +409,42 @@ def check_itself(findings, server):
 
 def check_closed(findings):
     """Check that the network policy admits only the release's own pods when `networkPolicy.clients` is empty."""
-    closed = documents(template("--set-json", "networkPolicy.clients=[]"))
+    closed = documents(template("--set-json", "networkPolicy.clients=[]", "--set=api.exposed=true"))
     rules = [rule for one in closed if one["kind"] == "NetworkPolicy" for rule in one["spec"]["ingress"]]
     selectors = [peer.get("podSelector") for rule in rules for peer in rule.get("from") or [{}]]
     findings.expect(len(selectors) == 1 and bool(selectors[0]), f"a network policy with no clients admits {selectors}")
+
+
+def check_api_hidden(findings):
+    """Check that exposing the metrics and the client port leaves the HTTP API on loopback."""
+    values = "metrics.serviceMonitor.enabled=true,service.type=LoadBalancer"
+    text = template("--set", values, "--set-json", 'networkPolicy.monitoring=[{"podSelector": {}}]')
+    found = re.findall(r"\b7603\b|DWELL_API_|dwell-api|port: api", text)
+    findings.expect(not found, f"the HTTP API is exposed without api.exposed: {found}")
+
+
+def check_api_exposed(cases, findings):
+    """Check that the Service and the Ingress lead to the HTTP API, and that the nodes accept their names."""
+    objects = {place(document): document for document in cases["console"]}
+    containers = {component(pod): pod["spec"]["containers"][0] for each in cases["console"] for pod in pods(each)}
+    environment = {variable["name"]: variable.get("value") for variable in containers["server"]["env"]}
+    findings.expect(environment["DWELL_API_ADDRESS"] == "0.0.0.0:7604", "the API does not listen on the pod's address")
+    findings.expect(objects["Service dwell-api"]["spec"]["sessionAffinity"] == "ClientIP", "sessions are not sticky")
+    annotations = objects["Ingress dwell-api"]["metadata"]["annotations"]
+    findings.expect({"HTTPS", "cookie", "public"} <= set(annotations.values()), f"Ingress annotations: {annotations}")
+
+    host = f"dwell-api.{NAMESPACE}.svc.cluster.local"
+    allowed = set(json.loads(environment["DWELL_API_ALLOWED_HOSTS"]))
+    findings.expect({host, "dwell.example.com", "dwell.internal.example.com"} <= allowed, f"allowed hosts: {allowed}")
+    findings.expect(f"--tls-name={host}" in containers["prepare"]["args"], f"the generated certificate lacks {host}")
+    [certificate] = [document for document in cases["cert-manager"] if document["kind"] == "Certificate"]
+    findings.expect(host in certificate["spec"]["dnsNames"], f"the cert-manager certificate lacks {host}")
+
+    for case, namespace, port in [("console", "ingress-nginx", "api"), ("cert-manager", "monitoring", "http")]:
+        [policy] = [document for document in cases[case] if document["kind"] == "NetworkPolicy"]
+        peer = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}}}
+        ports = [each["port"] for rule in policy["spec"]["ingress"] if peer in rule["from"] for each in rule["ports"]]
+        findings.expect(ports == [port], f"{case}: {namespace} can reach {ports}, expected only {port}")
 
 
 def check_compose(findings):
@@ -461,6 +503,8 @@ def check():
     check_deprecated(findings)
     check_settings(findings)
     check_closed(findings)
+    check_api_hidden(findings)
+    check_api_exposed(cases, findings)
     check_readme(findings)
     check_compose(findings)
     findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is stale; run `make kube-manifests`")

@@ -24,6 +24,26 @@ listenAddress: "0.0.0.0"
 amqp:
   enabled: false
 
+# The web console and the HTTP API. See docs/operations/kubernetes.md.
+api:
+  # Serve them through the Service NAME-api on port 7604, which requires TLS and authentication. Otherwise, they listen
+  # on each pod's loopback address, where `kubectl port-forward` can reach them.
+  exposed: false
+  # If set, accept only these host names, those of the Service and the Ingress, `localhost` and IP addresses.
+  allowedHosts: []
+  service:
+    type: ClusterIP
+    annotations: {}
+  ingress:
+    enabled: false
+    className: ""
+    host: ""
+    # The Secret with the certificate for `host`. If empty, the controller uses its default certificate.
+    tlsSecret: ""
+    # The controller must connect with HTTPS, use sticky sessions and preserve the Host header. The chart adds the
+    # annotations that ingress-nginx needs.
+    annotations: {}
+
 # Node settings, such as `snapshot_log_entries: 50000`. See docs/reference/configuration.md.
 config: {}
 # Additional environment variables for the server container, such as RUST_LOG.
@@ -156,6 +176,8 @@ networkPolicy:
       podSelector:
         matchLabels:
           app: keda-operator
+  # NetworkPolicy peers allowed to reach an exposed HTTP API in addition to `clients`, such as an ingress controller.
+  apiClients: []
   # NetworkPolicy peers allowed to scrape metrics. An empty list allows none.
   monitoring: []
   # NetworkPolicy peers that nodes may send traces to. They must include the collector at `config.otlp_endpoint`. An

@@ -9,6 +9,8 @@ tls:
       name: internal
 amqp:
   enabled: true
+api:
+  exposed: true
 metrics:
   serviceMonitor:
     enabled: true

@@ -88,4 +88,12 @@ dwell.toml: |
   value: {{ printf "%s:7601" .Values.listenAddress | quote }}
 - name: DWELL_HTTP_ADDRESS
   value: {{ printf "%s:7602" .Values.listenAddress | quote }}
+{{- if .Values.api.exposed }}
+- name: DWELL_API_ADDRESS
+  value: {{ printf "%s:7604" .Values.listenAddress | quote }}
+{{- end }}
+{{- if .Values.api.allowedHosts }}
+- name: DWELL_API_ALLOWED_HOSTS
+  value: {{ include "dwell.apiAllowedHosts" . | quote }}
+{{- end }}
 {{- end -}}

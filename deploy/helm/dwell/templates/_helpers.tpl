@@ -67,6 +67,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if and .Values.tls.enabled (not .Values.tls.certManager.enabled) (not .Values.tls.existingSecret) -}}yes{{- end -}}
 {{- end -}}
 
+{{/* The optional names in a generated or cert-manager certificate, as a JSON array. */}}
+{{- define "dwell.extraCertificateNames" -}}
+{{- $apiNames := include "dwell.apiServiceNames" . | fromJsonArray -}}
+{{- concat $apiNames (.Values.tls.extraNames | default list) | uniq | toJson -}}
+{{- end -}}
+
 {{/* Non-empty if the chart generates the initial user's password. */}}
 {{- define "dwell.makesPassword" -}}
 {{- if and .Values.authentication.enabled (not .Values.authentication.passwordSecret.name) -}}yes{{- end -}}

@@ -1,6 +1,6 @@
 {{/* Rejects invalid combinations of values at render time. The prepare Job runs the checks that need the cluster. */}}
 {{- define "dwell.check" -}}
-{{- if not .Values.backup -}}
+{{- if not (and .Values.backup .Values.api) -}}
 {{- fail "the chart's default values are missing; upgrade with --reset-then-reuse-values instead of --reuse-values" -}}
 {{- end -}}
 {{- if and (gt (int .Values.replicaCount) 1) (eq (int (include "dwell.bootstrapNodes" .)) 1) -}}
@@ -10,6 +10,7 @@
 {{- if lt (int .Values.lifecycle.terminationGracePeriodSeconds) (int $needed) -}}
 {{- fail (printf "lifecycle.terminationGracePeriodSeconds must be at least %v to cover the leadership transfer (20 s), lifecycle.withdrawalSeconds and config.shutdown_timeout_ms" $needed) -}}
 {{- end -}}
+{{- include "dwell.checkApi" . -}}
 {{- if and (not .Values.insecure) (not (and .Values.tls.enabled .Values.authentication.enabled)) -}}
 {{- fail "disabling tls.enabled or authentication.enabled gives full access to anyone who can reach the ports; set `insecure: true` if the network is trusted" -}}
 {{- end -}}
@@ -33,9 +34,29 @@
 {{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
 {{- end -}}
 {{- end -}}
-{{- range $key := list "node_id" "data_dir" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "members" "join" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" -}}
+{{- range $key := list "node_id" "data_dir" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "members" "join" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" -}}
 {{- if hasKey $.Values.config $key -}}
 {{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "dwell.checkApi" -}}
+{{- if and .Values.api.exposed (not (and .Values.tls.enabled .Values.authentication.enabled)) -}}
+{{- fail "api.exposed requires tls.enabled and authentication.enabled; without them, use `kubectl port-forward`" -}}
+{{- end -}}
+{{- $settings := include "dwell.config" . -}}
+{{- if and .Values.api.exposed (contains "api_enabled = false" $settings) -}}
+{{- fail "api.exposed conflicts with `config.api_enabled: false`" -}}
+{{- end -}}
+{{- if .Values.api.ingress.enabled -}}
+{{- if not .Values.api.exposed -}}
+{{- fail "api.ingress.enabled requires api.exposed" -}}
+{{- end -}}
+{{- /* A certificate for the controller is no solution: anonymous requests would authenticate as its user. */ -}}
+{{- $optional := contains "client_tls_certificate_required = false" $settings -}}
+{{- if and (contains "client_tls_ca_file = " $settings) (not $optional) -}}
+{{- fail "api.ingress cannot forward client certificates; set `config.client_tls_certificate_required: false`" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -20,7 +20,7 @@ spec:
     - {{ printf "%s.%s.svc.%s" $service .Release.Namespace .Values.clusterDomain }}
     - {{ printf "*.%s.%s.svc.%s" $peers .Release.Namespace .Values.clusterDomain | quote }}
     {{- $addresses := list }}
-    {{- range .Values.tls.extraNames }}
+    {{- range include "dwell.extraCertificateNames" . | fromJsonArray }}
     {{- if regexMatch "^[0-9.]+$|:" . }}
     {{- $addresses = append $addresses . }}
     {{- else }}

@@ -31,6 +31,14 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
     {{- end }}
+    {{- $policy := .Values.networkPolicy }}
+    {{- $apiClients := concat ($policy.clients | default list) ($policy.apiClients | default list) }}
+    {{- if and .Values.api.exposed $apiClients }}
+    - ports:
+        - port: api
+      from:
+        {{- toYaml $apiClients | nindent 8 }}
+    {{- end }}
     {{- with .Values.networkPolicy.monitoring }}
     - ports:
         - port: http

@@ -52,7 +52,7 @@ template:
           - --tls-name={{ $name }}.{{ .Release.Namespace }}.svc
           - --tls-name={{ include "dwell.serviceHost" . }}
           - --tls-name=*.{{ include "dwell.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
-          {{- range .Values.tls.extraNames }}
+          {{- range include "dwell.extraCertificateNames" . | fromJsonArray }}
           - {{ printf "--tls-name=%s" . | quote }}
           {{- end }}
           {{- range .Values.tls.clientUsers }}

@@ -113,6 +113,10 @@ spec:
               containerPort: 7601
             - name: http
               containerPort: 7602
+            {{- if .Values.api.exposed }}
+            - name: api
+              containerPort: 7604
+            {{- end }}
           # The node does not respond while it opens its storage, which can be slow. A long timeout is safe, because the
           # node exits on corruption or disk failure.
           startupProbe:

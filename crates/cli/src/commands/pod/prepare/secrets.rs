@@ -144,7 +144,8 @@ impl Plan<'_> {
             ensure!(
                 current.is_signed_by_authority,
                 "cannot add {} to the certificate in Secret {name}, because the key of its CA is not available \
-                 (v0.1.0 did not store it). Remove the names from `tls.extraNames`, or switch to a new CA: delete the \
+                 (v0.1.0 did not store it). Remove the names from `tls.extraNames` and unset `api.exposed`, \
+                 or switch to a new CA: delete the \
                  Secret, upgrade again, and give clients the new {AUTHORITY}",
                 missing.join(", ")
             );
