@@ -251,3 +251,117 @@ impl TimelineScan {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::*;
+
+    const NOW_MS: u64 = 1_796_083_200_000;
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// A store that allows only the reads that are independent of the number of messages.
+    struct CountsOnly(MemoryStore);
+
+    impl StoreRead for CountsOnly {
+        fn get(&self, table: Table, _: &[u8]) -> StoreResult<Option<Value>> {
+            panic!("unexpected lookup in {table:?}")
+        }
+
+        fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>> {
+            assert_eq!(table, Table::DueCounts);
+            self.0.scan(table, from, to, limit)
+        }
+    }
+
+    /// Applies `commands`, and returns the timeline for a user who cannot see `secret`, with the number of steps.
+    fn run(commands: impl IntoIterator<Item = Command>, mut scan: TimelineScan) -> (Timeline, usize) {
+        let mut store = CountsOnly(MemoryStore::default());
+        let mut machine = Machine::open(&store.0).unwrap();
+        for command in [Command::adopt_current_format(), queue("q"), queue("secret")].into_iter().chain(commands) {
+            let reply = machine.apply(&mut store.0, NOW_MS, vec![command]).unwrap().replies.remove(0);
+            assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        }
+        (1..1000).find_map(|steps| Some((scan.step(&machine, &store, |it| it != "secret").unwrap()?, steps))).unwrap()
+    }
+
+    fn queue(name: &str) -> Command {
+        Command::DeclareQueue(DeclareQueue { queue: name.into(), ..Default::default() })
+    }
+
+    fn publish(queue: &str, delay_ms: u64) -> Command {
+        let message = PublishMessage { routing_key: queue.into(), delay_ms, ..Default::default() };
+        Command::Publish(Publish { messages: vec![message], producer: None })
+    }
+
+    /// Declares a schedule that has the name of its queue.
+    fn schedule(queue: &str, every_ms: u64, firings_max: u32) -> Command {
+        let definition = ScheduleDefinition {
+            recurrence: Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms, anchor_ms: NOW_MS + 1 })) },
+            message: PublishMessage { routing_key: queue.into(), ..Default::default() },
+            firings_max,
+            ..Default::default()
+        };
+        let rules = DeclareSchedule::RULES;
+        Command::DeclareSchedule(Box::new(DeclareSchedule {
+            schedule: queue.into(),
+            definition,
+            rules,
+            ..Default::default()
+        }))
+    }
+
+    /// Counts the times in each bucket of `timeline`.
+    fn histogram(timeline: &Timeline, times: impl Iterator<Item = u64> + Clone) -> Vec<u64> {
+        let starts = timeline.range_ms().step_by(timeline.bucket_ms as usize);
+        starts
+            .map(|start| times.clone().filter(|at| (start..start + timeline.bucket_ms).contains(at)).count() as u64)
+            .collect()
+    }
+
+    proptest! {
+        #[test]
+        fn message_counts_are_exact_at_every_scale(
+            scale in 0..28_u32,
+            delays in prop::collection::vec(1..1000_u64, 0..30),
+            (offset, span, buckets) in (0..500_u64, 1..1000_u64, 1..200_u64),
+        ) {
+            let range_ms = NOW_MS + (offset << scale)..NOW_MS + ((offset + span) << scale);
+            let commands = delays.iter().flat_map(|delay| ["q", "secret"].map(|name| publish(name, delay << scale)));
+            let (timeline, _) = run(commands, TimelineScan::new(None, range_ms.clone(), buckets));
+            prop_assert!(timeline.from_ms <= range_ms.start && range_ms.end <= timeline.range_ms().end);
+            prop_assert!(timeline.buckets.len() as u64 <= buckets + 1);
+            let expected = histogram(&timeline, delays.iter().map(|delay| NOW_MS + (delay << scale)));
+            prop_assert_eq!(timeline.buckets.iter().map(|it| it.messages).collect::<Vec<_>>(), expected);
+            prop_assert_eq!(timeline.counts.scheduled, delays.len() as u64);
+        }
+    }
+
+    #[test]
+    fn firings_respect_the_range_the_limit_and_visibility() {
+        for (every_ms, firings_max, is_estimated) in
+            [(60_000, 0, false), (60_000, 90, false), (1000, 0, true), (1000, 5000, true)]
+        {
+            for selected in [None, Some("q".to_owned())] {
+                let scan = TimelineScan::new(selected, NOW_MS + HOUR_MS..NOW_MS + 2 * HOUR_MS, 20);
+                let (timeline, _) = run([schedule("q", every_ms, firings_max), schedule("secret", 1000, 0)], scan);
+                let count = if firings_max == 0 { 10_000 } else { u64::from(firings_max) };
+                let expected = histogram(&timeline, (0..count).map(|index| NOW_MS + 1 + index * every_ms));
+                assert_eq!(timeline.buckets.iter().map(|it| it.firings).collect::<Vec<_>>(), expected);
+                assert_eq!(timeline.firings_estimated, is_estimated);
+            }
+        }
+    }
+
+    #[test]
+    fn many_queues_are_counted_once_each_in_several_steps() {
+        let commands = (0..1000).map(|it| it.to_string()).flat_map(|name| [queue(&name), publish(&name, 1000)]);
+        let scan = TimelineScan::new(None, NOW_MS..NOW_MS + HOUR_MS, 10);
+        let (timeline, steps) = run(commands.chain([publish("999", 1000)]), scan);
+        assert!(steps > 1);
+        assert_eq!(timeline.buckets.iter().map(|it| it.messages).sum::<u64>(), 1001);
+        assert_eq!((timeline.queues.len(), &timeline.queues[0]), (QUEUES_MAX, &("999".to_owned(), 2)));
+    }
+}

@@ -378,6 +378,7 @@ mod tests {
         machine.apply(&mut store, 200, vec![Command::Release(Release::default())]).unwrap();
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105);
         let mut machine = Machine::open(&store).unwrap();
+        assert_eq!(machine.oldest_ready_ms(&store, machine.queue("q").unwrap().id, &mut 10).unwrap(), Some(105));
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105, "the time must survive a restart");
         let receive = Receive { queue: "q".into(), messages_max: 2, ..Receive::default() };
         machine.apply(&mut store, 201, vec![Command::Receive(receive)]).unwrap();

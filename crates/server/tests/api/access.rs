@@ -319,7 +319,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Schedules/TriggerSchedule", schedule.clone(), "w"),
         ("Schedules/DescribeSchedule", schedule.clone(), "r"),
         ("Schedules/DeleteSchedule", schedule, "c"),
-        ("Schedules/ListSchedules", list(), "a"),
+        ("Schedules/ListSchedules", list(), ""),
+        ("Inventory/GetTimeline", list(), ""),
         ("Schedules/PreviewSchedule", list(), ""),
         ("Queues/DeleteQueue", v1::DeleteQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "c"),
         ("Cluster/GetClusterStatus", list(), ""),
@@ -433,6 +434,29 @@ async fn permissions_match_the_table() {
         }
     }
     assert_eq!(nobody.refusal("/grpc.health.v1.Health/Check", Vec::new()).await, None, "health checks are public");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_and_totals_omit_the_queues_of_other_users() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_cluster, address) = nodes(directory.path()).await;
+    let (root, team) = (Caller::new(address, "root"), Caller::new(address, "team"));
+    add_user(&root, "team", false, ["", "", "own"]).await;
+    for queue in ["before", "own", "secret"] {
+        let request = v1::DeclareQueueRequest { queue: queue.into(), ..Default::default() };
+        root.call(&path("Queues/DeclareQueue"), request.encode_to_vec()).await.unwrap();
+    }
+
+    let request = v1::ListQueuesRequest { page_size: 1, ..Default::default() }.encode_to_vec();
+    let page = v1::ListQueuesResponse::decode(team.call(&path("Queues/ListQueues"), request).await.unwrap()).unwrap();
+    assert_eq!((&*page.queues[0].name, &*page.next_page_token), ("own", ""));
+    for (caller, is_hidden) in [(&team, true), (&root, false)] {
+        let listed = caller.call(&path("Namespaces/ListNamespaces"), Vec::new()).await.unwrap();
+        let namespace = v1::ListNamespacesResponse::decode(listed).unwrap().namespaces.remove(0);
+        assert_eq!((namespace.usage_hidden, namespace.queues == 0), (is_hidden, is_hidden));
+    }
+    let request = v1::GetTimelineRequest { queue: "secret".into(), ..Default::default() }.encode_to_vec();
+    assert_eq!(team.refusal(&path("Inventory/GetTimeline"), request).await, Some(Code::PermissionDenied));
 }
 
 #[tokio::test(flavor = "multi_thread")]
