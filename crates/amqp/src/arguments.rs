@@ -9,4 +9,5 @@ pub mod exchange;
 pub mod binding;
 pub mod consumer;
 pub mod equivalence;
+pub mod declaration;
 pub mod delayed_retry;

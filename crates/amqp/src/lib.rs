@@ -40,8 +40,9 @@ use prometheus::Registry;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::arguments::declaration::QueueDeclaration;
 pub use self::auth::account::Backend;
-pub use self::auth::vhost::namespace_of;
+pub use self::auth::vhost::{namespace_of, vhost_of};
 pub use self::connection::server_properties::{Identity, ParseIdentityError};
 pub use self::error::{Code, Failure};
 pub use self::listener::{DEFAULT_PORT, listen_on_loopback};

@@ -42,12 +42,16 @@ pub fn signature_value<'a>(signature: &'a str, name: &str) -> Option<&'a str> {
     signature.split(' ').filter_map(|word| word.split_once('=')).find_map(|(of, value)| (of == name).then_some(value))
 }
 
+/// Returns whether a queue has an exclusive owner or was declared as exclusive.
+pub fn is_exclusive(queue: &Queue) -> bool {
+    queue.exclusive_owner() != ExclusiveOwner::Unspecified
+        || signature_value(&queue.declared_with, EXCLUSIVE) == Some("true")
+}
+
 /// Compares a queue declaration with the existing queue. Returns an error if any AMQP flag or argument differs, and
 /// `None` otherwise.
 pub fn queue_mismatch(existing: &Queue, signature: &str, requested: &QueueSettings) -> Option<Failure> {
-    let is_exclusive = existing.exclusive_owner() != ExclusiveOwner::Unspecified
-        || signature_value(&existing.declared_with, EXCLUSIVE) == Some("true");
-    if is_exclusive != (signature_value(signature, EXCLUSIVE) == Some("true")) {
+    if is_exclusive(existing) != (signature_value(signature, EXCLUSIVE) == Some("true")) {
         return Some(locked(&existing.name));
     }
     let names = ["durable", RETRY_TYPE];
@@ -100,7 +104,7 @@ fn name_of<T: PartialEq>(choices: &[(&str, T)], value: &T) -> Option<String> {
 }
 
 /// Converts queue settings back to the equivalent AMQP arguments.
-fn queue_terms(settings: &DeclaredQueueSettings) -> [Term; 15] {
+pub fn queue_terms(settings: &DeclaredQueueSettings) -> [Term; 15] {
     let time = |time_ms: i64| (time_ms > 0).then(|| time_ms.to_string());
     let count = |count: u64| (count > 0).then(|| count.to_string());
     let (letter, backoff) = (settings.dead_letter.as_ref(), settings.backoff);

@@ -11,7 +11,7 @@ use crate::error::Failure;
 
 /// The idle TTL of an exclusive queue. This ensures that the queue is deleted even if the gateway crashes between
 /// declaring it and taking ownership of it.
-const EXCLUSIVE_IDLE_TTL: Duration = Duration::from_secs(180);
+pub const EXCLUSIVE_IDLE_TTL: Duration = Duration::from_secs(180);
 
 /// The values of `x-overflow`.
 pub const OVERFLOWS: [(&str, AmqpOverflow); 3] = [

@@ -25,6 +25,11 @@ pub fn namespace_of(vhost: &str) -> Option<&str> {
     (first.is_ascii_alphanumeric() && name.len() <= NAME_BYTES_MAX && name.bytes().all(is_name_byte)).then_some(name)
 }
 
+/// Returns the canonical virtual host for a namespace: `/` for `default`, and otherwise the namespace's name.
+pub fn vhost_of(namespace: &str) -> &str {
+    if namespace == DEFAULT_NAMESPACE { "/" } else { namespace }
+}
+
 /// Returns the error for a virtual host that does not exist.
 pub fn not_found(vhost: &str) -> Failure {
     Failure::new(Code::NotAllowed, format!("vhost {vhost} not found"))

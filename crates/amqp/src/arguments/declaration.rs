@@ -1,0 +1,58 @@
+//! Reconstructs the AMQP declaration of an existing queue.
+
+use dwell_client::{DeclaredQueueSettings, Queue, QueueType};
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::equivalence::{RETRY_TYPE, is_exclusive, queue_terms, signature_value};
+use super::extensions;
+use super::queue::EXCLUSIVE_IDLE_TTL;
+
+/// The flags and arguments of a queue, without its policies. It serializes as in RabbitMQ's management API.
+#[derive(Debug, Clone, Serialize)]
+pub struct QueueDeclaration {
+    r#type: &'static str,
+    durable: bool,
+    auto_delete: bool,
+    exclusive: bool,
+    arguments: Map<String, Value>,
+}
+
+impl From<&Queue> for QueueDeclaration {
+    fn from(queue: &Queue) -> QueueDeclaration {
+        let defaults = DeclaredQueueSettings::default();
+        let settings = queue.own_settings.as_ref().or(queue.settings.as_ref()).unwrap_or(&defaults);
+        let is_quorum = signature_value(&queue.declared_with, "x-queue-type") == Some("quorum")
+            || settings.amqp.is_some_and(|amqp| amqp.queue_type() == QueueType::Quorum);
+        let r#type = if is_quorum { "quorum" } else { "classic" };
+        let mut arguments = arguments(queue, settings);
+        arguments.insert("x-queue-type".to_owned(), r#type.into());
+        QueueDeclaration {
+            r#type,
+            durable: signature_value(&queue.declared_with, "durable") != Some("false"),
+            auto_delete: settings.auto_delete,
+            exclusive: is_exclusive(queue),
+            arguments,
+        }
+    }
+}
+
+fn arguments(queue: &Queue, settings: &DeclaredQueueSettings) -> Map<String, Value> {
+    let retry_type = signature_value(&queue.declared_with, RETRY_TYPE);
+    let has_implied_expiry = is_exclusive(queue) && settings.idle_ttl_ms as u128 == EXCLUSIVE_IDLE_TTL.as_millis();
+    let terms = queue_terms(settings).into_iter().chain(extensions::terms(settings));
+    let typed = terms.chain([(RETRY_TYPE, retry_type.map(str::to_owned))]).filter_map(|(name, text)| {
+        let value: Value = match name {
+            "auto_delete" => return None,
+            "x-expires" if has_implied_expiry => return None,
+            "x-delayed-retry-min" | "x-delayed-retry-max" if retry_type.is_none() => return None,
+            "x-delivery-limit" if text.is_none() && settings.amqp?.unlimited_deliveries => (-1).into(),
+            "x-max-priority" if text.is_none() && !settings.amqp?.ignores_priority => u8::MAX.into(),
+            // These are strings even if they look like numbers.
+            "x-dead-letter-exchange" | "x-dead-letter-routing-key" => text?.into(),
+            _ => text.map(|text| text.parse().unwrap_or(Value::String(text)))?,
+        };
+        Some((name.to_owned(), value))
+    });
+    typed.collect()
+}
