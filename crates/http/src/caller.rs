@@ -100,12 +100,12 @@ impl Caller {
     }
 
     /// Returns all queues that the user may list, in name order. Only one page is held in memory.
-    pub fn queues(&self) -> impl Stream<Item = Result<v1::Queue>> + Send + Unpin + '_ {
-        let pages = stream::try_unfold(Some(String::new()), move |token| async move {
+    pub fn queues(&self) -> impl Stream<Item = Result<v1::Queue>> + Send + Unpin + use<> {
+        let pages = stream::try_unfold((self.clone(), Some(String::new())), |(caller, token)| async move {
             let Some(page_token) = token else { return Ok::<_, Problem>(None) };
             let request = v1::ListQueuesRequest { page_size: SCAN_PAGE_SIZE, page_token, ..Default::default() };
-            let page = self.read(request).await?;
-            Ok(Some((stream::iter(page.queues.into_iter().map(Ok)), present(page.next_page_token))))
+            let page = caller.read(request).await?;
+            Ok(Some((stream::iter(page.queues.into_iter().map(Ok)), (caller, present(page.next_page_token)))))
         });
         Box::pin(pages.try_flatten())
     }

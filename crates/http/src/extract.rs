@@ -61,7 +61,11 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
 
 pub fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T> {
     let deserializer = serde_html_form::Deserializer::from_bytes(uri.query().unwrap_or_default().as_bytes());
-    serde_path_to_error::deserialize(deserializer).map_err(|error| Problem::invalid(format!("invalid query: {error}")))
+    serde_path_to_error::deserialize(deserializer).map_err(|error| {
+        // The `+` of a UTC offset is decoded as a space.
+        let hint = if uri.query().is_some_and(|it| it.contains('+')) { "; write a plus sign as `%2B`" } else { "" };
+        Problem::invalid(format!("invalid query: {error}{hint}"))
+    })
 }
 
 /// A JSON request body that has been received but not parsed.

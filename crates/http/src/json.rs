@@ -3,12 +3,21 @@
 mod bounded;
 mod time;
 
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
 pub use self::bounded::{Headers, list};
 pub use self::time::{Duration, Timestamp};
 
 /// Returns `None` for zero and for the empty string, which protobuf uses for absent values.
 pub fn present<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
+}
+
+/// Deserializes a value, and reports `hint` if it has the wrong JSON type.
+pub fn with_type_hint<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D, hint: &str) -> Result<T, D::Error> {
+    T::deserialize(input)
+        .map_err(|error| if error.to_string().starts_with("invalid type") { D::Error::custom(hint) } else { error })
 }
 
 /// Defines a JSON enum with the name and variants of a `dwell.v1` enum, except for `Unspecified`. The conversion is

@@ -14,6 +14,7 @@ mod sessions;
 mod rates;
 mod state;
 mod caller;
+mod node_status;
 mod extract;
 mod browser_policy;
 mod authentication;

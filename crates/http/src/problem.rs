@@ -1,5 +1,7 @@
 //! Errors, as RFC 9457 problem details.
 
+mod field_names;
+
 use axum::response::{IntoResponse, Response};
 use dwell_proto::metadata;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -106,12 +108,14 @@ impl Problem {
 impl From<Status> for Problem {
     fn from(status: Status) -> Problem {
         let code = match status.code() {
-            Code::InvalidArgument => return Problem::invalid(with_json_names(status.message())),
+            Code::InvalidArgument => return Problem::invalid(field_names::in_validation_error(status.message())),
             Code::OutOfRange => ErrorCode::TooLarge,
             Code::Unauthenticated => ErrorCode::Unauthenticated,
             Code::PermissionDenied => ErrorCode::PermissionDenied,
             Code::NotFound => ErrorCode::NotFound,
-            Code::AlreadyExists => ErrorCode::AlreadyExists,
+            Code::AlreadyExists => {
+                return Problem::new(ErrorCode::AlreadyExists, field_names::in_conflict(status.message()));
+            }
             Code::FailedPrecondition | Code::Aborted => ErrorCode::FailedPrecondition,
             Code::ResourceExhausted => ErrorCode::ResourceExhausted,
             Code::Unimplemented => {
@@ -137,21 +141,4 @@ impl IntoResponse for Problem {
         response.extensions_mut().insert(self);
         response
     }
-}
-
-/// Replaces the protobuf field path at the start of a validation error with the name of the JSON field.
-fn with_json_names(message: &str) -> String {
-    let Some((path, rest)) = message.strip_prefix('`').and_then(|it| it.split_once('`')) else {
-        return message.to_owned();
-    };
-    let segments = path.split('.').filter_map(|segment| match segment {
-        "definition" | "settings" | "selection" | "count_only" | "target" | "time" | "timing" | "message" => None,
-        "deliver_at_ms" => Some("due_at"),
-        "expire_at_ms" => Some("expires_at"),
-        "message_id" => Some("id"),
-        name => Some(name.strip_suffix("_ms").unwrap_or(name)),
-    });
-    let name = Some(segments.collect::<Vec<_>>().join(".")).filter(|name| !name.is_empty());
-    let rest = rest.split_once(", in Unix milliseconds").map_or(rest, |(limit, _)| limit);
-    format!("`{}`{rest}", name.as_deref().unwrap_or(path))
 }

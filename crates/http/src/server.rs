@@ -25,7 +25,7 @@ use crate::state::{App, Options};
 use crate::{browser_policy, console, management, v1};
 
 /// The default port of the HTTP API and the web console.
-pub const DEFAULT_PORT: u16 = 7603;
+pub const DEFAULT_PORT: u16 = 7604;
 /// The time that a connection may wait for the headers of its next request. It exceeds the 60 seconds for which common
 /// proxies reuse an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -56,7 +56,7 @@ impl Server {
         backend: Arc<dyn Backend>,
         shutdown: CancellationToken,
     ) -> BoxFuture<'static, ()> {
-        let routes = self.routes(backend);
+        let routes = self.routes(backend, shutdown.clone());
         let accept = async move {
             let mut connections = JoinSet::new();
             loop {
@@ -74,9 +74,14 @@ impl Server {
         accept.boxed()
     }
 
-    fn routes(self, backend: Arc<dyn Backend>) -> Router {
-        let app =
-            Arc::new(App { options: self.options, backend, sessions: self.sessions, rates: RateTracker::default() });
+    fn routes(self, backend: Arc<dyn Backend>, shutdown: CancellationToken) -> Router {
+        let app = Arc::new(App {
+            options: self.options,
+            backend,
+            sessions: self.sessions,
+            rates: RateTracker::default(),
+            shutdown,
+        });
         Router::new()
             .merge(v1::routes(&app))
             .merge(management::routes(&app))

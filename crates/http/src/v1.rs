@@ -29,6 +29,7 @@ use axum::middleware::{from_fn_with_state, map_request};
 use axum::routing::{any, get};
 use http::header::CONTENT_TYPE;
 use http::{Method, Uri};
+use http_body::Body as _;
 use utoipa_axum::router::OpenApiRouter;
 
 use self::openapi::{BASE_PATH, Document};
@@ -64,13 +65,15 @@ fn cluster_wide() -> OpenApiRouter<AppState> {
 pub fn routes(app: &AppState) -> Router<AppState> {
     let routes = Router::from(namespaced().merge(cluster_wide()))
         .route_layer(map_request(apply_query))
+        .route_layer(map_request(reject_mistakes))
         .route_layer(from_fn_with_state(app.clone(), authentication::require))
         .merge(session::login_route())
         .route("/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], DOCUMENT.text())))
         .route("/", any(not_found))
         .route("/{*path}", any(not_found))
         .method_not_allowed_fallback(method_not_allowed);
-    Router::new().nest(BASE_PATH, routes)
+    // A nested router does not match its prefix with a trailing slash.
+    Router::new().nest(BASE_PATH, routes).route(&format!("{BASE_PATH}/"), any(|| not_found(Uri::from_static("/"))))
 }
 
 /// Selects the namespace, and rejects unknown query parameters. Ignoring a misspelled `namespace` or `if_empty` could
@@ -88,6 +91,18 @@ async fn apply_query(route: MatchedPath, caller: Caller, mut request: Request) -
     }
     if let Some(namespace) = namespace {
         request.extensions_mut().insert(caller.in_namespace(&namespace)?);
+    }
+    Ok(request)
+}
+
+/// Rejects requests that would otherwise succeed with an unintended effect.
+async fn reject_mistakes(request: Request) -> Result<Request> {
+    // To the broker, an empty name means the default exchange or all exchanges.
+    if request.uri().path().contains("//") {
+        return Err(Problem::invalid("a name in the path is empty"));
+    }
+    if request.method() == Method::DELETE && !request.body().is_end_stream() {
+        return Err(Problem::invalid("a DELETE request must not have a body; put its options in the query string"));
     }
     Ok(request)
 }

@@ -33,6 +33,9 @@ pub struct NodeArguments {
     /// Address to serve HTTP metrics and health checks on
     #[arg(long, value_name = "IP:PORT")]
     http_address: Option<SocketAddr>,
+    /// Address to serve the web console and the HTTP API on [default: 127.0.0.1:7604, if it is free]
+    #[arg(long, value_name = "IP:PORT")]
+    api_address: Option<SocketAddr>,
     /// Allow listening on non-loopback addresses without TLS (trusted networks only)
     #[arg(long)]
     allow_insecure: bool,
@@ -49,6 +52,7 @@ impl NodeArguments {
             amqp_address: self.amqp_address,
             peer_address: self.peer_address,
             http_address: self.http_address,
+            api_address: self.api_address,
             allow_insecure: self.allow_insecure.then_some(true),
             ..ConfigOverrides::default()
         };

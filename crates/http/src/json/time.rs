@@ -1,6 +1,7 @@
 //! Timestamps and durations. Both hold milliseconds, and round finer input up so that no message is due early.
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 /// A time in RFC 3339 format, with a UTC offset. Responses use UTC.
@@ -39,8 +40,8 @@ impl From<Timestamp> for String {
 
 /// A duration such as `250ms`, `1h30m`, `7d` or `PT1H30M`. Responses use an integer followed by one of the units `d`,
 /// `h`, `m`, `s` and `ms`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(into = "String")]
 #[schema(value_type = String, example = "10m")]
 pub struct Duration(pub i64);
 
@@ -52,6 +53,13 @@ impl Duration {
 
     pub fn ms(self) -> i64 {
         self.0
+    }
+}
+
+impl<'de> Deserialize<'de> for Duration {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        let text: String = super::with_type_hint(deserializer, "must be a string with a unit, such as `30s` or `15m`")?;
+        text.try_into().map_err(D::Error::custom)
     }
 }
 

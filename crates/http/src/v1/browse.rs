@@ -1,5 +1,7 @@
 //! Reading messages and their history without leasing them.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use dwell_proto::v1;
@@ -64,10 +66,6 @@ async fn list_messages(
         }
         return find_by_id(&caller, queue, id, search.bodies, paging).await.map(Json);
     }
-    let parse_header = |text: &String| match text.split_once('=') {
-        Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
-        None => Err(Problem::invalid(format!("`header` must have the form NAME=VALUE (got `{text}`)"))),
-    };
     let request = v1::BrowseMessagesRequest {
         queue,
         state: search.state.unwrap_or(MessageState::Scheduled).to_proto(),
@@ -75,7 +73,7 @@ async fn list_messages(
         page_token: BASE64_URL_SAFE_NO_PAD.decode(paging.page_token).map_err(invalid_page_token)?.into(),
         with_bodies: search.bodies,
         filter: Some(v1::Filter {
-            headers: search.header.iter().map(parse_header).collect::<Result<_>>()?,
+            headers: parse_headers(&search.header)?,
             due_from_ms: search.due_from.map(Timestamp::ms),
             due_before_ms: search.due_before.map(Timestamp::ms),
             ..Default::default()
@@ -85,6 +83,19 @@ async fn list_messages(
     let page = caller.read(request).await?;
     let next_page_token = present(BASE64_URL_SAFE_NO_PAD.encode(page.next_page_token));
     Ok(Json(MessagePage { messages: convert_all(page.messages), next_page_token }))
+}
+
+fn parse_headers(conditions: &[String]) -> Result<BTreeMap<String, String>> {
+    let mut headers = BTreeMap::new();
+    for text in conditions {
+        let Some((name, value)) = text.split_once('=') else {
+            return Err(Problem::invalid(format!("`header` must have the form NAME=VALUE (got `{text}`)")));
+        };
+        if headers.insert(name.to_owned(), value.to_owned()).is_some_and(|other| other != value) {
+            return Err(Problem::invalid(format!("`header` must not require two values for `{name}`")));
+        }
+    }
+    Ok(headers)
 }
 
 async fn find_by_id(

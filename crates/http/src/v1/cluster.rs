@@ -1,8 +1,7 @@
 //! The health of the cluster and its nodes.
 
+use dwell_proto::v1;
 use dwell_proto::v1::clock_status::Mode;
-use dwell_proto::{metadata, v1};
-use futures::future::join_all;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -11,11 +10,9 @@ use utoipa_axum::routes;
 use crate::caller::Caller;
 use crate::extract::Json;
 use crate::json::{Timestamp, present};
+use crate::node_status::{Report, member_reports};
 use crate::problem::Result;
 use crate::state::AppState;
-
-/// The time after which a node is reported as unreachable.
-const NODE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default().routes(routes!(get_cluster))
@@ -79,7 +76,7 @@ struct NodeStorage {
 #[utoipa::path(get, path = "/cluster", tag = "Cluster", responses((status = 200, body = Cluster)))]
 async fn get_cluster(caller: Caller) -> Result<Json<Cluster>> {
     let own = caller.call(v1::GetClusterStatusRequest {}).await?;
-    let reports = join_all(own.members.iter().map(|member| status_of(&caller, &own, member))).await;
+    let reports = member_reports(&caller, &own).await;
     let (mut nodes, mut warnings) = (Vec::new(), Vec::new());
     for (member, report) in own.members.iter().zip(&reports) {
         let is_administrator = caller.account.is_administrator();
@@ -112,16 +109,6 @@ async fn get_cluster(caller: Caller) -> Result<Json<Cluster>> {
         tzdb_version: present(own.tzdb_version),
         nodes,
     }))
-}
-
-type Report = v1::GetClusterStatusResponse;
-
-async fn status_of(caller: &Caller, own: &Report, member: &v1::Member) -> Option<Report> {
-    if member.node_id == own.node_id {
-        return Some(own.clone());
-    }
-    let relay = caller.with(metadata::NODE, &member.client_address)?;
-    tokio::time::timeout(NODE_TIMEOUT, relay.call(v1::GetClusterStatusRequest {})).await.ok()?.ok()
 }
 
 fn describe_node(own: &Report, member: &v1::Member, report: Option<&Report>, is_administrator: bool) -> Node {

@@ -29,12 +29,12 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<IdempotencyKey> {
         match parts.headers.get("idempotency-key").map(|key| key.to_str()) {
             None => Ok(IdempotencyKey { key: None }),
-            Some(Ok(key)) if (1..=KEY_BYTES_MAX).contains(&key.len()) => {
+            Some(Ok(key)) if (1..=KEY_BYTES_MAX).contains(&key.len()) && !key.contains('\t') => {
                 Ok(IdempotencyKey { key: Some(key.to_owned()) })
             }
-            Some(_) => {
-                Err(Problem::invalid(format!("`Idempotency-Key` must be 1 to {KEY_BYTES_MAX} ASCII characters")))
-            }
+            Some(_) => Err(Problem::invalid(format!(
+                "`Idempotency-Key` must be 1 to {KEY_BYTES_MAX} printable ASCII characters"
+            ))),
         }
     }
 }
@@ -48,12 +48,21 @@ impl IdempotencyKey {
     ) -> Result<O::Response> {
         let Some(key) = self.key else { return caller.write(build(None)).await };
         let producer = v1::ProducerSequence { producer_id: format!("http:{key}"), sequence: 1, close_on_error: false };
-        caller.write_idempotent(build(Some(producer))).await.map_err(|problem| {
-            if problem.code != ErrorCode::FailedPrecondition || !problem.detail.starts_with("producer ") {
-                return problem;
-            }
+        caller.write_idempotent(build(Some(producer))).await.map_err(|problem| explain(problem, &key))
+    }
+}
+
+/// Adds the role of the idempotency key to an error.
+fn explain(problem: Problem, key: &str) -> Problem {
+    match problem.code {
+        ErrorCode::FailedPrecondition if problem.detail.starts_with("producer ") => {
             let detail = format!("the idempotency key `{key}` was already used for a different request; use a new key");
             Problem::new(ErrorCode::IdempotencyKeyReused, detail)
-        })
+        }
+        // The error is stored with the key, so a retry would report it even after the queue has been created.
+        ErrorCode::NotFound => {
+            Problem::new(problem.code, format!("{}; once it exists, retry with a new idempotency key", problem.detail))
+        }
+        _ => problem,
     }
 }

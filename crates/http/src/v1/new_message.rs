@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::message::Encoding;
-use crate::json::{Duration, Headers, ProtoEnum as _, Timestamp, present, proto_enum};
+use crate::json::{Duration, Headers, ProtoEnum as _, Timestamp, present, proto_enum, with_type_hint};
 use crate::problem::{Problem, Result};
 
 proto_enum! {
@@ -27,6 +27,7 @@ pub struct NewMessage {
     /// The routing key, if the destination is an exchange.
     routing_key: Option<String>,
     /// The body, as text or in Base64.
+    #[serde(default, deserialize_with = "text_body")]
     body: Option<String>,
     encoding: Option<Encoding>,
     /// Any JSON value to use as the body, instead of `body`. It is stored as written, and `content_type` defaults to
@@ -61,6 +62,10 @@ pub struct NewMessage {
     max_wait: Option<Duration>,
 }
 
+fn text_body<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    with_type_hint(deserializer, "must be a string; to publish any other JSON value, use `json` instead")
+}
+
 /// Keeps `null` as a value, which `Option` would treat as a missing field.
 fn raw_json<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(deserializer).map(Some)
@@ -71,6 +76,10 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
 
     fn try_from(new: NewMessage) -> Result<v1::PublishMessage> {
         let (exchange, routing_key) = match (new.queue, new.exchange, new.routing_key) {
+            (Some(name), ..) | (_, Some(name), _) if name.is_empty() => {
+                return Err(Problem::invalid("the name of the `queue` or `exchange` must not be empty"));
+            }
+            (Some(_), None, Some(_)) => return Err(Problem::invalid("`routing_key` applies only to an exchange")),
             (Some(queue), None, None) => (String::new(), queue),
             (None, Some(exchange), routing_key) => (exchange, routing_key.unwrap_or_default()),
             _ => return Err(Problem::invalid("set either `queue`, or `exchange` with an optional `routing_key`")),

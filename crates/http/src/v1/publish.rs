@@ -87,7 +87,7 @@ async fn publish(
     key: IdempotencyKey,
     request: Request,
 ) -> Result<(StatusCode, Json<Published>)> {
-    only(send(&app, &caller, key, request, |message| addressed(message, Some(queue), None)).await?)
+    only(send(&app, &caller, key, request, |message| addressed(message, Some(queue), None)).await)
 }
 
 /// Publish a message to an exchange
@@ -107,7 +107,7 @@ async fn publish_to_exchange(
     key: IdempotencyKey,
     request: Request,
 ) -> Result<(StatusCode, Json<Published>)> {
-    only(send(&app, &caller, key, request, |message| addressed(message, None, Some(exchange))).await?)
+    only(send(&app, &caller, key, request, |message| addressed(message, None, Some(exchange))).await)
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -173,14 +173,19 @@ fn addressed(
 }
 
 /// Converts the result of a single message, so that a successful status always means that it is stored.
-fn only(mut results: Vec<Published>) -> Result<(StatusCode, Json<Published>)> {
+fn only(results: Result<Vec<Published>>) -> Result<(StatusCode, Json<Published>)> {
+    let mut results = results.map_err(|problem| match problem.detail.strip_prefix("`messages[0].") {
+        Some(rest) => Problem::new(problem.code, format!("`{rest}")),
+        None => problem,
+    })?;
     let published = results.pop().ok_or_else(|| Problem::outcome_unknown("the broker returned no result"))?;
     match published.outcome {
         Some(PublishOutcome::Stored) if !published.duplicate => Ok((StatusCode::CREATED, Json(published))),
         Some(PublishOutcome::Stored | PublishOutcome::Duplicate) => Ok((StatusCode::OK, Json(published))),
-        Some(PublishOutcome::Unroutable) => {
-            Err(Problem::new(ErrorCode::Unroutable, "the message matches no queue; check the exchange's bindings"))
-        }
+        Some(PublishOutcome::Unroutable) => Err(Problem::new(
+            ErrorCode::Unroutable,
+            "the message matches no queue; check the exchange's bindings, then retry with a new idempotency key",
+        )),
         Some(PublishOutcome::Rejected) => Err(Problem::new(
             ErrorCode::QueueFull,
             "a destination queue is full; retry later with a new idempotency key",

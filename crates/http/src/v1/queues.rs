@@ -163,14 +163,39 @@ async fn declare_queue(caller: Caller, Path(queue): Path<String>, Json(body): Js
     responses((status = 200, body = Declared))
 )]
 async fn update_queue(caller: Caller, Path(queue): Path<String>, body: JsonBody) -> Result<Declared> {
-    let settings = Some(body.parse::<QueueSettings>()?.into());
-    let names: BTreeMap<String, IgnoredAny> = body.parse()?;
+    let settings = body.parse::<QueueSettings>()?.into();
+    let mut names: BTreeMap<String, IgnoredAny> = body.parse()?;
     if names.is_empty() {
         return Err(Problem::invalid("the body must contain at least one setting"));
     }
+    omit_unchanged_immutables(&caller, &queue, &settings, &mut names).await?;
     let fields = names.into_keys().map(super::queue_settings::proto_field).collect();
-    let request = v1::UpdateQueueRequest { queue, settings, fields, ..Default::default() };
+    let request = v1::UpdateQueueRequest { queue, settings: Some(settings), fields, ..Default::default() };
     Ok(Declared { created: false, warnings: caller.write_idempotent(request).await?.warnings })
+}
+
+/// Lets a client send back the settings that it has read. The broker rejects any update that names an immutable one.
+async fn omit_unchanged_immutables(
+    caller: &Caller,
+    queue: &str,
+    new: &v1::QueueSettings,
+    names: &mut BTreeMap<String, IgnoredAny>,
+) -> Result<()> {
+    const PRIORITY_MAX: &str = "priority_max";
+    const SINGLE_ACTIVE_CONSUMER: &str = "single_active_consumer";
+    let immutables =
+        names.keys().filter(|name| [PRIORITY_MAX, SINGLE_ACTIVE_CONSUMER].contains(&name.as_str())).count();
+    if immutables == 0 || immutables == names.len() {
+        return Ok(());
+    }
+    let found = caller.read(v1::DescribeQueueRequest { queue: queue.to_owned(), ..Default::default() }).await?;
+    let old = found.queue.and_then(|queue| queue.settings).unwrap_or_default();
+    names.retain(|name, _| match name.as_str() {
+        PRIORITY_MAX => new.priority_max != old.priority_max,
+        SINGLE_ACTIVE_CONSUMER => new.single_active_consumer != old.single_active_consumer,
+        _ => true,
+    });
+    Ok(())
 }
 
 #[derive(Default, Deserialize, IntoParams)]

@@ -24,7 +24,7 @@ proto_enum! {
     Overlap { Allow, Skip }
 }
 
-/// A message and the times at which to publish it. Set one of `cron`, `every`, `every_days`, `every_months` and `dates`.
+/// A message and when to publish it. Set one of `cron`, `every`, `every_days`, `every_months` and `dates`.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"cron": "0 9 * * MON-FRI", "time_zone": "Europe/Vienna", "message": {"queue": "reports"}}))]
@@ -75,6 +75,9 @@ impl ScheduleDefinition {
             }
             (None, Some(every), (None, None), None) => {
                 Recurrence::Interval(v1::Interval { every_ms: every.ms(), anchor_ms: anchor_ms() })
+            }
+            (_, _, (Some(0), _) | (_, Some(0)), _) => {
+                return Err(Problem::invalid("`every_days` or `every_months` must be at least 1"));
             }
             (None, None, (days, months), None) if days.xor(months).is_some() => {
                 let (days, months) = (days.unwrap_or_default(), months.unwrap_or_default());

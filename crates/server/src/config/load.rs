@@ -36,6 +36,9 @@ pub struct ConfigOverrides {
     /// See [`Config::http_address`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_address: Option<SocketAddr>,
+    /// See [`Config::api_address`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_address: Option<SocketAddr>,
     /// See [`Config::members`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<Member>>,

@@ -89,10 +89,10 @@ settings! {
     http_address: SocketAddr = ([127, 0, 0, 1], 7602).into();
     /// Whether to serve the HTTP API and the web console. See docs/reference/http-api.md.
     api_enabled: bool = true;
-    /// The address to listen on for the HTTP API and the web console. If unset, the node listens on 127.0.0.1:7603, or
+    /// The address to listen on for the HTTP API and the web console. If unset, the node listens on 127.0.0.1:7604, or
     /// logs a warning and runs without them if that port is in use. This port uses the same TLS settings as
     /// `client_address`. A non-loopback address requires TLS and `authentication`, even with `allow_insecure`.
-    api_address: Option<SocketAddr> = None, example = r#""127.0.0.1:7603""#;
+    api_address: Option<SocketAddr> = None, example = r#""127.0.0.1:7604""#;
     /// The host names that the HTTP API accepts in the `Host` header, in addition to `localhost` and IP addresses. If
     /// the list is empty, a node with TLS and `authentication` accepts any name.
     api_allowed_hosts: Vec<String> = Vec::new(), example = r#"["dwell.example.com"]"#;

@@ -34,7 +34,7 @@ const CLOCK_WARNING_US: i64 = 500_000;
 
 /// The response at `/`, for people who are looking for the console.
 const INDEX: &str = "This port serves /metrics, /healthz and /readyz.\n\
-    The web console and the HTTP API listen on `api_address`, port 7603 by default.\n";
+    The web console and the HTTP API listen on `api_address`, port 7604 by default.\n";
 
 /// The response of `/readyz` on a node that is no longer a member.
 const REMOVED: &str = "this node was removed from the cluster; stop it, and never reuse its ID\n";

@@ -88,6 +88,7 @@ pub fn start(configure: impl Fn(Config) -> Config) -> (Cluster, Vec<SocketAddr>)
             election_timeout_ms_min: 10_000,
             election_timeout_ms_max: 11_000,
             amqp_enabled: false,
+            api_enabled: false,
             ..Config::default()
         };
         let config = configure(config);
