@@ -53,7 +53,7 @@ def server(command, port, directory, environment=None):
 
 @contextmanager
 def dwell(binary):
-    ports = dict(zip(["amqp", "client", "http", "peer"], free_ports(4), strict=True))
+    ports = dict(zip(["amqp", "api", "client", "http", "peer"], free_ports(5), strict=True))
     addresses = [f"--{name}-address=127.0.0.1:{port}" for name, port in ports.items()]
     with (
         data_directory() as directory,

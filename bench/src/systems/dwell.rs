@@ -114,6 +114,7 @@ impl System for Dwell {
         }
         // Allow insecure listeners, because the nodes in the network partition workload use non-loopback addresses.
         command.env("DWELL_ALLOW_INSECURE", "true");
+        command.env("DWELL_API_ENABLED", "false");
         command.arg("server").args(["--node-id", &(node + 1).to_string()]);
         command.arg("--data-dir").arg(self.directory.join(format!("node-{}", node + 1)));
         command.args(["--client-address", &addresses.client, "--peer-address", &addresses.peer]);

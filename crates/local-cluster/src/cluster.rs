@@ -10,7 +10,7 @@ use crate::error::{LocalClusterError, file_error};
 use crate::manifest::Manifest;
 use crate::node::LocalNode;
 use crate::options::LocalClusterOptions;
-use crate::ports::{self, NodePorts};
+use crate::ports::NodePorts;
 
 /// The interval between checks while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -69,11 +69,8 @@ impl LocalCluster {
     /// The node is not saved in the manifest, so reopening the directory restores only the original nodes.
     pub fn add_node(&mut self) -> Result<u64, LocalClusterError> {
         let id = self.last_id + 1;
-        let [client, peer, http, amqp] = ports::free_ports(4)?[..] else {
-            return Err(LocalClusterError::NoFreePorts { wanted: 4 });
-        };
         let directory = self.directory.join(format!("node-{id}"));
-        let ports = NodePorts { client, peer, http, amqp };
+        let ports = NodePorts::free()?;
         let options = &self.options;
         let environment = options.environment_for(id, &ports);
         self.nodes.push(LocalNode::new(id, &[], ports, &options.binary, directory, &environment));

@@ -32,7 +32,7 @@ impl Manifest {
             manifest.write(&path)?;
             return Ok(manifest);
         }
-        let manifest = Self::read(&path)?;
+        let mut manifest = Self::read(&path)?;
         if manifest.nodes.len() != options.nodes {
             return Err(LocalClusterError::SizeMismatch {
                 directory: options.directory.clone(),
@@ -46,7 +46,22 @@ impl Manifest {
             let directory = options.directory.clone();
             return Err(LocalClusterError::PortMismatch { directory, found: manifest.nodes[0].client, wanted });
         }
+        if options.api && manifest.nodes.iter().any(|node| node.api == 0) {
+            manifest.add_api_ports()?;
+            manifest.write(&path)?;
+        }
         Ok(manifest)
+    }
+
+    /// Assigns the API ports that are missing from a manifest of an earlier version. No other port changes.
+    fn add_api_ports(&mut self) -> Result<(), LocalClusterError> {
+        // The nodes are stopped, so their ports appear to be free.
+        let assigned: Vec<u16> = self.nodes.iter().flat_map(NodePorts::all).collect();
+        let candidates = ports::free_ports(assigned.len())?.into_iter().filter(|port| !assigned.contains(port));
+        for (node, port) in self.nodes.iter_mut().filter(|node| node.api == 0).zip(candidates) {
+            node.api = port;
+        }
+        Ok(())
     }
 
     fn read(path: &Path) -> Result<Self, LocalClusterError> {
@@ -87,9 +102,7 @@ fn choose_ports(options: &LocalClusterOptions) -> Result<Vec<NodePorts>, LocalCl
             };
         }
     }
-    let ports = ports::free_ports(options.nodes * 4)?;
-    let ports = ports.chunks_exact(4);
-    Ok(ports.map(|ports| NodePorts { client: ports[0], peer: ports[1], http: ports[2], amqp: ports[3] }).collect())
+    (0..options.nodes).map(|_| NodePorts::free()).collect()
 }
 
 /// Assigns consecutive ports to the nodes, starting at port `first`.
@@ -101,16 +114,13 @@ fn consecutive_ports(first: u16, nodes: usize) -> Result<Vec<NodePorts>, LocalCl
     let stride = usize::from(PORT_STRIDE);
     let ports = |node: usize| -> Result<NodePorts, LocalClusterError> {
         let port = |place| port(node * stride + place);
-        Ok(NodePorts { client: port(0)?, peer: port(1)?, http: port(2)?, amqp: port(3)? })
+        Ok(NodePorts { client: port(0)?, peer: port(1)?, http: port(2)?, amqp: port(3)?, api: port(4)? })
     };
     (0..nodes).map(ports).collect()
 }
 
 fn first_port_in_use(nodes: &[NodePorts]) -> Option<u16> {
-    nodes
-        .iter()
-        .flat_map(|ports| [ports.client, ports.peer, ports.http, ports.amqp])
-        .find(|port| !ports::is_free(*port))
+    nodes.iter().flat_map(NodePorts::all).find(|port| !ports::is_free(*port))
 }
 
 #[cfg(test)]
@@ -128,6 +138,17 @@ mod tests {
         let second = Manifest::load_or_create(&options(directory.path(), 3)).unwrap();
         assert_eq!(first.nodes.len(), 3);
         assert_eq!(first, second);
+    }
+
+    #[test]
+    fn an_older_manifest_gains_an_api_port_and_keeps_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = r#"{"version": 1, "nodes": [{"client": 1, "peer": 2, "http": 3, "amqp": 4}]}"#;
+        std::fs::write(directory.path().join(FILE_NAME), text).unwrap();
+        let options = LocalClusterOptions { api: true, ..options(directory.path(), 1) };
+        let manifest = Manifest::load_or_create(&options).unwrap();
+        assert!(matches!(manifest.nodes[0], NodePorts { client: 1, peer: 2, http: 3, amqp: 4, api: 5.. }));
+        assert_eq!(Manifest::load_or_create(&options).unwrap(), manifest);
     }
 
     #[test]
@@ -168,7 +189,10 @@ mod tests {
         let first = free_first_port();
         let options = LocalClusterOptions { first_port: FirstPort::Preferred(first), ..options(directory.path(), 2) };
         let nodes = Manifest::load_or_create(&options).unwrap().nodes;
-        assert_eq!(nodes[0], NodePorts { client: first, peer: first + 1, http: first + 2, amqp: first + 3 });
+        assert_eq!(
+            nodes[0],
+            NodePorts { client: first, peer: first + 1, http: first + 2, amqp: first + 3, api: first + 4 }
+        );
         assert_eq!(nodes[1].client, first + PORT_STRIDE);
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let in_use = listener.local_addr().unwrap().port();

@@ -104,6 +104,12 @@ impl LocalNode {
         address(self.ports.amqp)
     }
 
+    /// Returns the `host:port` of the HTTP API and the web console. The node listens on it only if
+    /// [`LocalClusterOptions::api`](crate::LocalClusterOptions::api) is set.
+    pub fn api_address(&self) -> String {
+        address(self.ports.api)
+    }
+
     /// Returns the `host:port` of the metrics and health endpoints.
     pub fn http_address(&self) -> String {
         address(self.ports.http)
@@ -338,7 +344,7 @@ mod tests {
 
     /// Returns a node that runs a shell script instead of a server, which is enough to test process control.
     fn node_running(directory: &Path, script: &str) -> LocalNode {
-        let ports = NodePorts { client: 1, peer: 2, http: 3, amqp: 4 };
+        let ports = NodePorts { client: 1, peer: 2, http: 3, api: 4, amqp: 5 };
         let mut node = LocalNode::new(1, &[ports], ports, Path::new("/bin/sh"), directory.join("node-1"), &[]);
         node.arguments = vec!["-c".into(), script.into()];
         node
@@ -415,7 +421,7 @@ mod tests {
     #[test]
     fn the_command_line_names_every_member() {
         let members =
-            [1, 11].map(|first| NodePorts { client: first, peer: first + 1, http: first + 2, amqp: first + 3 });
+            [1, 11].map(|first| NodePorts { client: first, peer: first + 1, http: first + 2, api: 0, amqp: 0 });
         let node = LocalNode::new(2, &members, members[1], Path::new("dwell"), "/tmp/node-2".into(), &[]);
         let line: Vec<_> = node.arguments.iter().map(|argument| argument.to_string_lossy()).collect();
         let expected = "server --node-id 2 --data-dir /tmp/node-2/data --client-address 127.0.0.1:11 \
@@ -426,7 +432,7 @@ mod tests {
 
     #[test]
     fn a_node_without_members_joins() {
-        let ports = NodePorts { client: 1, peer: 2, http: 3, amqp: 4 };
+        let ports = NodePorts { client: 1, peer: 2, http: 3, api: 4, amqp: 5 };
         let node = LocalNode::new(4, &[], ports, Path::new("dwell"), "/tmp/node-4".into(), &[]);
         assert_eq!(node.arguments.last(), Some(&"--join".into()));
     }

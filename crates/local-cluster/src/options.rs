@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::ports::NodePorts;
 
-/// The cluster's base port, which is the client port of node 1. The next three ports are that node's peer, HTTP and
-/// AMQP ports. Each subsequent node's ports are 10 higher than the previous node's.
+/// The cluster's base port, which is the client port of node 1. The next four ports are that node's peer, metrics, AMQP
+/// and API ports. Each subsequent node's ports are 10 higher than the previous node's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstPort {
     /// Use any free ports.
@@ -39,6 +39,8 @@ pub struct LocalClusterOptions {
     pub first_port: FirstPort,
     /// Whether to enable the AMQP gateway. Binaries without AMQP support fail to start if this is set.
     pub amqp: bool,
+    /// Whether to enable the HTTP API and the web console.
+    pub api: bool,
     /// The maximum time that [`LocalCluster::start`](crate::LocalCluster::start) waits for all nodes to be ready.
     pub ready_timeout: Duration,
 }
@@ -55,6 +57,7 @@ impl LocalClusterOptions {
             node_environment: BTreeMap::new(),
             first_port: FirstPort::Any,
             amqp: false,
+            api: false,
             ready_timeout: Duration::from_secs(60),
         }
     }
@@ -68,11 +71,16 @@ impl LocalClusterOptions {
     /// Returns the environment variables for node `id`.
     pub(crate) fn environment_for(&self, id: u64, ports: &NodePorts) -> Vec<(OsString, OsString)> {
         let own = self.node_environment.get(&id).into_iter().flatten();
-        let amqp: (OsString, OsString) = if self.amqp && ports.amqp > 0 {
-            ("DWELL_AMQP_ADDRESS".into(), format!("127.0.0.1:{}", ports.amqp).into())
-        } else {
-            ("DWELL_AMQP_ENABLED".into(), "false".into())
-        };
-        self.environment.iter().chain(own).cloned().chain([amqp]).collect()
+        let listeners = [listener("AMQP", self.amqp, ports.amqp), listener("API", self.api, ports.api)];
+        self.environment.iter().chain(own).cloned().chain(listeners).collect()
+    }
+}
+
+/// Returns the variable that configures an optional listener. Without it, all nodes would compete for the default port.
+fn listener(name: &str, enabled: bool, port: u16) -> (OsString, OsString) {
+    if enabled && port > 0 {
+        (format!("DWELL_{name}_ADDRESS").into(), format!("127.0.0.1:{port}").into())
+    } else {
+        (format!("DWELL_{name}_ENABLED").into(), "false".into())
     }
 }

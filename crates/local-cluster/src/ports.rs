@@ -49,6 +49,21 @@ pub struct NodePorts {
     /// The AMQP port, or 0 if the manifest does not specify one.
     #[serde(default)]
     pub amqp: u16,
+    /// The port of the HTTP API and the web console, or 0 if the manifest does not specify one.
+    #[serde(default)]
+    pub api: u16,
+}
+
+impl NodePorts {
+    /// Picks ports that are currently free.
+    pub(crate) fn free() -> Result<Self, LocalClusterError> {
+        let ports = free_ports(5)?;
+        Ok(Self { client: ports[0], peer: ports[1], http: ports[2], api: ports[3], amqp: ports[4] })
+    }
+
+    pub(crate) fn all(&self) -> [u16; 5] {
+        [self.client, self.peer, self.http, self.api, self.amqp]
+    }
 }
 
 /// Picks `wanted` ports that are currently free on 127.0.0.1. The caller should bind them soon.

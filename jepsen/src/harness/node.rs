@@ -186,6 +186,7 @@ impl Node {
         }
         // Insecure mode is acceptable because only the harness can reach the test network.
         command.env("DWELL_ALLOW_INSECURE", "true");
+        command.env("DWELL_API_ENABLED", "false");
         command.env("DWELL_AMQP_ADDRESS", self.amqp_address());
         command.envs(server.environment.iter().map(|(name, value)| (name, value)));
         command.envs(self.clock.environment());

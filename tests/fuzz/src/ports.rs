@@ -44,6 +44,7 @@ static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
         peer_address,
         http_address,
         amqp_address: Some(amqp_address),
+        api_enabled: false,
         authentication: true,
         initial_password_file: Some(directory.join("password")),
         ..Config::default()

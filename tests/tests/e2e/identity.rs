@@ -71,6 +71,7 @@ impl StandaloneServer {
         let output = File::create(&log).unwrap();
         let child = Command::new(binary().unwrap())
             .env("DWELL_AMQP_ENABLED", "false")
+            .env("DWELL_API_ENABLED", "false")
             .args(["server", "--node-id", &id.to_string(), "--data-dir"])
             .arg(data)
             .args(["--client-address", &client, "--peer-address", &peer, "--http-address", &http])

@@ -458,6 +458,7 @@ async fn a_node_that_lost_its_disk_is_replaced_at_the_same_addresses() {
     let directory = tempfile::tempdir().unwrap();
     let _successor = tokio::process::Command::new(binary().unwrap())
         .env("DWELL_AMQP_ENABLED", "false")
+        .env("DWELL_API_ENABLED", "false")
         .args(["server", "--join", "--node-id", "9", "--data-dir"])
         .arg(directory.path())
         .args(["--client-address", &lost.client_address(), "--peer-address", &lost.peer_address()])
