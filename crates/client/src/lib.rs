@@ -72,6 +72,7 @@ pub use client::exchanges::{Binding, Destination, ExchangeSettings};
 pub use client::exclusive_owner::QueueOwnership;
 pub use client::inventory::{
     BrowseOptions, BulkMutation, Filter, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
+    TimelineOptions,
 };
 pub use client::namespaces::NamespaceSettings;
 pub use client::schedules::ScheduleDefinition;
@@ -103,6 +104,7 @@ pub use dwell_proto::v1::{
     HistorySettings, RateLimit as DeclaredRateLimit,
 };
 pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
+pub use dwell_proto::v1::{GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};
 pub use dwell_transport::TlsFiles;
 /// A re-export of the `opentelemetry` crate. Spans created with an incompatible version of that crate are not

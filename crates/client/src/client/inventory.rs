@@ -60,6 +60,34 @@ impl BrowseOptions {
 }
 
 /// Message inspection.
+/// Options for [`Client::timeline`].
+#[derive(Debug, Clone, Default)]
+pub struct TimelineOptions {
+    queue: String,
+    from_ms: Option<i64>,
+    buckets: u32,
+}
+
+impl TimelineOptions {
+    /// Selects one queue. By default, the timeline covers all queues that the user can list.
+    pub fn queue(mut self, queue: impl Into<String>) -> TimelineOptions {
+        self.queue = queue.into();
+        self
+    }
+
+    /// Sets the start of the range, in milliseconds since the Unix epoch. Defaults to the current cluster time.
+    pub fn start_at_ms(mut self, at_ms: i64) -> TimelineOptions {
+        self.from_ms = Some(at_ms);
+        self
+    }
+
+    /// Sets the desired number of buckets, up to 500. Defaults to 100. The result can have fewer, or one more.
+    pub fn buckets(mut self, buckets: u32) -> TimelineOptions {
+        self.buckets = buckets;
+        self
+    }
+}
+
 impl Client {
     /// Returns the message with the given handle, including its state and history.
     ///
@@ -187,5 +215,18 @@ impl Client {
         let horizons_ms = horizons.iter().copied().map(milliseconds).collect();
         let message = v1::ForecastRequest { namespace: self.core.scope.field(), queue: queue.into(), horizons_ms };
         self.read(message).await
+    }
+
+    /// Returns a histogram of the scheduled messages and schedule firings that are due within `span`.
+    ///
+    /// The cost of the call does not depend on the number of messages.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the selected queue does not exist.
+    pub async fn timeline(&self, span: Duration, options: TimelineOptions) -> Result<v1::GetTimelineResponse, Error> {
+        let TimelineOptions { queue, from_ms, buckets } = options;
+        let namespace = self.core.scope.field();
+        self.read(v1::GetTimelineRequest { namespace, queue, from_ms, span_ms: milliseconds(span), buckets }).await
     }
 }

@@ -46,6 +46,7 @@ from dwell.received import Death, Handle, Received, StoredMessage
 from dwell.schedules import Firing, ScheduleInfo, SchedulePreview, cron, dates, every
 from dwell.selection import Filter
 from dwell.settings import Backoff, DeadLetters, HistorySettings, QueueInfo, QueueSettings, exponential, fixed, linear
+from dwell.timeline import Timeline, TimelineBucket
 from dwell.users import UserInfo
 
 __all__ = [
@@ -95,6 +96,8 @@ __all__ = [
     "ServerError",
     "Snooze",
     "StoredMessage",
+    "Timeline",
+    "TimelineBucket",
     "Transaction",
     "Unauthenticated",
     "Unavailable",

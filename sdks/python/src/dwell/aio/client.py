@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator
+from datetime import datetime
 from types import TracebackType
 from typing import Any, Literal
 
@@ -16,20 +17,23 @@ from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
 from dwell.aio.user import User
 from dwell.enums import number
+from dwell.errors import InvalidArgument
 from dwell.exchanges import ExchangeInfo, exchange_info
 from dwell.greenlets import reject_greenlets
 from dwell.options import Options, options
 from dwell.policies import PolicyInfo, policy_info
 from dwell.schedules import ScheduleInfo, schedule_info
 from dwell.settings import QueueInfo, queue_info
-from dwell.times import Duration
+from dwell.timeline import Timeline, timeline_from_proto
+from dwell.times import POSITIVE, Duration, epoch_milliseconds, milliseconds
 from dwell.users import UserInfo, user_info
-from dwell.v1 import exchanges_pb2, policies_pb2, queues_pb2, schedules_pb2, users_pb2
+from dwell.v1 import exchanges_pb2, inventory_pb2, policies_pb2, queues_pb2, schedules_pb2, users_pb2
 from dwell.wire import methods
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
 _PAGE_SIZE = 1000
+_BUCKETS_MAX = 500
 
 
 class Client:
@@ -94,6 +98,27 @@ class Client:
         """Yields the regular policies and then the operator policies, each in order of precedence."""
         for policy in (await self._list_policies()).policies:
             yield policy_info(policy)
+
+    async def timeline(
+        self, span: Duration, *, queue: str | None = None, start: datetime | None = None, buckets: int = 100
+    ) -> Timeline:
+        """Returns a histogram of the messages and schedules that are due within `span` of `start` (default: now).
+
+        Covers the named `queue`, or else all queues that the user can list. The range is widened to whole buckets, and
+        the result can have fewer than `buckets` (at most 500), or one more.
+
+        Raises `NotFound` if the queue does not exist.
+        """
+        if not 1 <= buckets <= _BUCKETS_MAX:
+            raise InvalidArgument(f"`buckets` must be between 1 and {_BUCKETS_MAX} (got {buckets})")
+        request = inventory_pb2.GetTimelineRequest(
+            queue=queue or "",
+            from_ms=None if start is None else epoch_milliseconds(start, "start"),
+            span_ms=milliseconds(span, "span", POSITIVE),
+            buckets=buckets,
+        )
+        result = await self.session.cluster.call(methods.GET_TIMELINE, request, Idempotency.READ_ONLY)
+        return timeline_from_proto(result.response)
 
     async def default_queue_type(self) -> Literal["classic", "quorum"]:
         """Returns the type of durable AMQP queues that are declared without `x-queue-type`."""

@@ -75,6 +75,7 @@ class Client:
     schedules = blocking_iterator(aio.Client.schedules)
     users = blocking_iterator(aio.Client.users)
     policies = blocking_iterator(aio.Client.policies)
+    timeline = blocking(aio.Client.timeline)
     default_queue_type = blocking(aio.Client.default_queue_type)
     set_default_queue_type = blocking(aio.Client.set_default_queue_type)
     close = blocking(aio.Client.close)

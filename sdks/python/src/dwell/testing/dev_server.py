@@ -47,7 +47,7 @@ class DevServer:
 def _claim_ports(nodes: int, held: ExitStack) -> int:
     """Reserves a block of ten ports per node and returns the first port.
 
-    Each node uses the first four ports of its block. The tenth port is kept bound to mark the block as taken, so that
+    Each node uses the first five ports of its block. The tenth port is kept bound to mark the block as taken, so that
     concurrent tests choose other blocks.
     """
     while True:
@@ -55,7 +55,7 @@ def _claim_ports(nodes: int, held: ExitStack) -> int:
         with suppress(OSError), ExitStack() as claims:
             for ten in range(first, first + 10 * nodes, 10):
                 claims.enter_context(socket.create_server(("127.0.0.1", ten + 9)))
-                for port in range(ten, ten + 4):
+                for port in range(ten, ten + 5):
                     socket.create_server(("127.0.0.1", port)).close()
             held.push(claims.pop_all())
             return first

@@ -64,6 +64,7 @@ GET = _method("Inventory/GetMessage", inventory_pb2.GetMessageRequest, inventory
 HISTORY = _method("Inventory/GetHistory", inventory_pb2.GetHistoryRequest, inventory_pb2.GetHistoryResponse)
 BROWSE = _method("Inventory/BrowseMessages", inventory_pb2.BrowseMessagesRequest, inventory_pb2.BrowseMessagesResponse)
 FORECAST = _method("Inventory/Forecast", inventory_pb2.ForecastRequest, inventory_pb2.ForecastResponse)
+GET_TIMELINE = _method("Inventory/GetTimeline", inventory_pb2.GetTimelineRequest, inventory_pb2.GetTimelineResponse)
 
 DECLARE_QUEUE = _method("Queues/DeclareQueue", queues_pb2.DeclareQueueRequest, queues_pb2.DeclareQueueResponse)
 UPDATE_QUEUE = _method("Queues/UpdateQueue", queues_pb2.UpdateQueueRequest, queues_pb2.UpdateQueueResponse)
