@@ -6,7 +6,8 @@ use futures::future::LocalBoxFuture;
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
     amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, get, import, mutate, namespace,
-    permission, pod, policy, publish, queue, receive, schedule, server, test_server, time_zones, user, version,
+    permission, pod, policy, publish, queue, receive, schedule, server, test_server, time_zones, timeline, user,
+    version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -92,6 +93,8 @@ pub enum Command {
     Browse(browse::BrowseArguments),
     /// Count the messages that will become due in upcoming time windows
     Forecast(browse::ForecastArguments),
+    /// Show a histogram of when scheduled messages become due
+    Timeline(timeline::TimelineArguments),
     /// Manage schedules that publish recurring messages
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
@@ -156,6 +159,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Get(arguments) => Box::pin(get::run(global, arguments)),
         Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),
         Command::Forecast(arguments) => Box::pin(browse::forecast(global, arguments)),
+        Command::Timeline(arguments) => Box::pin(timeline::run(global, arguments)),
         Command::Schedule(command) => Box::pin(schedule::run(global, command)),
         Command::Version => return version::run(global.output),
         Command::Completion(arguments) => return completion::run(&arguments),

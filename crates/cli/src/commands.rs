@@ -23,6 +23,7 @@ pub mod receive;
 pub mod schedule;
 pub mod server;
 pub mod test_server;
+pub mod timeline;
 pub mod user;
 pub mod version;
 pub mod time_zones;

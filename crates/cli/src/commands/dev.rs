@@ -1,5 +1,6 @@
 //! `dwell dev`: runs a local cluster with one process per node.
 
+mod demo;
 mod secrets;
 
 use std::collections::BTreeMap;
@@ -34,8 +35,8 @@ pub struct DevArguments {
     data_dir: PathBuf,
     /// Client port of node 1 [default: 7600, or a free port if the default ports are in use]
     ///
-    /// The next three ports are used for peer, HTTP and AMQP traffic. The port numbers increase by 10 for each
-    /// additional node. All of these ports must be free.
+    /// The next four ports are used for peers, metrics, AMQP and the web console. The port numbers increase by 10 for
+    /// each additional node. All of these ports must be free.
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
     /// Enable client and peer TLS, with certificates generated in the data directory
@@ -44,6 +45,9 @@ pub struct DevArguments {
     /// Enable authentication and create an `admin` user with full access. The password is saved in the data directory
     #[arg(long)]
     users: bool,
+    /// Run a sample web shop workload, with scheduled messages, schedules, dead letters and live traffic
+    #[arg(long)]
+    demo: bool,
 }
 
 /// The files that a client needs in order to connect to the cluster.
@@ -66,7 +70,12 @@ impl ClientAccess {
         format!("export {}", variables.join(" "))
     }
 
-    /// Creates a client for monitoring the nodes.
+    fn console_url(&self, node: &LocalNode) -> String {
+        let scheme = if self.authority.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", node.api_address())
+    }
+
+    /// Creates a client for monitoring the nodes and running the demo.
     fn client(&self, addresses: &[String]) -> anyhow::Result<Client> {
         let mut options = ClientOptions::default();
         if let Some(authority) = &self.authority {
@@ -90,12 +99,13 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let binary = std::env::current_exe().context("cannot locate the dwell executable")?;
     // Make the path absolute, because it is saved in each node's files and must work from any working directory.
     let directory = std::path::absolute(&arguments.data_dir).context("invalid --data-dir")?;
-    let mut options = LocalClusterOptions::new(binary, arguments.nodes, directory);
+    let mut options = LocalClusterOptions::new(binary, arguments.nodes, &directory);
     options.first_port = match arguments.port {
         Some(port) => FirstPort::Required(port),
         None => FirstPort::Preferred(FIRST_PORT),
     };
     options.amqp = true;
+    options.api = true;
     let mut access = ClientAccess::default();
     if arguments.tls || arguments.users {
         std::fs::create_dir_all(&options.directory).with_context(|| options.directory.display().to_string())?;
@@ -124,6 +134,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let client = access.client(&cluster.client_addresses())?;
     let watched = tokio::select! {
         result = watch(&cluster, &client) => result,
+        result = demo::run(&client, &directory), if arguments.demo => result,
         _ = shutdown_signal() => Ok(()),
     };
     // Ignore write errors so that the nodes shut down cleanly even if standard output is closed.
@@ -145,6 +156,14 @@ fn describe(cluster: &LocalCluster, access: &ClientAccess) -> anyhow::Result<()>
         ]);
     }
     output::print_table(&table)?;
+    // The URLs are not a column of the table, because scripts and the Python SDK parse its rows.
+    for (index, node) in cluster.nodes().iter().enumerate() {
+        let label = if index == 0 { "\nWeb console:" } else { "          or" };
+        output::line(format!("{label} {}", access.console_url(node)))?;
+    }
+    if let Some(file) = &access.password_file {
+        output::line(format!("Sign in as `{ADMINISTRATOR}` with the password in {}", file.display()))?;
+    }
     let exports = access.exports(&cluster.client_addresses());
     output::line(format!("\nTo connect from another shell:\n\n{exports}\n\nPress Ctrl-C to stop the cluster."))
 }

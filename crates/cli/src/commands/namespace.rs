@@ -165,7 +165,7 @@ impl Listed<7> for Namespace {
         let quotas = self.quotas.unwrap_or_default();
         let [queues, messages, bytes] = usage(self);
         json_fields! {
-            self => group_id, replicas, zones, node_ids, leader_id;
+            self => group_id, replicas, zones, node_ids, leader_id, usage_hidden;
             "namespace": self.name,
             "queues": queues,
             "messages": messages,
@@ -197,6 +197,9 @@ fn print_one(format: OutputFormat, namespace: &Namespace) -> anyhow::Result<()> 
         ("messages", of(messages, quotas.messages, |count| count.to_string())),
         ("bytes", of(bytes, quotas.bytes, bytes_text)),
     ];
+    if namespace.usage_hidden {
+        rows.push(("usage", "hidden; requires the administrator role or the read pattern `.*`".to_owned()));
+    }
     if quotas.connections > 0 {
         rows.push(("connections", format!("limit {} per node (AMQP)", quotas.connections)));
     }
@@ -208,9 +211,10 @@ fn print_one(format: OutputFormat, namespace: &Namespace) -> anyhow::Result<()> 
 }
 
 /// Returns the number of queues, messages and bytes in a namespace. Only the leader reports these values, so they are
-/// `None` if the namespace has no leader.
+/// `None` if the namespace has no leader. They are also `None` if the user may not see them.
 fn usage(namespace: &Namespace) -> [Option<u64>; 3] {
-    [namespace.queues, namespace.messages, namespace.bytes].map(|amount| namespace.leader_id.and(Some(amount)))
+    let is_known = namespace.leader_id.is_some() && !namespace.usage_hidden;
+    [namespace.queues, namespace.messages, namespace.bytes].map(|amount| is_known.then_some(amount))
 }
 
 fn placement_text(namespace: &Namespace) -> String {

@@ -26,6 +26,7 @@ pub fn select(command: &Command, path: &str) -> Vec<Example> {
 /// only the first few examples.
 pub const EXAMPLES: &[Example] = &[
     ("Start a local three-node cluster", "dwell dev"),
+    ("Explore the web console with sample data", "dwell dev --demo"),
     ("Start a single node with TLS and authentication", "dwell dev --nodes 1 --tls --users"),
     ("Create a queue", "dwell queue declare orders"),
     (
@@ -80,6 +81,8 @@ pub const EXAMPLES: &[Example] = &[
     ("Show what happened to the messages with an ID", "dwell get orders --message-id order-42"),
     ("List scheduled messages with their bodies", "dwell browse orders --state scheduled --bodies"),
     ("Count the messages due within 5 minutes and within 1 hour", "dwell forecast orders --within 5m,1h"),
+    ("Show the next 24 hours for all queues", "dwell timeline"),
+    ("Show the next 30 days for one queue", "dwell timeline orders --span 30d --buckets 30"),
     (
         "Dead-letter the messages of all wait queues after 30 seconds",
         "dwell policy set retry '^wait' --message-ttl 30s --dead-letter-exchange work",

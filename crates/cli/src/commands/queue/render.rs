@@ -37,7 +37,7 @@ impl Listed<9> for Queue {
     fn to_json(&self) -> Value {
         let mut value = json_fields! {
             self => consumers, created_at_ms, problems, owner, declared_with, policy, operator_policy, startable,
-                history_bytes;
+                history_bytes, oldest_ready_at_ms;
             "queue": self.name,
             "exclusive_owner": exclusive_owner_name(self),
         };
@@ -69,6 +69,8 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("consumers", queue.consumers.to_string()),
         ("created", format_time_ms(queue.created_at_ms)),
     ];
+    let ready_at_ms = queue.oldest_ready_at_ms;
+    rows.extend((ready_at_ms != 0).then(|| ("oldest ready", format_time_ms(ready_at_ms))));
     rows.extend((!queue.owner.is_empty()).then(|| ("declared by", queue.owner.clone())));
     rows.extend((!queue.declared_with.is_empty()).then(|| ("declared with", queue.declared_with.clone())));
     rows.extend(exclusive_owner_name(queue).map(|exclusive_owner| ("exclusive owner", exclusive_owner.to_owned())));
