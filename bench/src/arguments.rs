@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::assignment::Kind;
 use crate::attacks::AttackArguments;
+use crate::console::ConsoleArguments;
 use crate::instructions::{InstructedArguments, InstructionsArguments};
 use crate::namespaces::NamespaceArguments;
 use crate::systems::{NODES, Programs};
@@ -36,6 +37,8 @@ pub enum Command {
     Attacks(AttackArguments),
     /// Benchmark namespaces: scaling, leader balancing, fsyncs, idle cost, failover and replica moves
     Namespaces(NamespaceArguments),
+    /// Benchmark the web console: timeline latency, and the effect of open consoles on throughput
+    Console(ConsoleArguments),
     /// Generate tables and plots from earlier results
     Report(ReportArguments),
     /// Count the instructions in the hot paths and compare the counts with the checked-in baseline

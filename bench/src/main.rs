@@ -12,6 +12,7 @@ mod workloads;
 mod report;
 mod attacks;
 mod namespaces;
+mod console;
 mod instructions;
 mod arguments;
 mod runner;
@@ -61,6 +62,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::Namespaces(arguments) => {
             namespaces::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await
         }
+        Command::Console(arguments) => console::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await,
         Command::Report(arguments) => report::write(&arguments.output),
         Command::Instructions(arguments) => instructions::run(&arguments).await,
         Command::Instructed(arguments) => instructions::instructed(&arguments),

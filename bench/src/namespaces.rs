@@ -4,8 +4,8 @@ mod failover;
 mod idle;
 mod replica_move;
 mod quota;
-mod fixture;
-mod table;
+pub mod fixture;
+pub mod table;
 mod throughput;
 
 use std::path::{Path, PathBuf};

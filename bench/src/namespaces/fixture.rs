@@ -1,4 +1,4 @@
-//! The local cluster that the namespace benchmarks run against.
+//! The local cluster that the namespace and console benchmarks run against.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -51,7 +51,7 @@ impl Fixture {
         let directory = tempfile::tempdir()?;
         let options = LocalClusterOptions::new(dwell, nodes, directory.path())
             .with_environment("DWELL_BALANCE_LEADERS", (leaders == Leaders::Balanced).to_string());
-        let cluster = LocalCluster::start(options).await?;
+        let cluster = LocalCluster::start(LocalClusterOptions { api: true, ..options }).await?;
         let client = Client::connect(cluster.client_addresses())?;
         // Wait until all nodes are reachable, because the cluster places namespaces only on reachable nodes.
         until("all nodes are reachable", async || {

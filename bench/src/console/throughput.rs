@@ -1,0 +1,68 @@
+//! Measures how open consoles affect the throughput of a three-node cluster.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use dwell_client::{Client, PublishMessage, QueueSettings, ScheduleDefinition};
+use dwell_load::{Produce, Until};
+use futures::future::try_join_all;
+
+use super::api_client::ApiClient;
+use super::backlog::{Backlog, queue_name};
+use crate::namespaces::fixture::{Fixture, Leaders, QUEUE, make};
+use crate::namespaces::table::{Measurements, compare, most};
+use crate::workloads::{BODY, WINDOW};
+
+/// The interval at which a console refreshes. It is also the length of a measurement, so each console refreshes once.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of refreshes per request for the cluster status.
+const REFRESHES_PER_STATUS: u32 = 6;
+const BACKLOG: Backlog = Backlog { queues: 20, messages: 100_000 };
+
+/// Compares the throughput without consoles and with `count` consoles, which are spread over the nodes.
+pub async fn by_consoles(dwell: &Path, count: u32, rounds: u32) -> anyhow::Result<String> {
+    let fixture = Fixture::start(dwell, 3, Leaders::Chosen).await?;
+    populate(&fixture.client).await?;
+    let consoles: Vec<_> = fixture.cluster.nodes().iter().cycle().take(count as usize).map(ApiClient::new).collect();
+    // Warm up the cluster and open the consoles' connections.
+    measure(&fixture, &consoles).await?;
+    let label = format!("{count} consoles");
+    let cases = [("no consoles", 0), (label.as_str(), consoles.len())];
+    compare("throughput: 3 nodes", &cases, rounds, async |open: usize| measure(&fixture, &consoles[..open]).await).await
+}
+
+async fn populate(client: &Client) -> anyhow::Result<()> {
+    client.declare_queue(QUEUE, QueueSettings::default()).await?;
+    BACKLOG.create(client).await?;
+    for queue in (0..BACKLOG.queues).map(queue_name) {
+        let message = PublishMessage::new(queue.as_str(), "x");
+        let hourly = ScheduleDefinition::cron("0 * * * *").time_zone("Europe/Berlin").message(message);
+        client.declare_schedule(queue, hourly).await?;
+    }
+    Ok(())
+}
+
+async fn measure(fixture: &Fixture, consoles: &[ApiClient]) -> anyhow::Result<Measurements> {
+    let (producers, in_flight) = WINDOW;
+    let until = Until::Seconds(REFRESH_INTERVAL.as_secs_f64());
+    let produce = Produce { producers, in_flight, body_bytes: BODY, until, rate: None, due: None };
+    let load = fixture.load(&fixture.client, QUEUE, produce, true).await?;
+    let refreshes = (0_u32..).zip(consoles).map(|(number, api)| {
+        let delay = REFRESH_INTERVAL * number / consoles.len() as u32;
+        refresh(api, delay, number.is_multiple_of(REFRESHES_PER_STATUS))
+    });
+    let (report, latencies) = tokio::try_join!(make(load), try_join_all(refreshes))?;
+    Ok(vec![("messages/s", report.received as f64 / report.total_seconds), ("slowest refresh, ms", most(latencies))])
+}
+
+/// Sends the requests of one refresh after `delay`, and returns their duration in milliseconds.
+async fn refresh(api: &ApiClient, delay: Duration, with_status: bool) -> anyhow::Result<f64> {
+    tokio::time::sleep(delay).await;
+    let started = Instant::now();
+    api.timeline("1d").await?;
+    api.get("/queues").await?;
+    if with_status {
+        api.get("/cluster").await?;
+    }
+    Ok(started.elapsed().as_secs_f64() * 1000.0)
+}
