@@ -1,0 +1,54 @@
+import { DAY, HOUR, MINUTE, SECOND, YEAR } from "./clock";
+import { usesUtc } from "./preferences";
+
+/** An RFC 3339 timestamp, or milliseconds since the Unix epoch. */
+export type Instant = string | number;
+
+const UNITS = [
+  [YEAR, "y"],
+  [DAY, "d"],
+  [HOUR, "h"],
+  [MINUTE, "m"],
+  [SECOND, "s"],
+] as const;
+
+export const toMs = (at: Instant) => new Date(at).getTime();
+export const toTimestamp = (at: Instant) => new Date(at).toISOString();
+
+/** Formats a duration with its two largest units, such as `3h 20m`. */
+export function formatDuration(ms: number): string {
+  let rest = Math.max(ms, 0);
+  const parts = UNITS.filter(([size]) => size <= ms)
+    .slice(0, 2)
+    .flatMap(([size, unit]) => {
+      const count = Math.floor(rest / size);
+      rest %= size;
+      return count ? [`${count}${unit}`] : [];
+    });
+  return parts.join(" ") || "0s";
+}
+
+export function formatRelative(ms: number): string {
+  if (Math.abs(ms) < SECOND) return "now";
+  return ms > 0 ? `in ${formatDuration(ms)}` : `${formatDuration(-ms)} ago`;
+}
+
+export function formatOffset(seconds: number): string {
+  if (seconds === 0) return "UTC";
+  return `UTC${seconds < 0 ? "-" : "+"}${toTimestamp(Math.abs(seconds) * SECOND).slice(11, 16)}`;
+}
+
+/** Formats a time with its UTC offset, which defaults to that of the user's chosen time zone. */
+export function formatTime(at: Instant, offsetSeconds?: number): string {
+  if (Number.isNaN(toMs(at))) return String(at);
+  const offset = offsetSeconds ?? (usesUtc.value ? 0 : -60 * new Date(at).getTimezoneOffset());
+  const wallClock = toTimestamp(toMs(at) + offset * SECOND)
+    .replace("T", " ")
+    .replace(/\..*/, "");
+  return `${wallClock} ${formatOffset(offset)}`;
+}
+
+/** Converts the value of a `datetime-local` input in the user's chosen time zone. */
+export function parseTimeInput(value: string): string {
+  return toTimestamp(usesUtc.value ? `${value}Z` : value);
+}

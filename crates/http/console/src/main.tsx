@@ -1,0 +1,21 @@
+import "uplot/dist/uPlot.min.css";
+import "./styles/base.css";
+import "./styles/layout.css";
+import "./styles/controls.css";
+import "./styles/content.css";
+import "./styles/timeline.css";
+
+import { QueryClientProvider } from "@tanstack/preact-query";
+import { render } from "preact";
+import { LocationProvider } from "preact-iso/router";
+import { queryClient } from "./api/queries";
+import { App } from "./shell/App";
+
+render(
+  <QueryClientProvider client={queryClient}>
+    <LocationProvider>
+      <App />
+    </LocationProvider>
+  </QueryClientProvider>,
+  document.body,
+);

@@ -1,0 +1,110 @@
+import type { RenderableProps } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { type BulkOperation, countBulk, runBulk } from "../../api/bulk";
+import { useAction, useResource } from "../../api/queries";
+import type { Progress } from "../../api/schema";
+import { capitalize, plural } from "../../lib/format";
+import { Dialog } from "../../ui/dialog";
+import { ErrorNotice, Loaded, Notice } from "../../ui/feedback";
+import { Properties } from "../../ui/layout";
+
+const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", redrive: "redriven" };
+
+/** Counts the messages that an operation affects, asks for confirmation, and shows its progress and outcome. */
+export function BulkDialog({
+  title,
+  operation,
+  children,
+}: RenderableProps<{ title: string; operation: BulkOperation }>) {
+  const { kind, queue } = operation;
+  const [revoke, setRevoke] = useState(false);
+  const [progress, setProgress] = useState<Progress>();
+  const [controller] = useState(() => new AbortController());
+  useEffect(() => () => controller.abort(), [controller]);
+
+  const request = revoke ? { ...operation, body: { ...operation.body, revoke } } : operation;
+  const run = useAction(() => runBulk(request, controller.signal, setProgress));
+  const dryRun = useResource(["dry-run", request], () => countBulk(request), { enabled: run.isIdle });
+  const expected = dryRun.data ? dryRun.data.matched - dryRun.data.leased : 0;
+  const canRevoke = kind !== "redrive" && (revoke || Boolean(dryRun.data?.leased));
+  const changed = `${plural(progress?.changed ?? 0, "message")} ${PARTICIPLES[kind]}`;
+
+  const confirmation = (
+    <>
+      {children}
+      <Loaded resource={dryRun}>
+        {(count) => (
+          <>
+            <Notice tone="info">
+              <strong>{plural(expected, "message")}</strong> in <code>{queue}</code> will be {PARTICIPLES[kind]}.
+              {kind === "recall" && " Recalled messages cannot be restored."}
+            </Notice>
+            <Properties values={exceptions(count)} />
+            <p class="muted small">The number can change if the queue is in use.</p>
+          </>
+        )}
+      </Loaded>
+      {canRevoke && (
+        <label>
+          <input type="checkbox" checked={revoke} onChange={() => setRevoke(!revoke)} /> Include leased messages.
+          Consumers may still process them.
+        </label>
+      )}
+    </>
+  );
+  const hasExceptions = progress && Object.values(exceptions(progress)).some(Boolean);
+  const outcome = (
+    <>
+      {run.isPending && (
+        <>
+          <progress aria-label="Progress" value={progress?.changed ?? 0} max={expected} />
+          <p>{changed} so far.</p>
+        </>
+      )}
+      {run.isSuccess && <Notice tone={hasExceptions ? "warning" : "success"}>Finished: {changed}.</Notice>}
+      {run.isError && controller.signal.aborted ? (
+        <Notice tone="warning">Stopped. More messages may have been {PARTICIPLES[kind]} than are shown.</Notice>
+      ) : (
+        <ErrorNotice error={run.error} />
+      )}
+      {run.isError && progress && <p>At least {changed}. Start the action again to count what remains.</p>}
+      {progress && <Properties values={exceptions(progress)} />}
+    </>
+  );
+  const actions = (
+    <>
+      {run.isIdle && (
+        <button type="submit" class={kind === "recall" ? "danger" : "primary"} disabled={expected === 0}>
+          {capitalize(kind)} {dryRun.data && plural(expected, "message")}
+        </button>
+      )}
+      {run.isPending && (
+        <button type="button" onClick={() => controller.abort()}>
+          Stop
+        </button>
+      )}
+    </>
+  );
+  return (
+    <Dialog
+      title={title}
+      busy={run.isPending}
+      closeLabel={run.isIdle ? "Cancel" : "Close"}
+      actions={actions}
+      onSubmit={() => run.mutate()}
+    >
+      {run.isIdle ? confirmation : outcome}
+    </Dialog>
+  );
+}
+
+function exceptions(progress: Progress) {
+  return {
+    "Possibly processed by a consumer": progress.revoked || null,
+    "Skipped: leased": progress.leased || null,
+    "Skipped: already due then": progress.unchanged || null,
+    "Skipped: not a dead letter": progress.without_origin || null,
+    "Skipped: origin was deleted": progress.queue_missing || null,
+    "Skipped: destination is full": progress.queue_full || null,
+  };
+}

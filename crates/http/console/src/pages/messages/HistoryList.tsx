@@ -1,0 +1,54 @@
+import type { History, HistoryEvent, HistoryEventKind } from "../../api/schema";
+import { humanize } from "../../lib/format";
+import { formatTime } from "../../lib/time";
+import { Badge, Empty, type Tone } from "../../ui/feedback";
+import { Time } from "../../ui/time";
+
+const TONES: Partial<Record<HistoryEventKind, Tone>> = {
+  acknowledged: "success",
+  consumer_lost: "warning",
+  evicted: "warning",
+  expired: "warning",
+  timed_out: "warning",
+  exhausted: "danger",
+  failed: "danger",
+  rejected: "danger",
+};
+
+export function HistoryList({ history: { events, enabled, truncated, complete, since } }: { history: History }) {
+  const hint = enabled
+    ? "By default, a message without an ID records only failures."
+    : "This queue records no history.";
+  return (
+    <>
+      {events.length === 0 ? (
+        <Empty title="No recorded events">{hint}</Empty>
+      ) : (
+        <ol class="events">
+          {events.map((event, index) => (
+            <EventItem key={index} event={event} />
+          ))}
+        </ol>
+      )}
+      {truncated && <footer class="muted small">Only the newest events are shown.</footer>}
+      {!complete && since && <footer class="muted small">The history starts at {formatTime(since)}.</footer>}
+    </>
+  );
+}
+
+function EventItem({ event }: { event: HistoryEvent }) {
+  return (
+    <li data-tone={(event.kind && TONES[event.kind]) ?? "info"}>
+      <div class="row">
+        <strong>{humanize(event.kind)}</strong>
+        {event.attempt && <Badge>Attempt {event.attempt}</Badge>}
+        {event.dead_lettered && <Badge tone="danger">Dead-lettered</Badge>}
+        {event.due_at && <span>due {formatTime(event.due_at)}</span>}
+      </div>
+      {event.reason && <code>{event.reason}</code>}
+      <p class="muted small">
+        <Time at={event.at} />
+      </p>
+    </li>
+  );
+}

@@ -1,0 +1,38 @@
+import { useResource } from "../../api/queries";
+import { listQueues, PAGE_SIZE } from "../../api/resources";
+import type { Queue } from "../../api/schema";
+import { humanize } from "../../lib/format";
+import { href, useParams } from "../../lib/navigation";
+import { Empty, Loaded } from "../../ui/feedback";
+import { Card } from "../../ui/layout";
+import { type Column, Pager, Table } from "../../ui/table";
+import { STATES } from "./search";
+
+function browseLink({ name, counts }: Queue) {
+  return <a href={href("/messages", { queue: name, state: STATES.find((state) => counts[state]) })}>{name}</a>;
+}
+
+const COLUMNS: Column<Queue>[] = [
+  { title: "Queue", layout: "text", cell: browseLink },
+  ...STATES.map(
+    (state): Column<Queue> => ({ title: humanize(state), layout: "end", cell: ({ counts }) => counts[state] }),
+  ),
+];
+
+export function QueueChooser() {
+  const query = { page_size: PAGE_SIZE, page_token: useParams().params.page };
+  const resource = useResource(["queues", query], () => listQueues(query));
+  const empty = (
+    <Empty title="No queues yet">
+      <a href={href("/queues")}>Create a queue</a> to publish to.
+    </Empty>
+  );
+  return (
+    <Card title="Choose what to browse">
+      <Loaded resource={resource}>
+        {({ queues }) => <Table rows={queues} columns={COLUMNS} rowKey={({ name }) => name} empty={empty} />}
+      </Loaded>
+      <Pager next={resource.data?.next_page_token} />
+    </Card>
+  );
+}

@@ -1,0 +1,31 @@
+import type { Filter, MessageState } from "../../api/schema";
+import { parseHeaders } from "../../lib/forms";
+
+export const STATES: MessageState[] = ["scheduled", "ready", "leased", "retained"];
+
+/** The conditions that a list of messages and its bulk actions share. */
+export interface Search {
+  state: MessageState;
+  /** Conditions of the form `name=value`. */
+  header?: string[];
+  due_from?: string;
+  due_before?: string;
+}
+
+export function toFilter({ state, header, due_from, due_before }: Search): Filter {
+  return { states: [state], headers: parseHeaders(header), due_from, due_before };
+}
+
+const PARAMETERS = ["namespace", "queue", "id", "header", "state", "page"];
+
+/** Returns why a URL is not a valid search. Ignoring a condition would extend bulk actions to other messages. */
+export function searchError(params: URLSearchParams): string | undefined {
+  for (const name of params.keys()) {
+    if (!PARAMETERS.includes(name)) return `The URL has the unknown parameter "${name}".`;
+    if (params.getAll(name).length > 1) return `The URL repeats the parameter "${name}".`;
+  }
+  const { id, header, state } = Object.fromEntries(params);
+  if (state && !STATES.some((known) => known === state)) return `The URL has the unknown state "${state}".`;
+  if (id && header) return "Search by either message ID or header, not both.";
+  return header && !header.includes("=") ? "Enter the header as name=value." : undefined;
+}

@@ -1,0 +1,108 @@
+import { POLL_MS, useResource } from "../../api/queries";
+import { getQueue } from "../../api/resources";
+import type { DeadLetter, Queue } from "../../api/schema";
+import { formatBytes, formatRate, humanize, NONE } from "../../lib/format";
+import { href } from "../../lib/navigation";
+import { Loaded, Warnings } from "../../ui/feedback";
+import { Card, Page, Properties, Stat, Stats } from "../../ui/layout";
+import { type Column, Table } from "../../ui/table";
+import { Time } from "../../ui/time";
+import { STATES } from "../messages/search";
+import { QueueActions } from "./QueueActions";
+import { describeLimits, lateness, QueueStatus } from "./summary";
+
+export function QueuePage({ name }: { name: string }) {
+  const resource = useResource(["queue", name], () => getQueue(name), { pollMs: POLL_MS });
+  const { data } = resource;
+  return (
+    <Page
+      title={name}
+      parent={{ title: "Queues", href: href("/queues") }}
+      status={data && <QueueStatus queue={data} />}
+      actions={data && <QueueActions queue={data} />}
+    >
+      <Loaded resource={resource}>
+        {(queue) => (
+          <>
+            <Warnings warnings={queue.warnings} />
+            <Depth queue={queue} />
+            <div class="columns">
+              <Activity queue={queue} />
+              <Settings queue={queue} />
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Depth({ queue }: { queue: Queue }) {
+  return (
+    <Stats>
+      {STATES.map((state) => (
+        <Stat
+          key={state}
+          label={humanize(state)}
+          value={queue.counts[state]}
+          hint={<a href={href("/messages", { queue: queue.name, state })}>Browse {state}</a>}
+        />
+      ))}
+      <Stat label="Lateness" value={lateness(queue) ?? NONE} hint="oldest ready message" />
+      <Stat label="Consumers" value={queue.consumers} hint="streaming" />
+    </Stats>
+  );
+}
+
+function Activity({ queue }: { queue: Queue }) {
+  const rates: Record<string, number> = queue.rates ?? {};
+  const columns: Column<[string, number]>[] = [
+    { title: "Messages", cell: ([event]) => humanize(event) },
+    { title: "Rate", layout: "end", cell: ([event]) => formatRate(rates[event]) },
+    { title: "Total", layout: "end", cell: ([, total]) => total },
+  ];
+  return (
+    <Card title="Activity" actions={<a href={href("/", { queue: queue.name })}>View timeline</a>}>
+      <Table rows={Object.entries(queue.totals)} columns={columns} rowKey={([event]) => event} />
+    </Card>
+  );
+}
+
+function deadLetterDestination({ exchange, routing_key }: DeadLetter) {
+  if (exchange) return `Exchange ${exchange}${routing_key ? `, key ${routing_key}` : ""}`;
+  if (!routing_key) return "Routed by their original key";
+  return <a href={href("/dead-letters", { queue: routing_key })}>{routing_key}</a>;
+}
+
+function Settings({ queue }: { queue: Queue }) {
+  const { settings } = queue;
+  const { backoff } = settings;
+  const values = {
+    Limits: describeLimits(settings) || "None",
+    "Current size": formatBytes(queue.counts.bytes),
+    "When full": humanize(settings.overflow ?? "reject"),
+    "Maximum attempts": settings.attempts_max ?? "No limit",
+    Backoff:
+      backoff && `${humanize(backoff.kind ?? "fixed")}, ${[backoff.base, backoff.cap].filter(Boolean).join(" to ")}`,
+    "Dead letters": settings.dead_letter ? deadLetterDestination(settings.dead_letter) : "Dropped",
+    "Lease timeout": settings.lease_timeout,
+    "Work timeout": settings.work_timeout,
+    "Default delay": settings.default_delay,
+    "Message TTL": settings.message_ttl,
+    "Idle TTL": settings.idle_ttl,
+    "Deduplication window": settings.dedupe_window,
+    "Priority aging": settings.aging,
+    "Leases per group": settings.group_concurrency_max,
+    "Round robin": settings.round_robin && "Yes",
+    "Single active consumer": settings.single_active_consumer && "Yes",
+    "Auto-delete": settings.auto_delete && "Yes",
+    Policy: queue.policy,
+    Owner: queue.owner,
+    Created: <Time at={queue.created_at} />,
+  };
+  return (
+    <Card title="Settings">
+      <Properties values={values} />
+    </Card>
+  );
+}

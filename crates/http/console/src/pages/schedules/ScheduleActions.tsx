@@ -1,0 +1,55 @@
+import { Pause, Pencil, Play, Trash2, Zap } from "lucide-preact";
+import { useLocation } from "preact-iso/router";
+import { api, write } from "../../api/client";
+import type { Schedule } from "../../api/schema";
+import { href } from "../../lib/navigation";
+import { ActionDialog, DialogButton } from "../../ui/dialog";
+import { showToast } from "../../ui/toast";
+import { ScheduleDialog } from "./ScheduleDialog";
+
+export function ScheduleActions({ schedule }: { schedule: Schedule }) {
+  const { route } = useLocation();
+  const { name, paused } = schedule;
+  const request = { params: { path: { schedule: name } } };
+  const verb = paused ? "Resume" : "Pause";
+  const toggle = () => write(api.POST(`/api/v1/schedules/{schedule}/${paused ? "resume" : "pause"}`, request));
+
+  async function trigger() {
+    const { outcome, error } = await write(api.POST("/api/v1/schedules/{schedule}/trigger", request));
+    if (outcome === "stored") showToast("success", "The message was published.");
+    else if (outcome) showToast("warning", `No message was published: ${error ?? outcome}.`);
+    else showToast("warning", "The outcome is unknown. Check the destination queue.");
+  }
+
+  async function remove() {
+    await write(api.DELETE("/api/v1/schedules/{schedule}", request));
+    showToast("success", "The schedule was deleted.");
+    route(href("/schedules"));
+  }
+
+  const triggerDialog = (
+    <ActionDialog title="Trigger schedule" verb="Trigger" run={trigger}>
+      <p>The schedule publishes its message now. Regular firings are not affected.</p>
+    </ActionDialog>
+  );
+  const pauseDialog = (
+    <ActionDialog title={`${verb} schedule`} verb={verb} run={toggle}>
+      <p>{paused ? "The schedule starts firing again." : "The schedule does not fire until you resume it."}</p>
+    </ActionDialog>
+  );
+  const deleteDialog = (
+    <ActionDialog title="Delete schedule" verb="Delete" variant="danger" run={remove}>
+      <p>
+        <code>{name}</code> is deleted permanently. Messages that it has published are kept.
+      </p>
+    </ActionDialog>
+  );
+  return (
+    <>
+      <DialogButton label="Trigger" icon={Zap} dialog={triggerDialog} />
+      <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
+      <DialogButton label="Delete" icon={Trash2} variant="danger" dialog={deleteDialog} />
+      <DialogButton label="Edit" icon={Pencil} variant="primary" dialog={<ScheduleDialog schedule={schedule} />} />
+    </>
+  );
+}

@@ -1,0 +1,82 @@
+import { useErrorBoundary } from "preact/hooks";
+import { Route, Router } from "preact-iso/router";
+import { clusterApi, read, session } from "../api/client";
+import { nullIf } from "../api/errors";
+import { useResource } from "../api/queries";
+import { href } from "../lib/navigation";
+import { ClusterPage } from "../pages/cluster/ClusterPage";
+import { DeadLettersPage } from "../pages/dead-letters/DeadLettersPage";
+import { MessagePage } from "../pages/messages/MessagePage";
+import { MessagesPage } from "../pages/messages/MessagesPage";
+import { QueuePage } from "../pages/queues/QueuePage";
+import { QueuesPage } from "../pages/queues/QueuesPage";
+import { SchedulePage } from "../pages/schedules/SchedulePage";
+import { SchedulesPage } from "../pages/schedules/SchedulesPage";
+import { TimelinePage } from "../pages/timeline/TimelinePage";
+import { closeIdleDialog } from "../ui/dialog";
+import { Empty, ErrorNotice, Loaded } from "../ui/feedback";
+import { Page } from "../ui/layout";
+import { LoginPage } from "./LoginPage";
+import { Shell } from "./Shell";
+
+async function restoreSession() {
+  const identity = await read(clusterApi.GET("/api/v1/session")).catch(nullIf("unauthenticated"));
+  if (identity) session.value = identity;
+  return identity;
+}
+
+export function App() {
+  const identity = session.value;
+  const restored = useResource(["session"], restoreSession, { enabled: identity === "missing" });
+  if (typeof identity === "object")
+    return (
+      <Shell user={identity.user}>
+        <Routes />
+      </Shell>
+    );
+  return <Loaded resource={restored}>{() => <LoginPage expired={identity === "expired"} />}</Loaded>;
+}
+
+function Routes() {
+  const [error] = useErrorBoundary((error) => reportError(error));
+  if (error) {
+    return (
+      <Page title="This page cannot be shown">
+        <ErrorNotice error={error} />
+        <a href={href("/")} target="_top">
+          Reload the console
+        </a>
+      </Page>
+    );
+  }
+  return (
+    <Router onRouteChange={enterPage}>
+      <Route path="/" component={TimelinePage} />
+      <Route path="/messages" component={MessagesPage} />
+      <Route path="/messages/:queue/:sequence" component={MessagePage} />
+      <Route path="/queues" component={QueuesPage} />
+      <Route path="/queues/:name" component={QueuePage} />
+      <Route path="/dead-letters" component={DeadLettersPage} />
+      <Route path="/schedules" component={SchedulesPage} />
+      <Route path="/schedules/:name" component={SchedulePage} />
+      <Route path="/cluster" component={ClusterPage} />
+      <Route default component={NotFoundPage} />
+    </Router>
+  );
+}
+
+/** Moves the focus to the new page, because the link that had it may be gone. */
+function enterPage() {
+  closeIdleDialog();
+  document.querySelector("main")?.focus({ preventScroll: true });
+}
+
+function NotFoundPage() {
+  return (
+    <Page title="Page not found">
+      <Empty title="There is no page at this address">
+        <a href={href("/")}>Go to the timeline</a>
+      </Empty>
+    </Page>
+  );
+}

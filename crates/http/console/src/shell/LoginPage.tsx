@@ -1,0 +1,48 @@
+import { useMutation } from "@tanstack/preact-query";
+import { useState } from "preact/hooks";
+import { clusterApi, read, session } from "../api/client";
+import type { Credentials } from "../api/schema";
+import { submitTo } from "../lib/forms";
+import { Field } from "../ui/controls";
+import { ErrorNotice, Notice } from "../ui/feedback";
+import { Page } from "../ui/layout";
+
+async function logIn(body: Credentials) {
+  session.value = await read(clusterApi.POST("/api/v1/session", { body }));
+}
+
+export function LoginPage({ expired }: { expired: boolean }) {
+  const [usesToken, setUsesToken] = useState(false);
+  const { mutate, error, isPending } = useMutation({ mutationFn: logIn });
+  return (
+    <main class="login">
+      <form class="card stack" onSubmit={submitTo(mutate)}>
+        <img src="/favicon.svg" alt="" width={40} height={40} />
+        <Page title="Log in" subtitle="Use your Dwell account on this cluster.">
+          {expired && <Notice tone="info">Your session has expired. Log in again to continue.</Notice>}
+          {usesToken ? (
+            <Field label="Token" hint="A JSON Web Token from your identity provider.">
+              <input name="token" type="password" autocomplete="off" required />
+            </Field>
+          ) : (
+            <>
+              <Field label="User name">
+                <input name="user" autocomplete="username" required />
+              </Field>
+              <Field label="Password">
+                <input name="password" type="password" autocomplete="current-password" required />
+              </Field>
+            </>
+          )}
+          <ErrorNotice error={error} />
+          <button type="submit" class="primary" disabled={isPending}>
+            Log in
+          </button>
+          <button type="button" onClick={() => setUsesToken(!usesToken)}>
+            Use a {usesToken ? "password" : "token"} instead
+          </button>
+        </Page>
+      </form>
+    </main>
+  );
+}

@@ -1,0 +1,61 @@
+import { CalendarClock, ChartColumn, Layers, Mail, MailX, Server } from "lucide-preact";
+import type { RenderableProps } from "preact";
+import { useLayoutEffect } from "preact/hooks";
+import { useLocation } from "preact-iso/router";
+import { isStale } from "../api/queries";
+import { href } from "../lib/navigation";
+import { closeDialog, DialogOutlet } from "../ui/dialog";
+import { Notice } from "../ui/feedback";
+import { dismissToast, ToastOutlet } from "../ui/toast";
+import { TopBar } from "./TopBar";
+
+const SECTIONS = [
+  { path: "/", title: "Timeline", Icon: ChartColumn },
+  { path: "/messages", title: "Messages", Icon: Mail },
+  { path: "/queues", title: "Queues", Icon: Layers },
+  { path: "/dead-letters", title: "Dead letters", Icon: MailX },
+  { path: "/schedules", title: "Schedules", Icon: CalendarClock },
+  { path: "/cluster", title: "Cluster", Icon: Server },
+];
+
+export function Shell({ user, children }: RenderableProps<{ user?: string | null }>) {
+  const section = `/${useLocation().path.split("/")[1]}`;
+  // The next user to log in must not see this user's dialog or toast.
+  useLayoutEffect(
+    () => () => {
+      closeDialog();
+      dismissToast();
+    },
+    [],
+  );
+  return (
+    <div class="shell">
+      <nav class="sidebar" aria-label="Main">
+        <a class="skip-link" href="#content">
+          Skip to content
+        </a>
+        <div class="brand">
+          <img src="/favicon.svg" alt="" width={26} height={26} />
+          Dwell
+        </div>
+        {SECTIONS.map(({ path, title, Icon }) => (
+          <a key={path} href={href(path)} aria-current={path === section && "page"}>
+            <Icon />
+            {title}
+          </a>
+        ))}
+      </nav>
+      <TopBar user={user} section={section} />
+      <main id="content" class="stack" tabIndex={-1}>
+        {isStale.value && (
+          <Notice tone="warning">
+            <strong>The cluster is not responding.</strong> This page shows earlier data, and will update automatically.
+          </Notice>
+        )}
+        {children}
+      </main>
+      <DialogOutlet />
+      <ToastOutlet />
+    </div>
+  );
+}

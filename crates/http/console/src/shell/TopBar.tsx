@@ -1,0 +1,78 @@
+import { LogOut, Moon, Sun } from "lucide-preact";
+import { clusterApi, session, write } from "../api/client";
+import { nullIf } from "../api/errors";
+import { isStale, SLOW_POLL_MS, useResource } from "../api/queries";
+import { getCluster, listNamespaces } from "../api/resources";
+import { href, namespace } from "../lib/navigation";
+import { chosenZone, localZone, theme, toggleTheme } from "../lib/preferences";
+import { HealthBadge } from "../pages/cluster/HealthBadge";
+import { IconButton, Select } from "../ui/controls";
+import { showToast } from "../ui/toast";
+
+const NAMESPACES_MAX = 1000;
+
+async function logOut() {
+  try {
+    await write(clusterApi.DELETE("/api/v1/session")).catch(nullIf("unauthenticated"));
+    // The Back button can restore this document, so it must not keep the user's data.
+    session.value = "missing";
+    location.assign("/");
+  } catch {
+    showToast("warning", "The node did not confirm the logout, so you may still be logged in.");
+  }
+}
+
+export function TopBar({ user, section }: { user?: string | null; section: string }) {
+  const cluster = useResource(["cluster"], getCluster, { pollMs: SLOW_POLL_MS, backOff: false });
+  const health = cluster.error ? "unavailable" : cluster.data?.health;
+  const isDark = theme.value === "dark";
+  return (
+    <header class="topbar row spread">
+      <NamespaceSwitcher section={section} />
+      <div class="row">
+        {health && !(health === "healthy" && isStale.value) && (
+          <a href={href("/cluster")} title="Cluster health">
+            <HealthBadge health={health} />
+          </a>
+        )}
+        <Select
+          aria-label="Show times in"
+          options={{ "": `Local time (${localZone})`, UTC: "UTC" }}
+          value={chosenZone.value}
+          onChange={(event) => {
+            chosenZone.value = event.currentTarget.value;
+          }}
+        />
+        <IconButton icon={isDark ? Sun : Moon} label={`Use ${isDark ? "light" : "dark"} theme`} onClick={toggleTheme} />
+        {user && (
+          <>
+            <strong>{user}</strong>
+            <IconButton icon={LogOut} label="Log out" onClick={logOut} />
+          </>
+        )}
+      </div>
+    </header>
+  );
+}
+
+function NamespaceSwitcher({ section }: { section: string }) {
+  const { data } = useResource(["namespace-names"], () => listNamespaces({ page_size: NAMESPACES_MAX }));
+  const names = new Set(data?.namespaces.map(({ name }) => name)).add(namespace);
+  function open(select: HTMLSelectElement) {
+    location.assign(href(section, { namespace: select.value }));
+    // The Back button can restore this document, which still shows the current namespace.
+    select.value = namespace;
+  }
+  return (
+    <label class="row">
+      <span class="muted">Namespace</span>
+      <select value={namespace} onChange={(event) => open(event.currentTarget)}>
+        {[...names].map((name) => (
+          <option key={name} value={name}>
+            {name}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}

@@ -1,0 +1,73 @@
+import type { ComponentChildren } from "preact";
+import { formatCount, NONE } from "../lib/format";
+import { useParams } from "../lib/navigation";
+import { Scrollable } from "./layout";
+
+export interface Column<Row> {
+  title: string;
+  cell: (row: Row) => ComponentChildren;
+  /** `text` wraps long values, and `end` aligns to the right. */
+  layout?: "text" | "end";
+}
+
+interface TableProps<Row> {
+  rows: Row[];
+  columns: Column<Row>[];
+  rowKey: (row: Row, index: number) => string | number;
+  empty?: ComponentChildren;
+}
+
+export function Table<Row>({ rows, columns, rowKey, empty }: TableProps<Row>) {
+  if (rows.length === 0) return <>{empty}</>;
+  return (
+    <Scrollable>
+      <table>
+        <thead>
+          <tr>
+            {columns.map(({ title, layout }) => (
+              <th key={title} scope="col" class={layout}>
+                {title}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row, index) => (
+            <tr key={rowKey(row, index)}>
+              {columns.map(({ title, layout, cell }) => (
+                <td key={title} class={layout}>
+                  {formatCell(cell(row))}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Scrollable>
+  );
+}
+
+function formatCell(value: ComponentChildren) {
+  if (!value) return <span class="muted">{value === 0 ? 0 : NONE}</span>;
+  return typeof value === "number" ? formatCount(value) : value;
+}
+
+/** Links that change the `page` parameter of the URL. */
+export function Pager({ next }: { next?: string | null }) {
+  const { params, hrefWith } = useParams();
+  if (!params.page && !next) return null;
+  return (
+    <nav class="row pager" aria-label="Pages">
+      {params.page && (
+        <a class="button" href={hrefWith({})}>
+          First page
+        </a>
+      )}
+      {next && (
+        <a class="button" href={hrefWith({ page: next })}>
+          Next page
+        </a>
+      )}
+    </nav>
+  );
+}

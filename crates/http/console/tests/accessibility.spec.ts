@@ -1,0 +1,40 @@
+import { expect, test } from "./support/fixtures";
+
+test("every page passes axe in both themes, and fits a phone", async ({ page, broker, ui }) => {
+  await broker.createQueue("dead");
+  const message = { id: "welcome", json: { to: "ada" }, headers: { tenant: "acme" }, delay: "1h" };
+  await broker.createQueue("emails", [message], { dead_letter: { routing_key: "dead" } });
+  await broker.deadLetter("emails", ["timeout"]);
+  await broker.createSchedule("digest", {
+    cron: "0 9 * * *",
+    time_zone: "Europe/Vienna",
+    message: { queue: "emails" },
+  });
+
+  const link = (name: string) => () => ui.link(name).click();
+  const button = (name: string) => () => ui.button(name).click();
+  const steps = [
+    () => page.goto("/missing"),
+    link("Timeline"),
+    link("Messages"),
+    link("emails"),
+    link("welcome"),
+    link("Queues"),
+    link("emails"),
+    button("Publish message"),
+    button("Purge"),
+    link("Dead letters"),
+    link("Schedules"),
+    link("digest"),
+    button("Edit"),
+    link("Cluster"),
+  ];
+  for (const step of steps) {
+    await page.setViewportSize({ width: 1280, height: 720 });
+    await step();
+    await ui.expectAccessible();
+    await page.setViewportSize({ width: 375, height: 720 });
+    await expect(page.locator("html")).toHaveJSProperty("scrollWidth", 375);
+    await page.keyboard.press("Escape");
+  }
+});

@@ -1,0 +1,29 @@
+import { expect, test } from "./support/fixtures";
+
+test("dead letters are redriven by group, and retained ones from their own queue", async ({ page, broker, ui }) => {
+  await broker.createQueue("dead");
+  await broker.createQueue("hooks", [], { dead_letter: { routing_key: "dead" } });
+  await broker.deadLetter("hooks", ["timeout", "timeout", "HTTP 500", ""]);
+  await broker.createQueue("stuck", [], { dead_letter: { routing_key: "missing" } });
+  await broker.deadLetter("stuck", ["timeout"]);
+  await page.goto("/dead-letters");
+
+  const overlapping = ui.row("No error reported").getByRole("button");
+  await overlapping.click();
+  await expect(ui.dialog).toContainText(/other groups.*4 messages in dead/);
+  await page.keyboard.press("Escape");
+  await expect(overlapping).toBeFocused();
+
+  await ui.row("timeout").getByRole("button").click();
+  await ui.submit();
+  await ui.expectText("Finished: 2 messages redriven");
+  await ui.button("Close").click();
+  await expect(ui.row("timeout")).toBeHidden();
+  expect(await broker.counts("hooks")).toMatchObject({ ready: 2 });
+
+  await ui.link("stuck (1)").click();
+  await ui.button("Redrive retained").click();
+  await ui.submit();
+  await ui.expectText("Finished: 1 message redriven");
+  expect(await broker.counts("stuck")).toMatchObject({ ready: 1, retained: 0 });
+});

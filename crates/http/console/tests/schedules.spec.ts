@@ -1,0 +1,48 @@
+import { expect, test } from "./support/fixtures";
+
+test("a schedule is previewed with DST changes, created, triggered and deleted", async ({ page, broker, ui }) => {
+  await broker.createQueue("reports");
+  await page.goto("/schedules");
+  await ui.button("Create schedule").click();
+  await ui.fill({ Name: "daily", Queue: "reports", "Cron expression": "61 9 * * *" });
+  await expect(ui.card("Preview").getByRole("alert")).toContainText("61");
+  await ui.fill({ "Cron expression": "30 9 * * *", "Time zone": "Europe/Vienna" });
+  await expect(ui.card("Preview")).toContainText(
+    /Sun \S+ 09:30:00 UTC(\+02:00DST: clocks forward|\+01:00DST: clocks back) 1h/,
+  );
+  await ui.fill({ "Time zone": "Asia/Tokyo" });
+  await expect(ui.card("Preview")).toContainText("09:30:00 UTC+09:00");
+  await expect(ui.card("Preview")).not.toContainText("DST");
+  await ui.field("Recurrence").selectOption("Fixed interval");
+  await ui.fill({ "Fixed interval": "6h" });
+  await ui.submit();
+  await expect(ui.value("Recurrence")).toHaveText("Every 6h");
+
+  await ui.act("Trigger");
+  await expect(ui.row("Triggered manually")).toContainText("Stored");
+  await ui.act("Pause");
+  expect(await broker.schedule("daily")).toMatchObject({ paused: true });
+  await ui.act("Delete");
+  await ui.expectText("No schedules yet");
+});
+
+test("an edit preserves the fields that the form does not show", async ({ page, broker, ui }) => {
+  const year = new Date().getFullYear() + 1;
+  await broker.createQueue("reports");
+  await broker.createSchedule("sync", {
+    cron: "* * * * *",
+    time_zone: "Europe/Vienna",
+    start_at: `${year}-06-01T00:00:00Z`,
+    jitter: "5s",
+    misfire: "all",
+    misfires_max: 3,
+    overlap: "skip",
+    message: { queue: "reports", body: "a\r\nb", headers: { tenant: "acme" }, priority: 4, ttl: "1h" },
+  });
+  const { definition } = await broker.schedule("sync");
+  await page.goto("/schedules/sync");
+  const lastSunday = 31 - new Date(`${year}-10-31`).getUTCDay();
+  await ui.expectText(`Next DST change: October ${lastSunday}, ${year}`);
+  await ui.act("Edit", { "Cron expression": "5 * * * *" });
+  expect((await broker.schedule("sync")).definition).toEqual({ ...definition, cron: "5 * * * *" });
+});

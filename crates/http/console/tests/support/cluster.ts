@@ -1,0 +1,101 @@
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+const BINARY = process.env.DWELL_BINARY ?? join(import.meta.dirname, "../../../../../target/debug/dwell");
+const START_ATTEMPTS = 5;
+/** The server would read the user's `DWELL_` variables as settings. */
+const ENVIRONMENT = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DWELL_")));
+
+export interface ClusterOptions {
+  nodes?: number;
+  users?: boolean;
+  demo?: boolean;
+}
+
+/** A cluster that `dwell dev` runs in a temporary directory. */
+export class Cluster {
+  private readonly directory = mkdtempSync(join(tmpdir(), "dwell-console-"));
+  private readonly supervisor: ChildProcess;
+  private readonly exited: Promise<unknown>;
+  private output = "";
+
+  static async start(options: ClusterOptions): Promise<Cluster> {
+    for (let attempt = 1; ; attempt++) {
+      const cluster = new Cluster(options);
+      if (await cluster.prints(options.demo ? "the demo is ready" : "leads the cluster")) return cluster;
+      await cluster.stop();
+      if (attempt === START_ATTEMPTS || !cluster.output.includes("in use")) throw new Error(cluster.output);
+    }
+  }
+
+  private constructor({ nodes = 1, users, demo }: ClusterOptions) {
+    // Ports below the ephemeral range stay free while a node restarts.
+    const args = ["dev", `--nodes=${nodes}`, `--data-dir=${this.directory}`, `--port=${randomInt(11_000, 32_000)}`];
+    if (users) args.push("--users");
+    if (demo) args.push("--demo");
+    this.supervisor = spawn(BINARY, args, { env: ENVIRONMENT });
+    this.exited = once(this.supervisor, "close");
+    for (const stream of [this.supervisor.stdout, this.supervisor.stderr]) {
+      stream?.on("data", (chunk) => {
+        this.output += chunk;
+      });
+    }
+  }
+
+  url(node = 1): string {
+    const manifest = JSON.parse(readFileSync(join(this.directory, "cluster.json"), "utf8"));
+    return `http://127.0.0.1:${manifest.nodes[node - 1].api}`;
+  }
+
+  get adminPassword(): string {
+    return readFileSync(this.find(/with the password in (.+)/), "utf8").trim();
+  }
+
+  addUser(name: string, password: string, permissions: string[]) {
+    const access = {
+      DWELL_SERVER: this.find(/DWELL_SERVER=(\S+)/),
+      DWELL_USER: "admin",
+      DWELL_PASSWORD: this.adminPassword,
+    };
+    execFileSync(BINARY, ["user", "add", name, ...permissions], {
+      env: { ...ENVIRONMENT, ...access },
+      input: password,
+      stdio: "pipe",
+    });
+  }
+
+  /** Kills a node's original process, and suspends the supervisor so that it stays down until `restartNodes`. */
+  kill(node: number) {
+    this.supervisor.kill("SIGSTOP");
+    process.kill(Number(this.find(new RegExp(`^ *${node} .*/metrics +(\\d+)`, "m"))), "SIGKILL");
+  }
+
+  restartNodes() {
+    this.supervisor.kill("SIGCONT");
+  }
+
+  async stop() {
+    this.supervisor.kill("SIGTERM");
+    this.supervisor.kill("SIGCONT");
+    await this.exited;
+    rmSync(this.directory, { recursive: true });
+  }
+
+  /** Returns true once the supervisor has printed `text`, or false if it exits first. */
+  private prints(text: string): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      this.supervisor.stdout?.on("data", () => this.output.includes(text) && resolve(true));
+      this.exited.then(() => resolve(false), reject);
+    });
+  }
+
+  private find(pattern: RegExp): string {
+    const found = pattern.exec(this.output)?.[1];
+    if (!found) throw new Error(`expected ${pattern} in the output of \`dwell dev\`:\n${this.output}`);
+    return found;
+  }
+}
