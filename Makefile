@@ -88,11 +88,11 @@ PROVIDED = clock $(if $(shell [ -w /dev/loop-control ] && echo yes),disk)
 # A fixed seed makes the result depend on the source alone. `cargo test` tries new cases each time.
 test: export PROPTEST_RNG_SEED ?= 1
 # Doc tests run first, so that their output does not push other failures out of a truncated log.
-test: check setup-faults test-build ## check, then test all crates, the SDKs, and py-amqp and kombu against a node
+test: check setup-faults test-build ## check, then test all crates, the SDKs, the HTTP API, the console, and py-amqp and kombu against a node
 	$(TEST) --no-fail-fast --doc -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS) --ignored $(PROVIDED)
-	$(MAKE) sdks amqp-suites SUITES="amqp kombu"
+	$(MAKE) sdks http-test console-test amqp-suites SUITES="amqp kombu"
 
 test-deep: faults fuzz instructions deploy-check ## the slower tests: fault injection, fuzzing, instruction counts, deploy/
 
@@ -117,6 +117,15 @@ sdks: test-build setup-sdks ## build, lint and test the SDKs against real server
 	sdks/celery/check $(TOOLS_DIR)/sdks/bin
 	DWELL_CONFORMANCE_PROGRAM="'$(TOOLS_DIR)/sdks/bin/python' '$(CURDIR)/sdks/python/tests/conformance.py'" $(E2E) conformance::
 
+http-test: export DWELL_BINARY = $(TARGET)/debug/dwell
+http-test: test-build setup-http-test ## test the HTTP API against real servers: FUZZ_EXAMPLES (20) per operation, FUZZ_SEED (1), ARGS
+	$(TOOLS_DIR)/http-test/bin/ruff check --no-cache tests/http
+	$(TOOLS_DIR)/http-test/bin/ruff format --no-cache --check tests/http
+	cd tests/http && $(TOOLS_DIR)/http-test/bin/python -B -m pytest $(ARGS)
+
+rabbitmqadmin-test: setup-rabbitmqadmin ## test the management API with rabbitmqadmin v2, which is compiled on first use
+	RABBITMQADMIN_V2=$(TOOLS_DIR)/rabbitmqadmin/bin/rabbitmqadmin $(MAKE) http-test ARGS=test_management_tools.py
+
 amqp-suites: test-build setup-python $(if $(filter amqp091-go,$(or $(SUITES),amqp091-go)),setup-go) ## run the test suites of RabbitMQ clients against a node: SUITES (all)
 	tests/amqp-suites/run $(TARGET)/debug/dwell $(SUITES)
 
@@ -136,6 +145,23 @@ cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz f
 fuzz: setup ## fuzz the parsers of untrusted input: SECONDS (60) for each of TARGETS (all)
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/fuzz/rustc-with-counters" $(BUILD) --release --features dwell-fuzz/libfuzzer --bin dwell-fuzz
 	tests/fuzz/run $(TARGET)/release/dwell-fuzz $(or $(SECONDS),60) $(TARGETS)
+
+##@ Web console (DWELL_BINARY names another server binary)
+
+# tools/setup installs Node.js only if the system's is missing or too old, so that copy takes precedence.
+CONSOLE = cd crates/http/console && PATH="$(TOOLS_DIR)/node/bin:$$PATH" \
+	DWELL_BINARY=$(abspath $(or $(DWELL_BINARY),$(TARGET)/debug/dwell)) npm run
+CONSOLE_TEST_TOOLS = $(if $(DWELL_BINARY),,test-build) setup-console setup-chromium
+
+console: setup-console ## rebuild crates/http/assets, which the server embeds, from crates/http/console
+	$(CONSOLE) build
+
+console-test: $(CONSOLE_TEST_TOOLS) ## lint the console, check that its assets are current, and test it in Chromium: ARGS
+	$(CONSOLE) check
+	$(CONSOLE) test -- $(ARGS)
+
+screenshot: $(CONSOLE_TEST_TOOLS) ## regenerate docs/images/console.png from `dwell dev --demo`
+	$(CONSOLE) screenshot
 
 ##@ Fault injection (SEED repeats a jepsen run; DWELL names another server binary)
 
@@ -181,6 +207,9 @@ bench: bench-build ## measure throughput, latency, delays and failover on three 
 bench-peers: bench-build setup-bench-peers ## compare with RabbitMQ and NATS (hours): ROUNDS (5)
 	$(SUDO) $(BENCH) run --systems dwell,rabbitmq,nats --rounds $(or $(ROUNDS),5) $(ARGS)
 	$(RESTORE_OWNER)
+
+bench-console: bench-build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)
+	$(BENCH) console --rounds $(or $(ROUNDS),12) $(ARGS)
 
 bench-namespaces: bench-build ## measure the scaling and idle cost of namespaces (10 minutes): ROUNDS (3)
 	$(SUDO) $(BENCH) namespaces --rounds $(or $(ROUNDS),3) $(ARGS)

@@ -1,0 +1,78 @@
+"""Bulk operations and dead letters."""
+
+import json
+
+import pytest
+
+from support import eventually, unique
+
+NDJSON = "application/x-ndjson"
+
+
+def reject(api, queue, reason, count):
+    api.publish_all(queue, [{"body": reason}] * count)
+    leases = [message["lease"] for message in api.receive(queue, messages_max=count)]
+    api.post(f"/queues/{queue}/nack", {"leases": leases, "reject": True, "reason": reason})
+
+
+@pytest.mark.parametrize(
+    ("action", "options", "counts"),
+    [("recall", {}, {"ready": 1}), ("reschedule", {"delay": "1h"}, {"ready": 1, "scheduled": 2})],
+)
+def test_a_dry_run_predicts_the_outcome(api, queue, action, options, counts):
+    api.publish_all(queue, [{"headers": {"tenant": tenant}} for tenant in "aaab"])
+    api.receive(queue)
+    request = {"filter": {"headers": {"tenant": "a"}}, **options}
+    for dry_run, changed, expected in [(True, 0, {"ready": 3}), (False, 2, counts)]:
+        result = api.post(f"/queues/{queue}/bulk/{action}", {**request, "dry_run": dry_run})
+        assert result == result | {"done": True, "matched": 3, "leased": 1, "changed": changed}
+        assert api.counts(queue) == {"leased": 1, **expected}
+
+
+@pytest.mark.parametrize("selection", [None, {"filter": {}}, {"filter": {"headers": {}, "states": []}}])
+def test_an_empty_selection_does_not_purge(api, queue, selection):
+    assert "`all`" in api.fails(400, "invalid_argument", "POST", f"/queues/{queue}/bulk/recall", selection)
+
+
+def test_progress_is_streamed(api, queue):
+    for _ in range(3):
+        api.publish_all(queue, [{"delay": "1h"}] * 1000)
+    response = api.request("POST", f"/queues/{queue}/bulk/recall", {"all": True}, headers={"Accept": NDJSON})
+    assert response.headers["Content-Type"] == NDJSON
+    *earlier, last = map(json.loads, response.text.splitlines())
+    assert {line["done"] for line in earlier} == {False}
+    assert any(0 < line["changed"] < 3000 for line in earlier)
+    assert (last["done"], last["changed"], api.counts(queue)) == (True, 3000, {})
+
+
+def test_a_stream_that_cannot_start_has_an_error_status(api):
+    api.fails(404, "not_found", "POST", "/queues/missing/bulk/recall", {"all": True}, headers={"Accept": NDJSON})
+
+
+def test_dead_letters_are_grouped_and_redriven_by_error(api, queue):
+    origin = api.new_queue(dead_letter={"routing_key": queue})
+    reject(api, origin, "declined", 2)
+    reject(api, origin, "timeout", 3)
+    api.publish(queue, body="not a dead letter")
+    eventually(lambda: {"name": queue, "ready": 6, "retained": 0} in api.get("/dead-letters")["queues"])
+    groups = api.get(f"/queues/{queue}/dead-letters")["groups"]
+    summary = [(it["origin"], it["reason"], it["error"], it["messages"]) for it in groups]
+    assert summary == [(origin, "rejected", "timeout", 3), (origin, "rejected", "declined", 2)]
+
+    path = f"/queues/{queue}/bulk/redrive"
+    assert api.post(path, {"filter": groups[1]["filter"]})["changed"] == 2
+    assert [message["body"] for message in api.receive(origin, messages_max=10)] == ["declined"] * 2
+    rest = api.post(path, {"all": True})
+    assert (rest["changed"], rest["without_origin"]) == (3, 1)
+    assert api.get(f"/queues/{origin}/dead-letters")["groups"] == []
+    assert api.post(path, {"all": True, "to_queue": origin})["changed"] == 1
+
+
+def test_dead_letters_are_found_while_retained_and_behind_an_exchange(api, queue):
+    exchange = unique("exchange")
+    origin = api.new_queue(dead_letter={"exchange": exchange})
+    reject(api, origin, "timeout", 1)
+    assert {"name": origin, "ready": 0, "retained": 1} in api.get("/dead-letters")["queues"]
+    api.put(f"/exchanges/{exchange}", {"kind": "fanout"})
+    api.post(f"/exchanges/{exchange}/bindings", {"queue": queue})
+    eventually(lambda: {"name": queue, "ready": 1, "retained": 0} in api.get("/dead-letters")["queues"])
