@@ -6,7 +6,7 @@ import { href } from "../../lib/navigation";
 import { Badge, Empty, Loaded, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
-import { Time } from "../../ui/time";
+import { RelativeTime, Time } from "../../ui/time";
 import { Content } from "../messages/Content";
 import { ScheduleActions } from "./ScheduleActions";
 import { describeDestination, describeRecurrence, scheduleStatus } from "./summary";
@@ -30,7 +30,7 @@ export function SchedulePage({ name }: { name: string }) {
 }
 
 const FIRING_COLUMNS: Column<Firing>[] = [
-  { title: "Fired", cell: ({ fired_at }) => <Time at={fired_at} /> },
+  { title: "Fired", cell: ({ fired_at }) => <RelativeTime at={fired_at} /> },
   {
     title: "Outcome",
     cell: ({ outcome }) => <Badge tone={outcome === "stored" ? "success" : "warning"}>{humanize(outcome)}</Badge>,

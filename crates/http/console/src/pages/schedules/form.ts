@@ -27,7 +27,6 @@ export function toTiming(original: ScheduleDefinition, values: FormValues): Sche
   return {
     ...original,
     cron: values.cron,
-    dialect: values.cron ? original.dialect : undefined,
     every: values.every,
     every_days: optionalNumber(values.every_days),
     every_months: optionalNumber(values.every_months),

@@ -52,8 +52,10 @@ export function useTimelineView() {
 
   function show(range: Range) {
     const seconds = Math.round(clamp(range.to - range.from, SPAN_MIN, SPAN_MAX) / SECOND);
+    // The server cannot list the messages of a bar that is more than ten years away.
+    const fromMs = Math.min(range.from, now.peek() + SPAN_MAX - DAY - seconds * SECOND);
     // Nothing is scheduled in the past, so a range that reaches it follows the current time instead.
-    const from = range.from > now.peek() ? toTimestamp(Math.min(range.from, now.peek() + SPAN_MAX - DAY)) : undefined;
+    const from = fromMs > now.peek() ? toTimestamp(fromMs) : undefined;
     update({ ...noBar, from, span: `${seconds}s` });
   }
 
