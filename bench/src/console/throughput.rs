@@ -15,7 +15,7 @@ use crate::workloads::{BODY, WINDOW};
 
 /// The interval at which a console refreshes. It is also the length of a measurement, so each console refreshes once.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// The number of refreshes per request for the cluster status.
+/// The number of refreshes per request for the schedules and the cluster status.
 const REFRESHES_PER_STATUS: u32 = 6;
 const BACKLOG: Backlog = Backlog { queues: 20, messages: 100_000 };
 
@@ -55,13 +55,13 @@ async fn measure(fixture: &Fixture, consoles: &[ApiClient]) -> anyhow::Result<Me
     Ok(vec![("messages/s", report.received as f64 / report.total_seconds), ("slowest refresh, ms", most(latencies))])
 }
 
-/// Sends the requests of one refresh after `delay`, and returns their duration in milliseconds.
+/// Sends the requests of one refresh of the home page after `delay`, and returns their duration in milliseconds.
 async fn refresh(api: &ApiClient, delay: Duration, with_status: bool) -> anyhow::Result<f64> {
     tokio::time::sleep(delay).await;
     let started = Instant::now();
     api.timeline("1d").await?;
-    api.get("/queues").await?;
     if with_status {
+        api.get("/schedules").await?;
         api.get("/cluster").await?;
     }
     Ok(started.elapsed().as_secs_f64() * 1000.0)
