@@ -15,6 +15,7 @@ mod queues;
 mod dead_letters;
 mod timeline;
 mod exchanges;
+mod protocol_data;
 mod schedule_definition;
 mod schedules;
 mod namespaces;

@@ -26,7 +26,10 @@ impl TryFrom<String> for Timestamp {
 
     fn try_from(text: String) -> Result<Timestamp, String> {
         let time: jiff::Timestamp = text.parse().map_err(|_| {
-            format!("must be an RFC 3339 time with an offset, such as 2030-01-31T09:00:00Z (got `{text:.64}`)")
+            let example = "2030-01-31T09:00:00Z";
+            format!(
+                "must be an RFC 3339 time with an offset, before the year 9999, such as {example} (got `{text:.64}`)"
+            )
         })?;
         Ok(Timestamp(time.as_millisecond() + i64::from(time.subsec_nanosecond() % 1_000_000 > 0)))
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::new_message::NewMessage;
+use super::protocol_data;
 use crate::json::{Duration, ProtoEnum as _, Timestamp, present, proto_enum};
 use crate::problem::{Problem, Result};
 
@@ -61,6 +62,8 @@ pub struct ScheduleDefinition {
     overlap: Option<Overlap>,
     /// The message, with a `queue` or an `exchange`. At most 64 KiB. A preview needs no message.
     message: Option<NewMessage>,
+    /// Opaque message options that another protocol set, such as header types. Send the value back in an update.
+    protocol_data: Option<String>,
 }
 
 impl ScheduleDefinition {
@@ -145,7 +148,7 @@ impl TryFrom<ScheduleDefinition> for v1::ScheduleDefinition {
             misfires_max: json.misfires_max.unwrap_or_default(),
             firings_max: json.firings_max.unwrap_or_default(),
             overlap: json.overlap.map_or(0, Overlap::to_proto),
-            message: json.message.map(TryInto::try_into).transpose()?,
+            message: json.message.map(|it| protocol_data::restore(it.try_into()?, json.protocol_data)).transpose()?,
         })
     }
 }
@@ -161,8 +164,39 @@ impl From<v1::ScheduleDefinition> for ScheduleDefinition {
             misfires_max: present(proto.misfires_max),
             firings_max: present(proto.firings_max),
             overlap: Overlap::from_proto(proto.overlap),
+            protocol_data: proto.message.as_ref().and_then(protocol_data::extract),
             message: proto.message.map(Into::into),
             ..proto.recurrence.map(Self::with_recurrence).unwrap_or_default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_definition_from_another_protocol_survives_a_round_trip() {
+        let content = v1::Message {
+            headers: [("retries".to_owned(), "3".to_owned())].into(),
+            header_types: [("retries".to_owned(), v1::HeaderType::Integer.into())].into(),
+            properties: vec![16, 0, 2].into(),
+            ..Default::default()
+        };
+        let (message, timing) = (Some(content), Some(v1::Timing::default()));
+        let original = v1::ScheduleDefinition {
+            recurrence: Some(Recurrence::Interval(v1::Interval { every_ms: 1000, anchor_ms: None })),
+            message: Some(v1::PublishMessage {
+                message,
+                timing,
+                mandatory: true,
+                independent: true,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let text = serde_json::to_string(&ScheduleDefinition::from(original.clone())).unwrap();
+        let parsed: ScheduleDefinition = serde_json::from_str(&text).unwrap();
+        assert_eq!(v1::ScheduleDefinition::try_from(parsed).unwrap(), original);
     }
 }
