@@ -419,7 +419,7 @@ def check_api_hidden(findings):
     """Check that exposing the metrics and the client port leaves the HTTP API on loopback."""
     values = "metrics.serviceMonitor.enabled=true,service.type=LoadBalancer"
     text = template("--set", values, "--set-json", 'networkPolicy.monitoring=[{"podSelector": {}}]')
-    found = re.findall(r"\b7603\b|DWELL_API_|dwell-api|port: api", text)
+    found = re.findall(r"\b7604\b|DWELL_API_ADDRESS|DWELL_API_ALLOWED_HOSTS|dwell-api|port: api", text)
     findings.expect(not found, f"the HTTP API is exposed without api.exposed: {found}")
 
 

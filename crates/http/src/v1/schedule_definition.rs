@@ -189,6 +189,7 @@ mod tests {
             message: Some(v1::PublishMessage {
                 message,
                 timing,
+                routing_key: "jobs".to_owned(),
                 mandatory: true,
                 independent: true,
                 ..Default::default()
