@@ -132,6 +132,9 @@ impl Disk {
     /// Frees the space that `fill` allocated.
     pub(crate) fn empty(&self) -> Result<(), HarnessError> {
         let path = self.mount_point.join(BALLAST);
+        // Deleting alone frees nothing while a child process that is being spawned has the file open, and ext4 reuses
+        // freed blocks only after a journal commit.
+        File::create(&path).and_then(|file| file.sync_all()).map_err(file_error("truncate", &path))?;
         std::fs::remove_file(&path).map_err(file_error("delete", &path))
     }
 }
@@ -153,6 +156,9 @@ mod tests {
     use super::*;
 
     fn with_disk(test: impl FnOnce(&mut Disk)) {
+        // A command that another test is spawning briefly inherits this test's open files, which makes `umount` fail.
+        static SERIAL: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        let _guard = SERIAL.lock();
         let directory = tempfile::tempdir().unwrap();
         let image = directory.path().join("disk.img");
         let mut disk = Disk::create(image, directory.path().join("mounted"), 64 * 1024 * 1024).unwrap();
