@@ -27,10 +27,10 @@ def test_the_demo_serves_the_api_and_seeds_only_once(tmp_path: Path) -> None:
     with ExitStack() as held:
         port = _claim_ports(1, held)
         with demo(tmp_path, port) as (client, output):
-            assert f"Web console: https://127.0.0.1:{port + 3}\n" in output
+            assert f"Web console: https://127.0.0.1:{port + 4}\n" in output
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.load_verify_locations(exported(output)["DWELL_TLS_CA"])
-            with closing(http.client.HTTPSConnection("127.0.0.1", port + 3, context=context)) as connection:
+            with closing(http.client.HTTPSConnection("127.0.0.1", port + 4, context=context)) as connection:
                 connection.request("GET", "/api/v1/queues")
                 assert connection.getresponse().status == 401
 
