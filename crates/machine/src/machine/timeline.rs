@@ -14,6 +14,8 @@ use crate::store::{StoreRead, StoreResult};
 /// The number of buckets that a level of stored counts must yield to be used. Each level is 256 times finer than the
 /// one above, so about 4,096 rows are read per queue at most.
 const BUCKETS_MIN: u64 = 16;
+/// The number of scheduled messages from which a queue's counts are cached. A smaller queue has few rows to read.
+const CACHED_MESSAGES_MIN: u64 = 256;
 /// The number of due times that are computed per schedule. Later ones are extrapolated.
 const FIRINGS_MAX: u64 = 1500;
 /// The number of queues in [`Timeline::queues`].
@@ -145,7 +147,7 @@ impl TimelineScan {
 
     fn add_only_queue(&mut self, machine: &Machine, store: &impl StoreRead, name: &str) -> StoreResult<Cursor> {
         let Some(queue) = machine.state.queues.find(name) else { return Ok(Cursor::Done) };
-        self.add_queue(store, queue)?;
+        self.add_queue(machine, store, queue)?;
         let (schedules, is_complete) = schedules_reaching(&machine.state, queue);
         self.timeline.truncated = !is_complete;
         Ok(Cursor::ItsSchedules(schedules.iter().map(|schedule| schedule.row().name.clone()).collect()))
@@ -174,7 +176,7 @@ impl TimelineScan {
             }
             self.cost += 1;
             if is_visible(name) {
-                self.add_queue(store, &queues[*id])?;
+                self.add_queue(machine, store, &queues[*id])?;
             }
         }
         Ok(Cursor::AllSchedules(String::new()))
@@ -201,7 +203,7 @@ impl TimelineScan {
         Cursor::Done
     }
 
-    fn add_queue(&mut self, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
+    fn add_queue(&mut self, machine: &Machine, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
         let (counts, timeline) = (queue.counts(), &mut self.timeline);
         timeline.counts.scheduled += counts.scheduled;
         timeline.counts.ready += counts.ready;
@@ -211,15 +213,20 @@ impl TimelineScan {
         if counts.scheduled == 0 {
             return Ok(());
         }
-        let mut total = 0;
+        let (mut total, range_ms) = (0, timeline.range_ms());
         self.cost += SEEK_COST;
-        self.resolution.for_each(store, queue.id, timeline.range_ms(), |at_ms, count| {
+        let add = |at_ms, count| {
             self.cost += 1;
             total += count;
             if let Some(bucket) = timeline.bucket_at(at_ms) {
                 bucket.messages += count;
             }
-        })?;
+        };
+        if counts.scheduled < CACHED_MESSAGES_MIN {
+            self.resolution.for_each(store, queue.id, range_ms, add)?;
+        } else {
+            machine.state.due.for_each_cached(store, queue.id, self.resolution, range_ms, add)?;
+        }
         let rank = timeline.queues.partition_point(|(_, messages)| *messages >= total);
         if total > 0 && rank < QUEUES_MAX {
             timeline.queues.insert(rank, (queue.name.clone(), total));
@@ -352,6 +359,25 @@ mod tests {
                 assert_eq!(timeline.buckets.iter().map(|it| it.firings).collect::<Vec<_>>(), expected);
                 assert_eq!(timeline.firings_estimated, is_estimated);
             }
+        }
+    }
+
+    #[test]
+    fn cached_counts_follow_publishes_and_releases() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        machine.apply(&mut store, NOW_MS, vec![Command::adopt_current_format(), queue("q")]).unwrap();
+        let mut due_times = Vec::new();
+        for now_ms in [NOW_MS, NOW_MS + 60_000, NOW_MS + 120_000] {
+            let delays = (1..=2 * CACHED_MESSAGES_MIN).map(|number| number * 1000);
+            let commands = delays.clone().map(|it| publish("q", it)).chain([Command::Release(Release::default())]);
+            machine.apply(&mut store, now_ms, commands.collect()).unwrap();
+            due_times.retain(|due_ms| *due_ms > now_ms);
+            due_times.extend(delays.map(|delay_ms| now_ms + delay_ms));
+            let mut scan = TimelineScan::new(None, NOW_MS..now_ms + HOUR_MS, 100);
+            let timeline = scan.step(&machine, &store, |_| true).unwrap().unwrap();
+            let expected = histogram(&timeline, due_times.iter().copied());
+            assert_eq!(timeline.buckets.iter().map(|it| it.messages).collect::<Vec<_>>(), expected);
         }
     }
 

@@ -9,16 +9,19 @@
 //! are counted by scanning the index.
 
 mod count_cache;
+mod range_cache;
 mod release_order;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
 use crate::record::{CountRecord, Ticket, encode};
 use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, Value, decode, key};
 use count_cache::{Bucket, CountCache};
+use range_cache::{RangeCache, Series};
 use release_order::ReleaseOrder;
 
 /// The bucket width at each level, where a value of `n` means 2^n milliseconds. The widths are about 4 seconds, 17
@@ -36,6 +39,8 @@ pub(crate) struct DueIndex {
     /// are written after the current log entry has been applied.
     changes: BTreeMap<(u64, u64), i64>,
     cache: CountCache,
+    /// The mutex is never contended. It lets a read fill the cache.
+    ranges: Mutex<RangeCache>,
     releases: ReleaseOrder,
 }
 
@@ -66,6 +71,7 @@ impl DueIndex {
     /// Stops releasing the messages of a deleted queue. Their rows remain until the queue is cleaned up.
     pub fn cancel_releases(&mut self, queue_id: u64) {
         self.releases.forget(queue_id);
+        self.ranges().forget(queue_id);
     }
 
     /// Returns a lower bound on the due time of the next release.
@@ -76,6 +82,27 @@ impl DueIndex {
     /// Returns the next message to release, provided that its timer precedes `until`. Does not remove the message.
     pub fn next_release(&mut self, store: &impl StoreRead, until: Timer) -> StoreResult<Option<(Timer, Ticket)>> {
         self.releases.first_before(store, until)
+    }
+
+    /// Like [`Resolution::for_each`], but caches the counts. Use it for a range that can have many non-empty buckets.
+    pub fn for_each_cached(
+        &self,
+        store: &impl StoreRead,
+        queue_id: u64,
+        resolution: Resolution,
+        range_ms: Range<u64>,
+        mut visit: impl FnMut(u64, u64),
+    ) -> StoreResult<()> {
+        let (series, buckets, mut ranges) = ((queue_id, resolution.0), resolution.buckets(range_ms), self.ranges());
+        let counts = ranges.counts(series, buckets.clone(), |missing, add| read_counts(store, series, missing, add))?;
+        for (number, count) in buckets.zip(counts).filter(|(_, count)| **count > 0) {
+            visit(number * resolution.width_ms(), *count);
+        }
+        Ok(())
+    }
+
+    fn ranges(&self) -> MutexGuard<'_, RangeCache> {
+        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn adjust(&mut self, queue_id: u64, due_ms: u64, by: i64) {
@@ -91,11 +118,13 @@ impl DueIndex {
                 *changes.entry((queue_id, level as u8, bucket)).or_default() += by;
             }
         }
+        let ranges = self.ranges.get_mut().unwrap_or_else(PoisonError::into_inner);
         for (bucket @ (queue_id, level, number), by) in changes.into_iter().filter(|(_, by)| *by != 0) {
             let row_key = key::due_count(queue_id, level, number);
             let before = self.cache.get(bucket).map_or_else(|| count(store, &row_key), Ok)?;
             let after = before.saturating_add_signed(by);
             self.cache.set(bucket, after);
+            ranges.update((queue_id, level), number, after);
             match after {
                 0 => store.delete(Table::DueCounts, &row_key),
                 count => store.put(Table::DueCounts, &row_key, encode(&CountRecord { count })),
@@ -128,13 +157,27 @@ impl Resolution {
         range_ms: Range<u64>,
         mut visit: impl FnMut(u64, u64),
     ) -> StoreResult<()> {
-        let key_at = |at_ms| key::due_count(queue_id, self.0, at_ms / self.width_ms());
-        store.for_each_in(Table::DueCounts, &key_at(range_ms.start), &key_at(range_ms.end), |row_key, value| {
-            let start_ms = key::parse_due_count(row_key)?.saturating_mul(self.width_ms());
-            visit(start_ms, decode::<CountRecord>(Table::DueCounts, value)?.count);
-            Ok(())
-        })
+        let visit_bucket = |number: u64, count| visit(number.saturating_mul(self.width_ms()), count);
+        read_counts(store, (queue_id, self.0), self.buckets(range_ms), visit_bucket)
     }
+
+    fn buckets(self, range_ms: Range<u64>) -> Range<u64> {
+        range_ms.start / self.width_ms()..range_ms.end / self.width_ms()
+    }
+}
+
+/// Calls `visit` with the number and count of each non-empty bucket in `buckets`.
+fn read_counts(
+    store: &impl StoreRead,
+    (queue_id, level): Series,
+    buckets: Range<u64>,
+    mut visit: impl FnMut(u64, u64),
+) -> StoreResult<()> {
+    let [from, to] = [buckets.start, buckets.end].map(|number| key::due_count(queue_id, level, number));
+    store.for_each_in(Table::DueCounts, &from, &to, |row_key, value| {
+        visit(key::parse_due_count(row_key)?, decode::<CountRecord>(Table::DueCounts, value)?.count);
+        Ok(())
+    })
 }
 
 /// Returns the number of messages in a queue that are due before `before_ms`, and whether that number is exact.
