@@ -217,7 +217,7 @@ impl Machine {
     /// Returns the time at which the oldest deliverable message of the queue with this ID became ready. `reads` is the
     /// remaining budget of store reads. If it runs out, the result is only a lower bound.
     pub fn oldest_ready_ms(&self, store: &impl StoreRead, id: u64, reads: &mut usize) -> StoreResult<Option<u64>> {
-        self.state.queues.live(id).map_or(Ok(None), |queue| queue.ready.peek_ready_since_ms(store, reads))
+        self.state.queues.live(id).map_or(Ok(None), |queue| queue.ready.ready_since_ms(store, reads))
     }
 
     /// Returns the consumer ID of a queue's exclusive owner.

@@ -201,6 +201,8 @@ impl Queues {
         let mut found = Vec::new();
         for (name, id) in self.by_name.iter().take(limit) {
             let Some(queue) = self.by_id.get_mut(id) else { continue };
+            // Filled caches leave the next call's budget to the queues that this one could not read.
+            queue.ready.fill_caches(store, &mut reads)?;
             found.push((name.clone(), queue.ready.ready_since_ms(store, &mut reads)?.unwrap_or(0)));
         }
         Ok(found)

@@ -65,13 +65,8 @@ impl Lane {
         Ok(self.cache.first().map(|(position, _)| *position))
     }
 
-    /// Returns the first message's position without its round-robin offset, or `None` if the lane is empty.
-    pub fn first_without_offset(&mut self, store: &impl Store) -> StoreResult<Option<Position>> {
-        self.first(store)?;
-        Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
-    }
-
-    /// Like [`Self::first_without_offset`], but leaves the cache unchanged.
+    /// Returns the first message's position without its round-robin offset, or `None` if the lane is empty. Does not
+    /// fill the cache.
     pub fn peek(&self, store: &impl StoreRead) -> StoreResult<Option<Position>> {
         if self.is_cached() {
             return Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)));
@@ -123,7 +118,7 @@ impl Lane {
         }
     }
 
-    fn fill(&mut self, store: &impl Store) -> StoreResult<()> {
+    pub fn fill(&mut self, store: &impl Store) -> StoreResult<()> {
         if self.is_cached() {
             return Ok(());
         }

@@ -63,25 +63,19 @@ impl ReadyIndex {
         Some(Bytes::copy_from_slice(&key::ready(self.queue_id, priority.0, lane.head())))
     }
 
+    /// Fills the lanes' caches while `reads`, the remaining budget of store reads, lasts.
+    pub fn fill_caches(&mut self, store: &impl Store, reads: &mut usize) -> StoreResult<()> {
+        for lane in self.lanes.values_mut().filter(|lane| !lane.is_cached()).take(*reads) {
+            lane.fill(store)?;
+            *reads -= 1;
+        }
+        Ok(())
+    }
+
     /// Returns the time at which the oldest deliverable message became ready. `reads` is the remaining budget of store
     /// reads. If the budget runs out, the result is only a lower bound. With round-robin delivery, it is the ready time
     /// of the message whose turn is next.
-    pub fn ready_since_ms(&mut self, store: &impl Store, reads: &mut usize) -> StoreResult<Option<u64>> {
-        let mut since = None;
-        for lane in self.lanes.values_mut() {
-            let first = if lane.is_cached() || *reads > 0 {
-                *reads -= usize::from(!lane.is_cached());
-                lane.first_without_offset(store)?
-            } else {
-                Some(lane.head())
-            };
-            since = since.into_iter().chain(first.map(|first| first.ready_at_ms)).min();
-        }
-        Ok(since)
-    }
-
-    /// Like [`Self::ready_since_ms`], but leaves the caches unchanged.
-    pub fn peek_ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
+    pub fn ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
         let mut times = Vec::new();
         for lane in self.lanes.values() {
             let first = if lane.is_cached() || *reads > 0 { lane.peek(store)? } else { Some(lane.head()) };
