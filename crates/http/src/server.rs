@@ -56,7 +56,7 @@ impl Server {
         backend: Arc<dyn Backend>,
         shutdown: CancellationToken,
     ) -> BoxFuture<'static, ()> {
-        let routes = self.routes(backend, shutdown.clone());
+        let routes = self.routes(backend);
         let accept = async move {
             let mut connections = JoinSet::new();
             loop {
@@ -74,14 +74,9 @@ impl Server {
         accept.boxed()
     }
 
-    fn routes(self, backend: Arc<dyn Backend>, shutdown: CancellationToken) -> Router {
-        let app = Arc::new(App {
-            options: self.options,
-            backend,
-            sessions: self.sessions,
-            rates: RateTracker::default(),
-            shutdown,
-        });
+    fn routes(self, backend: Arc<dyn Backend>) -> Router {
+        let app =
+            Arc::new(App { options: self.options, backend, sessions: self.sessions, rates: RateTracker::default() });
         Router::new()
             .merge(v1::routes(&app))
             .merge(management::routes(&app))

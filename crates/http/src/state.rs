@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio_util::sync::CancellationToken;
-
 use crate::backend::Backend;
 use crate::rates::RateTracker;
 use crate::sessions::Sessions;
@@ -26,6 +24,4 @@ pub struct App {
     pub backend: Arc<dyn Backend>,
     pub sessions: Arc<Sessions>,
     pub rates: RateTracker,
-    /// Cancelled when the node starts to drain its requests.
-    pub shutdown: CancellationToken,
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use dwell_client::{Error, QueueSettings};
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
-use dwell_proto::v1::{Attach, SetCredit};
+use dwell_proto::v1::messages_client::MessagesClient;
+use dwell_proto::v1::{Attach, ReceiveRequest, SetCredit};
 use dwell_tests::environment::{TestCluster, leader_status, until};
 use dwell_tests::raw::{RawClient, message};
 use futures::future::join_all;
@@ -48,6 +49,24 @@ async fn a_waiting_receive_keeps_its_queue_from_becoming_idle() {
         until("the queue expires", async || matches!(client.queue_counts("q").await, Err(Error::NotFound(_)))).await;
     }))
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_receive_does_not_delay_shutdown() {
+    // A leader without a successor ends the call in its handler, and a follower ends it in its forwarder.
+    for nodes in [1, 3] {
+        let cluster = TestCluster::start_nodes(nodes, &[("DWELL_SHUTDOWN_TIMEOUT_MS", "1h")]).await.unwrap();
+        let client = cluster.client();
+        client.declare_queue("q", QueueSettings::default()).await.unwrap();
+        let leader = leader_status(&client).await;
+        let node = cluster.nodes().iter().min_by_key(|node| node.id() == leader.node_id).unwrap();
+        let mut messages = MessagesClient::connect(format!("http://{}", node.client_address())).await.unwrap();
+        let request = ReceiveRequest { queue: "q".into(), messages_max: 1, wait_ms: 60_000, ..Default::default() };
+        let call = tokio::spawn(async move { messages.receive(request).await });
+        until("the call waits", async || leader_status(&client).await.applied_index >= leader.applied_index + 2).await;
+        node.stop().await.unwrap();
+        assert_eq!(call.await.unwrap().unwrap_err().code(), tonic::Code::Unavailable);
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Receiving and settling messages.
 
-use axum::extract::State;
 use dwell_proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,11 +11,8 @@ use super::message::Message;
 use crate::caller::Caller;
 use crate::extract::{Json, Path};
 use crate::json::Duration;
-use crate::problem::{Problem, Result};
+use crate::problem::Result;
 use crate::state::AppState;
-
-/// The time after which a shutdown interrupts a receive. A request that has already leased messages finishes sooner.
-const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(1);
 
 pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default().routes(routes!(receive)).routes(routes!(ack)).routes(routes!(nack)).routes(routes!(extend))
@@ -89,12 +85,7 @@ impl From<v1::Delivery> for Delivery {
     post, path = "/queues/{queue}/receive", tag = "Messages", request_body = Receive,
     responses((status = 200, body = Received))
 )]
-async fn receive(
-    State(app): State<AppState>,
-    caller: Caller,
-    Path(queue): Path<String>,
-    Json(body): Json<Receive>,
-) -> Result<Json<Received>> {
+async fn receive(caller: Caller, Path(queue): Path<String>, Json(body): Json<Receive>) -> Result<Json<Received>> {
     let request = v1::ReceiveRequest {
         queue,
         messages_max: body.messages_max.unwrap_or(1),
@@ -102,15 +93,7 @@ async fn receive(
         lease_timeout_ms: body.lease_timeout.map_or(0, Duration::ms),
         ..Default::default()
     };
-    let interrupted = async {
-        app.shutdown.cancelled().await;
-        tokio::time::sleep(SHUTDOWN_GRACE).await;
-    };
-    tokio::select! {
-        biased;
-        response = caller.write(request) => Ok(Json(Received { messages: convert_all(response?.deliveries) })),
-        () = interrupted => Err(Problem::outcome_unknown("this node is shutting down")),
-    }
+    Ok(Json(Received { messages: convert_all(caller.write(request).await?.deliveries) }))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -174,18 +174,20 @@ impl Forwarder {
             true => Body::new(StreamBody::new(nonempty_frames(body))),
             false => accounted(body, request_flow),
         });
-        // Only streams are interrupted at shutdown. Other calls run to completion.
-        let is_long = is_stream || call.is_about_own_replica() || call.path().ends_with("/StreamIsActive");
-        let mut drain = is_long.then(|| DrainPolicy { stopping: stopping.clone(), time: Duration::ZERO });
-        if let Some(drain) = drain.as_mut().filter(|_| returns_leases) {
-            // Give the leader time to close a consume stream gracefully, so that unacknowledged messages do not count
-            // as failed delivery attempts.
-            drain.time = DRAIN_GRACE;
+        // Only streams and long polls are interrupted at shutdown. Other calls run to completion.
+        let is_long =
+            is_stream || returns_leases || call.is_about_own_replica() || call.path().ends_with("/StreamIsActive");
+        // Give the leader time to send the messages that it has leased and to close a consume stream gracefully, so
+        // that they do not count as failed delivery attempts.
+        let time = if returns_leases { DRAIN_GRACE } else { Duration::ZERO };
+        let drain = is_long.then(|| DrainPolicy { stopping: stopping.clone(), time });
+        if is_stream && returns_leases {
             request = request.map(|body| Body::new(ForwardedRequests::new(body, stopping.clone())));
         }
         let response = tokio::select! {
             response = assignment.connection().clone().oneshot(request) => response,
             () = tenure.ended() => return unavailable("the leader changed during the call").into_http(),
+            () = drained(drain.as_ref()), if returns_leases => return unavailable("this node is stopping").into_http(),
         };
         match response {
             Ok(response) => response.map(|body| {
@@ -234,7 +236,7 @@ pub fn cluster_header(cluster_id: Option<u64>) -> Option<HeaderValue> {
     HeaderValue::from_str(&ClusterId(cluster_id?).to_string()).ok()
 }
 
-/// The policy for closing a forwarded stream when this node shuts down.
+/// The policy for ending a forwarded stream or long poll when this node shuts down.
 struct DrainPolicy {
     stopping: Shutdown,
     /// How long this node waits for the leader to close the stream before closing it locally.
@@ -276,16 +278,18 @@ impl ForwardedResponse {
     }
 }
 
+/// Waits until `drain` requires the call to end, which is never if there is no policy.
+async fn drained(drain: Option<&DrainPolicy>) {
+    let Some(DrainPolicy { stopping, time }) = drain else { return std::future::pending().await };
+    stopping.draining().await;
+    tokio::time::sleep(*time).await;
+}
+
 /// Waits until the leader changes or this node shuts down, and returns a status that redirects the client.
 async fn end_of(mut tenure: Tenure, drain: Option<DrainPolicy>) -> Status {
-    let draining = async {
-        let Some(DrainPolicy { stopping, time }) = &drain else { return std::future::pending().await };
-        stopping.draining().await;
-        tokio::time::sleep(*time).await;
-    };
     let reason = tokio::select! {
         () = tenure.ended() => "the leader changed during the call",
-        () = draining => "this node is stopping",
+        () = drained(drain.as_ref()) => "this node is stopping",
     };
     let stopping = drain.map(|drain| drain.stopping).unwrap_or_default();
     redirected(unavailable(reason), &tenure, stopping.is_draining()).await

@@ -20,8 +20,9 @@ use crate::broker::handlers::deliveries::DeliveryLoader;
 use crate::broker::output::{HandlerOutput, MessageLimit, Output};
 use crate::broker::resources::Resources;
 use crate::broker::validate;
+use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::Namespace;
-use crate::status::overloaded;
+use crate::status::{overloaded, unavailable};
 
 /// The maximum total size of the message bodies in one response. The first message is included even if it exceeds this
 /// limit. By default, gRPC clients accept responses of up to 4 MiB.
@@ -41,6 +42,7 @@ pub struct ReceiveHandler {
     namespace: Namespace,
     clock: ClusterClock,
     dispatcher: Arc<Dispatcher>,
+    stopping: Shutdown,
 }
 
 impl ReceiveHandler {
@@ -51,6 +53,7 @@ impl ReceiveHandler {
             namespace: resources.namespace.clone(),
             clock: resources.clock.clone(),
             dispatcher: resources.dispatcher.clone(),
+            stopping: resources.stopping.clone(),
         }
     }
 
@@ -143,6 +146,7 @@ impl ReceiveHandler {
                     return Ok(Vec::new());
                 },
                 () = tenure.ended() => return Err(ProposeError::NotLeader.into()),
+                () = self.stopping.draining() => return Err(unavailable("this node is stopping").into()),
             }
         }
     }
