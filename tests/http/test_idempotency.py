@@ -64,19 +64,35 @@ def test_a_batch_is_replayed(api, queue, key):
     assert api.counts(queue) == {"ready": 2}
 
 
-def test_a_replayed_not_found_asks_for_a_new_key(api, key):
+@pytest.mark.parametrize(("action", "body"), [("messages", {}), ("recall", {"id": "a"})])
+def test_a_request_for_a_missing_queue_can_be_retried(api, key, action, body):
     path = f"/queues/{unique('queue')}"
-    api.fails(404, "not_found", "POST", f"{path}/messages", headers=key)
+    api.fails(404, "not_found", "POST", f"{path}/{action}", body, headers=key)
     api.put(path)
-    assert "new idempotency key" in api.fails(404, "not_found", "POST", f"{path}/messages", headers=key)
+    assert [api.post(f"{path}/{action}", body, headers=key)["duplicate"] for _ in range(2)] == [False, True]
 
 
-def test_a_replayed_queue_full_asks_for_a_new_key(api, key):
+def test_concurrent_retries_after_queue_full_store_one_message(node, api, key):
     queue = api.new_queue(messages_max=1)
+    path = f"/queues/{queue}/messages"
     api.publish(queue)
-    api.fails(409, "queue_full", "POST", f"/queues/{queue}/messages", headers=key)
+    # The broker keeps the outcomes of a producer's last 256 requests.
+    for _ in range(260):
+        api.fails(409, "queue_full", "POST", path, headers=key)
+    api.fails(422, "idempotency_key_reused", "POST", path, {"body": "other"}, headers=key)
     api.patch(f"/queues/{queue}", {"messages_max": None})
-    assert "new idempotency key" in api.fails(409, "queue_full", "POST", f"/queues/{queue}/messages", headers=key)
+    with ThreadPoolExecutor(6) as pool:
+        statuses = pool.map(lambda _: node.client().request("POST", path, headers=key).status_code, range(6))
+    assert sorted(statuses) == [200] * 5 + [201]
+    assert api.counts(queue) == {"ready": 2}
+
+
+def test_a_partly_stored_batch_is_not_executed_again(api, queue, key):
+    exchange = unique("exchange")
+    api.put(f"/exchanges/{exchange}", {"kind": "fanout"})
+    batch = {"messages": [{"queue": queue}, {"exchange": exchange}]}
+    for _ in range(2):
+        assert [it["outcome"] for it in api.post("/messages", batch, headers=key)["results"]] == ["stored", "unroutable"]
     assert api.counts(queue) == {"ready": 1}
 
 

@@ -116,6 +116,10 @@ impl From<Status> for Problem {
             Code::AlreadyExists => {
                 return Problem::new(ErrorCode::AlreadyExists, field_names::in_conflict(status.message()));
             }
+            Code::FailedPrecondition if status.metadata().contains_key(metadata::SEQUENCE_REUSED) => {
+                let detail = "the idempotency key was already used for a different request; use a new key";
+                return Problem::new(ErrorCode::IdempotencyKeyReused, detail);
+            }
             Code::FailedPrecondition | Code::Aborted => ErrorCode::FailedPrecondition,
             Code::ResourceExhausted => ErrorCode::ResourceExhausted,
             Code::Unimplemented => {

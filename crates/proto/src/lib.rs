@@ -40,6 +40,9 @@ pub mod metadata {
     /// The header that tells a client how many milliseconds to wait before retrying. It is set on `UNAVAILABLE`
     /// responses.
     pub const RETRY_AFTER_MS: &str = "dwell-retry-after-ms";
+    /// The header that marks a `FAILED_PRECONDITION` response to a producer that used a sequence number for two different
+    /// requests.
+    pub const SEQUENCE_REUSED: &str = "dwell-sequence-reused";
     /// The request header that selects the read consistency. With [`CONSISTENCY_STALE`], the node that receives the
     /// request serves it from its local state.
     pub const CONSISTENCY: &str = "dwell-consistency";

@@ -1,7 +1,10 @@
 //! Implements the `Idempotency-Key` header.
 //!
-//! Each key is a producer that sends one request. The state machine already stores that request's reply for 24 hours,
-//! scopes it to the user, replicates it, and detects a different request with the same key.
+//! Each key is a producer. The state machine already stores a producer's replies for 24 hours, scopes them to the user,
+//! replicates them, and detects a different request with the same sequence number.
+//!
+//! A retry replays the producer's last request. It moves on to the next sequence number only if that request was
+//! rejected, so at most one request per key takes effect, even if retries race.
 
 use axum::extract::FromRequestParts;
 use dwell_broker::Operation;
@@ -18,7 +21,7 @@ const KEY_BYTES_MAX: usize = 200;
 #[into_params(parameter_in = Header)]
 pub struct IdempotencyKey {
     /// A unique value, such as a UUID. For 24 hours, a request with the same key and content returns the original
-    /// outcome and has no further effect.
+    /// outcome and has no further effect. A request that failed without effect is executed again.
     #[param(rename = "Idempotency-Key", min_length = 1, max_length = 200, nullable = false)]
     key: Option<String>,
 }
@@ -41,28 +44,26 @@ impl<S: Sync> FromRequestParts<S> for IdempotencyKey {
 
 impl IdempotencyKey {
     /// Executes the request that `build` returns. If there is a key, the request is retried during a failover.
+    ///
+    /// `is_rejected` returns whether a successful response reports that the request had no effect and can be tried again.
     pub async fn write<O: Operation + Clone>(
         self,
         caller: &Caller,
-        build: impl FnOnce(Option<v1::ProducerSequence>) -> O,
+        build: impl FnOnce(Option<v1::ProducerSequence>) -> O + Clone,
+        is_rejected: fn(&O::Response) -> bool,
     ) -> Result<O::Response> {
         let Some(key) = self.key else { return caller.write(build(None)).await };
-        let producer = v1::ProducerSequence { producer_id: format!("http:{key}"), sequence: 1, close_on_error: false };
-        caller.write_idempotent(build(Some(producer))).await.map_err(|problem| explain(problem, &key))
-    }
-}
-
-/// Adds the role of the idempotency key to an error.
-fn explain(problem: Problem, key: &str) -> Problem {
-    match problem.code {
-        ErrorCode::FailedPrecondition if problem.detail.starts_with("producer ") => {
-            let detail = format!("the idempotency key `{key}` was already used for a different request; use a new key");
-            Problem::new(ErrorCode::IdempotencyKeyReused, detail)
+        let producer_id = format!("http:{key}");
+        let lookup = v1::GetProducerRequest { producer_id: producer_id.clone(), ..Default::default() };
+        let next = caller.read(lookup).await?.next_sequence;
+        let attempt = |sequence| v1::ProducerSequence { producer_id, sequence, close_on_error: false };
+        if next > 1 {
+            match caller.write_idempotent(build.clone()(Some(attempt.clone()(next - 1)))).await {
+                Ok(response) if is_rejected(&response) => {}
+                Err(problem) if problem.code == ErrorCode::NotFound => {}
+                replayed => return replayed,
+            }
         }
-        // The error is stored with the key, so a retry would report it even after the queue has been created.
-        ErrorCode::NotFound => {
-            Problem::new(problem.code, format!("{}; once it exists, retry with a new idempotency key", problem.detail))
-        }
-        _ => problem,
+        caller.write_idempotent(build(Some(attempt(next)))).await
     }
 }

@@ -114,7 +114,9 @@ async fn recall(
     Json(body): Json<Target>,
 ) -> Result<Json<Mutated>> {
     let target = Some(body.in_queue(queue)?);
-    key.write(&caller, |producer| v1::RecallRequest { target, producer, ..Default::default() }).await.map(mutated)
+    key.write(&caller, |producer| v1::RecallRequest { target, producer, ..Default::default() }, |_| false)
+        .await
+        .map(mutated)
 }
 
 /// Reschedule messages
@@ -134,7 +136,7 @@ async fn reschedule(
     let (target, time) =
         (Some(Target { id, sequences, revoke, after }.in_queue(queue)?), Some(new_time(delay, due_at)?));
     let request = |producer| v1::RescheduleRequest { target, time, producer, ..Default::default() };
-    key.write(&caller, request).await.map(mutated)
+    key.write(&caller, request, |_| false).await.map(mutated)
 }
 
 /// Expire messages
@@ -151,5 +153,7 @@ async fn expire(
     Json(body): Json<Target>,
 ) -> Result<Json<Mutated>> {
     let target = Some(body.in_queue(queue)?);
-    key.write(&caller, |producer| v1::ExpireNowRequest { target, producer, ..Default::default() }).await.map(mutated)
+    key.write(&caller, |producer| v1::ExpireNowRequest { target, producer, ..Default::default() }, |_| false)
+        .await
+        .map(mutated)
 }

@@ -154,9 +154,16 @@ async fn send<T: DeserializeOwned>(
 ) -> Result<Vec<Published>> {
     let body = JsonBody::receive(request, app.options.publish_bytes_max).await?;
     let (messages, _memory) = body.convert(convert).await?;
-    let response =
-        key.write(caller, |producer| v1::PublishRequest { messages, producer, ..Default::default() }).await?;
+    let request = |producer| v1::PublishRequest { messages, producer, ..Default::default() };
+    let response = key.write(caller, request, stored_nothing).await?;
     Ok(response.results.into_iter().map(|result| Published::new(caller, result)).collect())
+}
+
+fn stored_nothing(response: &v1::PublishResponse) -> bool {
+    response
+        .results
+        .iter()
+        .all(|it| matches!(it.outcome(), v1::PublishOutcome::Unroutable | v1::PublishOutcome::Rejected))
 }
 
 /// Sets the destination that a request's path names.
@@ -182,14 +189,12 @@ fn only(results: Result<Vec<Published>>) -> Result<(StatusCode, Json<Published>)
     match published.outcome {
         Some(PublishOutcome::Stored) if !published.duplicate => Ok((StatusCode::CREATED, Json(published))),
         Some(PublishOutcome::Stored | PublishOutcome::Duplicate) => Ok((StatusCode::OK, Json(published))),
-        Some(PublishOutcome::Unroutable) => Err(Problem::new(
-            ErrorCode::Unroutable,
-            "the message matches no queue; check the exchange's bindings, then retry with a new idempotency key",
-        )),
-        Some(PublishOutcome::Rejected) => Err(Problem::new(
-            ErrorCode::QueueFull,
-            "a destination queue is full; retry later with a new idempotency key",
-        )),
+        Some(PublishOutcome::Unroutable) => {
+            Err(Problem::new(ErrorCode::Unroutable, "the message matches no queue; check the exchange's bindings"))
+        }
+        Some(PublishOutcome::Rejected) => {
+            Err(Problem::new(ErrorCode::QueueFull, "a destination queue is full; retry later"))
+        }
         None => Err(Problem::outcome_unknown("the broker returned an outcome that this node does not know")),
     }
 }

@@ -251,7 +251,11 @@ impl From<RequestError> for Status {
             RequestError::Store(_) | RequestError::UnexpectedReply => Code::Internal,
         };
         // Truncate the error message. gRPC sends it as metadata, and clients reject metadata that is too large.
-        Status::new(code, truncate(&error.to_string(), ERROR_BYTES_MAX))
+        let mut status = Status::new(code, truncate(&error.to_string(), ERROR_BYTES_MAX));
+        if let RequestError::Refused(Refusal::SequenceReused { .. }) = error {
+            status.metadata_mut().insert(metadata::SEQUENCE_REUSED, 1.into());
+        }
+        status
     }
 }
 
