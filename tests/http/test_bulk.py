@@ -68,6 +68,15 @@ def test_dead_letters_are_grouped_and_redriven_by_error(api, queue):
     assert api.post(path, {"all": True, "to_queue": origin})["changed"] == 1
 
 
+def test_a_group_without_an_error_matches_no_other_group(api, queue):
+    origin = api.new_queue(dead_letter={"routing_key": queue})
+    reject(api, origin, "timeout", 2)
+    reject(api, origin, "", 1)
+    _, group = api.get(f"/queues/{queue}/dead-letters")["groups"]
+    assert (group["error"], api.post(f"/queues/{queue}/bulk/redrive", {"filter": group["filter"]})["changed"]) == (None, 1)
+    assert api.counts(queue) == {"ready": 2}
+
+
 def test_dead_letters_are_found_while_retained_and_behind_an_exchange(api, queue):
     exchange = unique("exchange")
     origin = api.new_queue(dead_letter={"exchange": exchange})

@@ -8,11 +8,11 @@ test("dead letters are redriven by group, and retained ones from their own queue
   await broker.deadLetter("stuck", ["timeout"]);
   await page.goto("/dead-letters");
 
-  const overlapping = ui.row("No error reported").getByRole("button");
-  await overlapping.click();
-  await expect(ui.dialog).toContainText(/other groups.*4 messages in dead/);
+  const withoutError = ui.row("No error reported").getByRole("button");
+  await withoutError.click();
+  await expect(ui.dialog).toContainText("1 message in dead");
   await page.keyboard.press("Escape");
-  await expect(overlapping).toBeFocused();
+  await expect(withoutError).toBeFocused();
 
   await ui.row("timeout").getByRole("button").click();
   await ui.submit();

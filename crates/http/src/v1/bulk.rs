@@ -35,6 +35,9 @@ pub struct Filter {
     pub states: Vec<MessageState>,
     #[serde(default)]
     pub headers: Headers,
+    /// The names of the headers that a message must not have.
+    #[serde(default, deserialize_with = "crate::json::list")]
+    pub absent_headers: Vec<String>,
     /// The earliest due time, inclusive.
     pub due_from: Option<Timestamp>,
     /// The latest due time, exclusive.
@@ -63,6 +66,7 @@ impl Selection {
         let filter = self.filter.map(|filter| v1::Filter {
             states: filter.states.into_iter().map(MessageState::to_proto).collect(),
             headers: filter.headers.0,
+            absent_headers: filter.absent_headers,
             due_from_ms: filter.due_from.map(Timestamp::ms),
             due_before_ms: filter.due_before.map(Timestamp::ms),
             ..Default::default()

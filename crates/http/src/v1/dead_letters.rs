@@ -142,8 +142,7 @@ struct DeadLetterGroup {
     messages: u64,
     first_at: Timestamp,
     last_at: Timestamp,
-    /// The filter for a bulk operation on this group. If `error` is null, it also matches the groups that have an error
-    /// and the same origin and reason.
+    /// The filter for a bulk operation on this group.
     filter: Filter,
 }
 
@@ -186,7 +185,12 @@ fn add_to_group(groups: &mut BTreeMap<BTreeMap<String, String>, DeadLetterGroup>
         messages: 0,
         first_at: at,
         last_at: at,
-        filter: Filter { states: vec![MessageState::Ready], headers: Headers(headers.clone()), ..Filter::default() },
+        filter: Filter {
+            states: vec![MessageState::Ready],
+            headers: Headers(headers.clone()),
+            absent_headers: GROUP_HEADERS.into_iter().filter(|it| !headers.contains_key(*it)).map(Into::into).collect(),
+            ..Filter::default()
+        },
     });
     group.messages += 1;
     (group.first_at, group.last_at) = (group.first_at.min(at), group.last_at.max(at));

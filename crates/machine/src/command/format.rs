@@ -128,6 +128,12 @@ impl Command {
             {
                 "selecting retained dead letters"
             }
+            Command::MutateMatching(MutateMatching { filter, .. })
+            | Command::RedriveMatching(RedriveMatching { filter, .. })
+                if !filter.absent_headers.is_empty() =>
+            {
+                "selecting messages by absent headers"
+            }
             _ => return None,
         })
     }

@@ -141,6 +141,9 @@ pub struct Filter {
     /// The headers that a message must have. Their values must match exactly.
     #[prost(btree_map = "string, string", tag = "4")]
     pub headers: BTreeMap<String, String>,
+    /// The names of the headers that a message must not have.
+    #[prost(string, repeated, tag = "10")]
+    pub absent_headers: Vec<String>,
     /// The inclusive lower bound on a message's ready time, or 0 for no lower bound. For a scheduled message, the ready
     /// time is its due time.
     #[prost(uint64, tag = "5")]
@@ -165,6 +168,17 @@ impl Reschedule {
 }
 
 impl Filter {
+    /// Returns whether the filter has a condition on headers, so that matching must read the message.
+    pub fn has_header_condition(&self) -> bool {
+        !self.headers.is_empty() || !self.absent_headers.is_empty()
+    }
+
+    /// Returns whether a message with `headers` meets the conditions on headers.
+    pub(crate) fn matches_headers(&self, headers: &BTreeMap<String, String>) -> bool {
+        self.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
+            && !self.absent_headers.iter().any(|name| headers.contains_key(name))
+    }
+
     /// Returns whether `ready_at_ms` is within the filter's range of due times.
     pub(crate) fn matches_due_time(&self, ready_at_ms: u64) -> bool {
         ready_at_ms >= self.due_from_ms && (self.due_before_ms == 0 || ready_at_ms < self.due_before_ms)

@@ -100,8 +100,9 @@ impl Machine {
 impl Browse {
     /// Returns whether the filter matches every message in the requested state.
     fn is_unfiltered(&self) -> bool {
-        let Filter { headers, due_from_ms, due_before_ms, priority_min, priority_max, .. } = &self.filter;
-        headers.is_empty() && (*due_from_ms, *due_before_ms, *priority_min, *priority_max) == (0, 0, 0, None)
+        let Filter { due_from_ms, due_before_ms, priority_min, priority_max, .. } = &self.filter;
+        !self.filter.has_header_condition()
+            && (*due_from_ms, *due_before_ms, *priority_min, *priority_max) == (0, 0, 0, None)
     }
 }
 

@@ -334,7 +334,7 @@ pub fn matches_filter(
     let priorities = filter.priority_min..=filter.priority_max.unwrap_or(u8::MAX.into());
     let is_in_range =
         filter.matches_due_time(found.position.ready_at_ms) && priorities.contains(&found.ticket.priority);
-    if filter.headers.is_empty() {
+    if !filter.has_header_condition() {
         return Ok(is_in_range);
     }
     *bytes_read = bytes_read.saturating_add(found.ticket.size());
@@ -343,5 +343,5 @@ pub fn matches_filter(
     } else {
         None
     };
-    Ok(message.is_some_and(|it| filter.headers.iter().all(|(name, value)| it.content.headers.get(name) == Some(value))))
+    Ok(message.is_some_and(|it| filter.matches_headers(&it.content.headers)))
 }

@@ -294,6 +294,7 @@ pub fn matches(filter: &Filter, message: &Message) -> bool {
     let headers = &message.record.content.headers;
     (any_state || state)
         && filter.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
+        && filter.absent_headers.iter().all(|name| !headers.contains_key(name))
         && (filter.due_from_ms == 0 || message.ready_at_ms >= filter.due_from_ms)
         && (filter.due_before_ms == 0 || message.ready_at_ms < filter.due_before_ms)
         && (filter.priority_min..=filter.priority_max.unwrap_or(255)).contains(&message.record.priority)

@@ -157,6 +157,7 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
         leased: words.flag("leased"),
         retained: words.flag("retained"),
         headers: words.headers()?,
+        absent_headers: Vec::new(),
         due_from_ms: words.number("from", 0)?,
         due_before_ms: words.number("before", 0)?,
         priority_min: words.number("priority_min", 0)?,

@@ -109,12 +109,17 @@ fn size_at_most(field: &str, bytes: usize, max: usize) -> Checked<()> {
 
 /// Checks the headers of a message, binding or filter.
 fn headers(field: &str, headers: &BTreeMap<String, String>) -> Checked<()> {
-    count(field, headers.len(), 0, HEADERS_MAX)?;
-    if headers.keys().any(|key| key.is_empty() || key.len() > NAME_BYTES_MAX) {
-        return invalid(field, format!("must have keys of 1 to {NAME_BYTES_MAX} bytes"));
-    }
+    header_names(field, headers.keys())?;
     let bytes: usize = headers.iter().map(|(key, value)| key.len() + value.len()).sum();
     size_at_most(field, bytes, HEADERS_BYTES_MAX)
+}
+
+fn header_names<'a>(field: &str, mut names: impl ExactSizeIterator<Item = &'a String>) -> Checked<()> {
+    count(field, names.len(), 0, HEADERS_MAX)?;
+    if names.any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+        return invalid(field, format!("must have keys of 1 to {NAME_BYTES_MAX} bytes"));
+    }
+    Ok(())
 }
 
 /// Validates the declared value type of each header. The API and the state machine use the same numeric type codes.

@@ -291,7 +291,7 @@ pub fn mutations() -> impl Strategy<Value = NewMutation> {
 
 pub fn filters() -> impl Strategy<Value = NewFilter> {
     let states = (any::<bool>(), any::<bool>(), any::<bool>(), prop::bool::weighted(0.3));
-    let headers = prop::sample::select(vec![vec![], vec![], vec![("kind", "1")]]);
+    let headers = (prop::sample::select(vec![vec![], vec![], vec![("kind", "1")]]), prop::bool::weighted(0.15));
     let priorities =
         (prop_oneof![3 => Just(0_u32), 1 => Just(1)], prop_oneof![3 => Just(None), 1 => Just(Some(1_u32))]);
     (states, headers, priorities, offsets(), offsets()).prop_map(|(states, headers, priorities, from, before)| {
@@ -301,7 +301,8 @@ pub fn filters() -> impl Strategy<Value = NewFilter> {
                 ready: states.1,
                 leased: states.2,
                 retained: states.3,
-                headers: headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                headers: headers.0.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                absent_headers: headers.1.then(|| "kind".to_owned()).into_iter().collect(),
                 priority_min: priorities.0,
                 priority_max: priorities.1,
                 ..Filter::default()

@@ -7,7 +7,8 @@ use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
 
 use super::{
-    Checked, count, headers, invalid, name, optional_name, optional_time, page_size, priority, time, under, within,
+    Checked, count, header_names, headers, invalid, name, optional_name, optional_time, page_size, priority, time,
+    under, within,
 };
 
 const TIMELINE_BUCKETS_DEFAULT: u64 = 100;
@@ -121,17 +122,18 @@ pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(mac
 
 /// Returns `true` unless the filter matches every possible message.
 fn leaves_out(filter: &machine::Filter) -> bool {
-    let machine::Filter { scheduled, ready, leased, retained, headers, .. } = filter;
+    let machine::Filter { scheduled, ready, leased, retained, .. } = filter;
     // Omitting only the retained state is not a condition, because such a filter still empties a healthy queue.
     let is_any_state =
         matches!((scheduled, ready, leased, retained), (true, true, true, _) | (false, false, false, false));
     let is_any_time = filter.due_from_ms == 0 && filter.due_before_ms == 0;
     let is_any_priority = filter.priority_min == 0 && filter.priority_max.is_none_or(|max| max >= u8::MAX.into());
-    !(is_any_state && headers.is_empty() && is_any_time && is_any_priority)
+    !(is_any_state && !filter.has_header_condition() && is_any_time && is_any_priority)
 }
 
 fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
     headers("headers", &filter.headers)?;
+    header_names("absent_headers", filter.absent_headers.iter())?;
     let mut checked = machine::Filter {
         // Check the range, because a timestamp given in seconds instead of milliseconds would silently match all
         // messages or none.
@@ -140,6 +142,7 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
         priority_min: priority("priority_min", filter.priority_min)?,
         priority_max: filter.priority_max.map(|max| priority("priority_max", max)).transpose()?,
         headers: filter.headers,
+        absent_headers: filter.absent_headers,
         ..machine::Filter::default()
     };
     for wanted in filter.states {
@@ -284,6 +287,7 @@ mod tests {
             (v1::Filter { states: vec![5], ..none() }, "`selection.filter.states`"),
             (v1::Filter { due_from_ms: Some(1_800_000_000), ..none() }, "`selection.filter.due_from_ms`"),
             (v1::Filter { due_before_ms: Some(0), ..none() }, "`selection.filter.due_before_ms`"),
+            (v1::Filter { absent_headers: vec![String::new()], ..none() }, "`selection.filter.absent_headers`"),
             (v1::Filter { priority_min: 256, ..none() }, "`selection.filter.priority_min`"),
             (v1::Filter { priority_max: Some(256), ..none() }, "`selection.filter.priority_max`"),
         ] {
@@ -322,6 +326,7 @@ mod tests {
         let time_ms = Some(NOW_MS as i64);
         for conditions in [
             v1::Filter { headers, ..none() },
+            v1::Filter { absent_headers: vec!["trace".into()], ..none() },
             v1::Filter { states: vec![1, 2], ..none() },
             v1::Filter { states: vec![4], ..none() },
             v1::Filter { due_from_ms: time_ms, ..none() },

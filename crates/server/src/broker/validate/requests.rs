@@ -377,6 +377,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     let filter = v1::Filter {
         states: vec![1, 2, 3],
         headers: BTreeMap::from([("trace".to_owned(), "1".to_owned())]),
+        absent_headers: vec!["tenant".to_owned()],
         due_from_ms: Some(SOON_MS),
         due_before_ms: Some(SOON_MS + 1),
         priority_min: 1,

@@ -49,11 +49,6 @@ function GroupTable({ queue, result }: { queue: string; result: DeadLetterGroups
   const redrive = (group: DeadLetterGroup) => (
     <RedriveButton label="Redrive" queue={queue} filter={group.filter}>
       <Properties values={{ Origin: group.origin, Reason: humanize(group.reason), Error: group.error }} />
-      {mayOverlap(group, result) && (
-        <Notice tone="warning">
-          This group has no error to filter by, so other groups with the same origin and reason are redriven too.
-        </Notice>
-      )}
     </RedriveButton>
   );
   const columns: Column<DeadLetterGroup>[] = [
@@ -76,13 +71,6 @@ function GroupTable({ queue, result }: { queue: string; result: DeadLetterGroups
       )}
       <Table rows={result.groups} columns={columns} rowKey={({ filter }) => JSON.stringify(filter)} empty={empty} />
     </>
-  );
-}
-
-/** Returns whether a group's filter can match other groups, because filters cannot require a header to be absent. */
-function mayOverlap({ error, origin, reason }: DeadLetterGroup, { groups, truncated }: DeadLetterGroups) {
-  return (
-    !error && (truncated || groups.some((other) => other.error && other.origin === origin && other.reason === reason))
   );
 }
 
