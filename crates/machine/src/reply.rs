@@ -327,6 +327,8 @@ pub enum Refusal {
     ScheduleNotFound { schedule: String },
     #[error("schedule `{schedule}` already exists with a different definition")]
     ScheduleDiffers { schedule: String },
+    #[error("schedule `{schedule}` has changed since it was read; read it again and repeat the change")]
+    ScheduleChanged { schedule: String },
     #[error("the namespace has reached its limit of {limit} schedules")]
     TooManySchedules { limit: usize },
     #[error("{reason}")]

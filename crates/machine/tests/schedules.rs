@@ -70,7 +70,7 @@ fn declare(definition: &ScheduleDefinition) -> Command {
         definition: definition.clone(),
         replace: true,
         rules: DeclareSchedule::RULES,
-        owner: String::new(),
+        ..Default::default()
     }))
 }
 
@@ -89,6 +89,24 @@ fn limited(firings_max: u32) -> ScheduleDefinition {
 
 fn skipping(every_ms: u64) -> ScheduleDefinition {
     ScheduleDefinition { skip_overlapping: true, ..every(every_ms) }
+}
+
+#[test]
+fn a_conditional_update_can_be_retried_but_does_not_overwrite_another() {
+    let update = |schedule: &str, every_ms| {
+        let Command::DeclareSchedule(declare) = declare(&every(every_ms)) else { panic!("wrong command") };
+        let if_revision = Some(every(1000).revision());
+        Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: schedule.into(), if_revision, ..*declare }))
+    };
+    let mut node = Node::new(&every(1000));
+    let commands = vec![update("s", 2000), update("s", 2000), update("s", 3000), update("deleted", 2000)];
+    let expected = [
+        Reply::ScheduleDeclared { created: false },
+        Reply::ScheduleDeclared { created: false },
+        Reply::Refused(Refusal::ScheduleChanged { schedule: "s".into() }),
+        Reply::Refused(Refusal::ScheduleNotFound { schedule: "deleted".into() }),
+    ];
+    assert_eq!(node.machine.apply(&mut node.store, START_MS, commands).unwrap().replies, expected);
 }
 
 /// BullMQ 6.9.0 restarts the count whenever a scheduler is upserted, even after it has finished.

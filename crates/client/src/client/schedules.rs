@@ -253,7 +253,13 @@ impl Client {
             self.preview_schedule_local_times(definition.clone(), 1).await?;
         }
         let definition = Some(definition.into_proto()?);
-        let message = v1::DeclareScheduleRequest { namespace: self.core.scope.field(), schedule, definition, replace };
+        let message = v1::DeclareScheduleRequest {
+            namespace: self.core.scope.field(),
+            schedule,
+            definition,
+            replace,
+            if_revision: None,
+        };
         let declared = self.core.call(Policy::DECLARE, message).await.result?;
         check_supported(option, &declared.description)?;
         Ok(declared)

@@ -46,3 +46,20 @@ test("an edit preserves the fields that the form does not show", async ({ page, 
   await ui.act("Edit", { "Cron expression": "5 * * * *" });
   expect((await broker.schedule("sync")).definition).toEqual({ ...definition, cron: "5 * * * *" });
 });
+
+test("an edit does not overwrite a change that was made while the dialog was open", async ({ page, broker, ui }) => {
+  const message = { queue: "reports" };
+  await broker.createQueue("reports");
+  await broker.createSchedule("sync", { every: "1h", message });
+  await page.goto("/schedules/sync");
+  await ui.button("Edit").click();
+  await broker.call("PUT", "/schedules/sync?replace=true", { every: "2h", message });
+  await expect(ui.value("Recurrence")).toHaveText("Every 2h");
+  await ui.fill({ "Fixed interval": "3h" });
+  await ui.submit();
+  await expect(ui.dialog.getByRole("alert")).toContainText("has changed");
+
+  await page.keyboard.press("Escape");
+  await ui.act("Edit", { "Fixed interval": "3h" });
+  expect((await broker.schedule("sync")).definition.every).toBe("3h");
+});

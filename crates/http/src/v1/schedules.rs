@@ -140,10 +140,32 @@ struct Upcoming {
     upcoming: Option<u32>,
 }
 
+/// An opaque value that changes with a schedule's definition.
+#[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schema(value_type = String, pattern = r"^[0-9a-f]{16}$")]
+struct Revision(u64);
+
+impl TryFrom<String> for Revision {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Revision, Self::Error> {
+        let revision = u64::from_str_radix(&text, 16).ok().map(Revision).filter(|it| String::from(*it) == text);
+        revision.ok_or("must be the `revision` of a schedule")
+    }
+}
+
+impl From<Revision> for String {
+    fn from(Revision(hash): Revision) -> String {
+        format!("{hash:016x}")
+    }
+}
+
 #[derive(Serialize, ToSchema)]
 struct ScheduleDetails {
     #[serde(flatten)]
     schedule: Schedule,
+    revision: Revision,
     /// The latest 20 firings, oldest first.
     history: Vec<Firing>,
     upcoming: Vec<DueTime>,
@@ -161,8 +183,12 @@ async fn get_schedule(
 ) -> Result<Json<ScheduleDetails>> {
     let next_max = query.upcoming.unwrap_or(UPCOMING_DEFAULT);
     let found = caller.read(v1::DescribeScheduleRequest { schedule, next_max, ..Default::default() }).await?;
-    let schedule = found.schedule.unwrap_or_default().into();
-    Ok(Json(ScheduleDetails { schedule, history: convert_all(found.history), upcoming: convert_all(found.next_due) }))
+    Ok(Json(ScheduleDetails {
+        revision: Revision(found.revision()),
+        schedule: found.schedule.unwrap_or_default().into(),
+        history: convert_all(found.history),
+        upcoming: convert_all(found.next_due),
+    }))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -171,6 +197,10 @@ async fn get_schedule(
 struct Replace {
     /// If true, an existing schedule is updated. Otherwise, a different definition fails with `already_exists`.
     replace: bool,
+    /// The `revision` that the update is based on. If the schedule has changed since, the update fails with
+    /// `failed_precondition`.
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{16}$")]
+    if_revision: Option<Revision>,
 }
 
 /// Create or update a schedule
@@ -181,11 +211,11 @@ struct Replace {
 async fn declare_schedule(
     caller: Caller,
     Path(schedule): Path<String>,
-    Query(Replace { replace }): Query<Replace>,
+    Query(Replace { replace, if_revision }): Query<Replace>,
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Declared> {
-    let request =
-        v1::DeclareScheduleRequest { schedule, definition: Some(body.try_into()?), replace, ..Default::default() };
+    let (definition, if_revision) = (Some(body.try_into()?), if_revision.map(|revision| revision.0));
+    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, ..Default::default() };
     let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
     Ok(Declared { created, warnings })
 }

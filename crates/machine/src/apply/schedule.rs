@@ -28,9 +28,14 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
         if !command.replace {
             return Err(Refusal::ScheduleDiffers { schedule: command.schedule }.into());
         }
+        if command.if_revision.is_some_and(|revision| revision != row.definition.revision()) {
+            return Err(Refusal::ScheduleChanged { schedule: command.schedule }.into());
+        }
         if row.owner == command.owner {
             bytes_before = row.definition.memory_bytes();
         }
+    } else if command.if_revision.is_some() {
+        return Err(Refusal::ScheduleNotFound { schedule: command.schedule }.into());
     } else {
         step.quotas.check(&account, Resource::Schedules, 1)?;
     }

@@ -1,4 +1,4 @@
-//! Request digests, which detect when a producer reuses a sequence number for a different request.
+//! Digests, which detect a producer that reuses a sequence number for a different request, and a changed schedule.
 
 use std::hash::Hasher as _;
 
@@ -9,6 +9,7 @@ use siphasher::sip::SipHasher13;
 use super::consumer::Ack;
 use super::kind::Command;
 use super::message::{ProducerSequence, PublishMessage};
+use super::schedule::ScheduleDefinition;
 
 /// The version of this module's digest algorithm, stored in [`ProducerSequence::digest_rule`].
 const DIGEST_RULE: u32 = 1;
@@ -54,6 +55,13 @@ impl Command {
             Command::MutateById(mutate) => mutate.producer.as_mut(),
             _ => None,
         }
+    }
+}
+
+impl ScheduleDefinition {
+    /// Returns a hash of the definition, which is the same on every replica.
+    pub fn revision(&self) -> u64 {
+        hash_encoded(5, &self.encode_to_vec())
     }
 }
 

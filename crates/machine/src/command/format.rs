@@ -97,6 +97,7 @@ impl Command {
             {
                 "declaring a calendar interval"
             }
+            Command::DeclareSchedule(declare) if declare.if_revision.is_some() => "updating a schedule conditionally",
             Command::Demand(_) => "on-demand delivery",
             Command::Release(release) if release.limit > 0 => "limiting the size of a tick",
             Command::Publish(publish) | Command::Transact(Transact { publish, .. })

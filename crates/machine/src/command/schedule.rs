@@ -22,6 +22,10 @@ pub struct DeclareSchedule {
     /// user exists.
     #[prost(string, tag = "5")]
     pub owner: String,
+    /// The [revision](ScheduleDefinition::revision) that the existing definition must have to be replaced. If set, a
+    /// missing schedule is not created.
+    #[prost(fixed64, optional, tag = "6")]
+    pub if_revision: Option<u64>,
 }
 
 impl DeclareSchedule {

@@ -339,7 +339,7 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::TimeMismatch { .. }
         | Refusal::TimeZonesNotNewer { .. }
         | Refusal::TimeZoneInUse { .. } => Code::FailedPrecondition,
-        Refusal::TimeBeingSet | Refusal::PlacementConflict { .. } => Code::Aborted,
+        Refusal::TimeBeingSet | Refusal::ScheduleChanged { .. } | Refusal::PlacementConflict { .. } => Code::Aborted,
     }
 }
 

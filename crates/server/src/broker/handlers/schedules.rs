@@ -167,6 +167,7 @@ impl SchedulesHandler {
         let shown = view.clone();
         let problems = self.executor.warnings(move |_, inspector| Some(inspector.schedule(&shown))).await?;
         Ok(v1::DescribeScheduleResponse {
+            revision: Some(view.definition.revision()),
             schedule: Some(schedule_to_proto((view, problems))),
             history: history.into_iter().map(firing_to_proto).collect(),
             next_due_ms,

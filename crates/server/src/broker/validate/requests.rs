@@ -417,7 +417,13 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         let previewed = v1::PreviewScheduleRequest { definition: definition.clone(), next_max: 5 };
         add(previewed.encode_to_vec(), as_preview);
         let schedule = "s".to_owned();
-        let declared = v1::DeclareScheduleRequest { namespace: namespace(), schedule, definition, replace: true };
+        let declared = v1::DeclareScheduleRequest {
+            namespace: namespace(),
+            schedule,
+            definition,
+            replace: true,
+            if_revision: Some(1),
+        };
         add(declared.encode_to_vec(), as_declare_schedule);
     }
     let member = v1::AddMemberRequest {

@@ -45,6 +45,7 @@ pub fn declare_schedule(
         schedule: request.schedule,
         definition,
         replace: request.replace,
+        if_revision: request.if_revision,
         rules: machine::DeclareSchedule::RULES,
         ..Default::default()
     })

@@ -1,13 +1,13 @@
 import { Pause, Pencil, Play, Trash2, Zap } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { api, write } from "../../api/client";
-import type { Schedule } from "../../api/schema";
+import type { ScheduleDetails } from "../../api/schema";
 import { href } from "../../lib/navigation";
 import { ActionDialog, DialogButton } from "../../ui/dialog";
 import { showToast } from "../../ui/toast";
 import { ScheduleDialog } from "./ScheduleDialog";
 
-export function ScheduleActions({ schedule }: { schedule: Schedule }) {
+export function ScheduleActions({ schedule }: { schedule: ScheduleDetails }) {
   const { route } = useLocation();
   const { name, paused } = schedule;
   const request = { params: { path: { schedule: name } } };

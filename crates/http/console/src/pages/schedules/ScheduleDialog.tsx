@@ -2,7 +2,7 @@ import { useId, useState } from "preact/hooks";
 import { useLocation } from "preact-iso/router";
 import { api, read, write } from "../../api/client";
 import { useResource } from "../../api/queries";
-import type { Schedule, ScheduleDefinition } from "../../api/schema";
+import type { ScheduleDefinition, ScheduleDetails } from "../../api/schema";
 import { capitalize } from "../../lib/format";
 import { type FormValues, useDebounced } from "../../lib/forms";
 import { scheduleHref } from "../../lib/navigation";
@@ -22,15 +22,18 @@ const OVERLAPS = { allow: "Allow", skip: "Skip" };
 const ZONES = Intl.supportedValuesOf("timeZone");
 
 /** Edits `schedule`, or creates one if it is absent. */
-export function ScheduleDialog({ schedule }: { schedule?: Schedule }) {
+export function ScheduleDialog(props: { schedule?: ScheduleDetails }) {
   const { route } = useLocation();
+  // The page keeps polling, but an edit is based on the revision that filled the form.
+  const [schedule] = useState(props.schedule);
   const original = schedule?.definition ?? { cron: "0 9 * * MON-FRI", time_zone: timeZone.value };
   const [values, setValues] = useState(() => toValues(original));
   const settled = useDebounced(values);
 
   async function save(values: FormValues) {
     const name = schedule?.name ?? values.name ?? "";
-    const params = { path: { schedule: name }, query: { replace: Boolean(schedule) } };
+    const query = { replace: Boolean(schedule), if_revision: schedule?.revision };
+    const params = { path: { schedule: name }, query };
     const body = { ...toTiming(original, values), message: toMessage(original, values) };
     await write(api.PUT("/api/v1/schedules/{schedule}", { params, body }));
     showToast("success", "The schedule was saved.");
