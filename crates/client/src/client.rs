@@ -231,7 +231,7 @@ impl Client {
         Ok(self.read(message).await?.queue.unwrap_or_default())
     }
 
-    /// Restarts a queue's idle TTL, if it has one, and returns the queue. Any permission in the namespace suffices.
+    /// Restarts a queue's idle TTL, if it has one, and returns the queue. Any permission on the queue suffices.
     ///
     /// # Errors
     ///
@@ -241,7 +241,8 @@ impl Client {
         Ok(self.core.call(Policy::WRITE, message).await.result?.queue.unwrap_or_default())
     }
 
-    /// Returns a queue, or `None` if it does not exist. Unlike [`Self::describe_queue`], this needs no read permission.
+    /// Returns a queue, or `None` if it does not exist or the user has no permission on it. Unlike
+    /// [`Self::describe_queue`], this works with any of the four permissions.
     pub async fn find_queue(&self, queue: &str) -> Result<Option<v1::Queue>, Error> {
         let message = v1::ListQueuesRequest {
             namespace: self.core.scope.field(),

@@ -33,8 +33,8 @@ impl Channel {
         }
         let (queue, client) = (self.resolve_queue_name(queue)?, &self.context.account.client);
         let existing = match client.renew_queue(&queue).await {
-            // A user who may not renew the queue can still list it.
-            Err(Error::PermissionDenied(_)) => client.find_queue(&queue).await?.ok_or_else(|| not_found(&queue))?,
+            // A leader that runs version 0.1.0 requires read permission for the renewal, but none for the lookup.
+            Err(denied @ Error::PermissionDenied(_)) => client.find_queue(&queue).await?.ok_or(denied)?,
             renewed => renewed.map_err(|error| queue_error(&queue, error))?,
         };
         if self.context.exclusive.is_locked(&existing).await {

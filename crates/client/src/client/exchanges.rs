@@ -275,15 +275,19 @@ impl Client {
     }
 
     /// Returns the exchange with the given name, or `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::PermissionDenied`] if the user has no permission on the name.
     pub async fn find_exchange(&self, exchange: &str) -> Result<Option<v1::Exchange>, Error> {
         let message = v1::ListExchangesRequest {
             namespace: self.core.scope.field(),
             prefix: exchange.to_owned(),
+            exact: !exchange.is_empty(),
             page_size: 1,
             ..Default::default()
         };
-        // Only the first result needs to be checked, because an exact match sorts before every other name with this
-        // prefix.
+        // Version 0.1.0 ignores `exact`. An exact match sorts before every other name with this prefix.
         Ok(self.read(message).await?.exchanges.into_iter().next().filter(|first| first.name == exchange))
     }
 

@@ -51,10 +51,6 @@ pub async fn get(
 
 /// Looks up a queue on which the user has any permission. `DescribeQueue` would require the permission to consume.
 async fn find(caller: &Caller, name: &str) -> Result<Entry> {
-    // The broker returns an exact match for `prefix` regardless of permissions.
-    if !caller.may_list(name) {
-        return Err(not_found());
-    }
     let request = v1::ListQueuesRequest { prefix: name.to_owned(), page_size: 1, ..Default::default() };
     let queue = caller.read(request).await?.queues.pop().filter(|queue| queue.name == name).ok_or_else(not_found)?;
     Ok(Entry { namespace: caller.namespace().to_owned(), queue })

@@ -97,13 +97,8 @@ async fn list_exchanges(
 /// Get an exchange
 #[utoipa::path(get, path = "/exchanges/{exchange}", tag = "Exchanges", responses((status = 200, body = Exchange)))]
 async fn get_exchange(caller: Caller, Path(name): Path<String>) -> Result<Json<Exchange>> {
-    // The broker lets every user look up an exchange by name, because AMQP requires it.
-    if !caller.may_list(&name) {
-        return Err(Problem::new(ErrorCode::PermissionDenied, format!("the user has no permission on `{name}`")));
-    }
-    let page =
-        caller.read(v1::ListExchangesRequest { prefix: name.clone(), page_size: 1, ..Default::default() }).await?;
-    let found = page.exchanges.into_iter().find(|exchange| exchange.name == name).map(|exchange| Json(exchange.into()));
+    let request = v1::ListExchangesRequest { prefix: name.clone(), exact: true, ..Default::default() };
+    let found = caller.read(request).await?.exchanges.pop().map(|exchange| Json(exchange.into()));
     found.ok_or_else(|| Problem::new(ErrorCode::NotFound, format!("exchange `{name}` does not exist")))
 }
 

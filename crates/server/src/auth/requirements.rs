@@ -126,14 +126,19 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::UpdateQueueRequest>(updated),
         row::<v1::DeleteQueueRequest>(|it| vec![Configure(&it.queue)]),
         row::<v1::ListQueuesRequest>(|_| vec![Admitted]),
-        row::<v1::DescribeQueueRequest>(|it| vec![if it.renew { AnyPermission } else { Read(&it.queue) }]),
+        row::<v1::DescribeQueueRequest>(|it| match it.renew {
+            // A responder checks whether a requester is still waiting. The queue's random name is its authorization.
+            true if it.queue.starts_with(REPLY_QUEUE_PREFIX) => vec![AnyPermission],
+            true => vec![List(&it.queue)],
+            false => vec![Read(&it.queue)],
+        }),
         // Exchange requests. A binding requires read permission on its source and write permission on its destination.
         row::<v1::DeclareExchangeRequest>(|it| {
             // Standard exchanges are created on first use, by any user. The handler checks the alternate exchange.
             vec![if is_standard_declaration(it) { Admitted } else { Configure(&it.exchange) }]
         }),
         row::<v1::DeleteExchangeRequest>(|it| vec![Configure(&it.exchange)]),
-        row::<v1::ListExchangesRequest>(|_| vec![Admitted]),
+        row::<v1::ListExchangesRequest>(|it| vec![if it.exact { List(&it.prefix) } else { Admitted }]),
         row::<v1::BindRequest>(|it| binding(it.binding.as_ref())),
         row::<v1::UnbindRequest>(|it| binding(it.binding.as_ref())),
         row::<v1::ListBindingsRequest>(|_| vec![Admitted]),

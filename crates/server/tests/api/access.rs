@@ -450,7 +450,14 @@ async fn lists_and_totals_omit_the_queues_of_other_users() {
     let request = v1::ListQueuesRequest { page_size: 1, ..Default::default() }.encode_to_vec();
     let page = v1::ListQueuesResponse::decode(team.call(&path("Queues/ListQueues"), request).await.unwrap()).unwrap();
     assert_eq!((&*page.queues[0].name, &*page.next_page_token), ("own", ""));
+    let policy = v1::Policy { name: "limits".into(), pattern: "secret".into(), ..Default::default() };
+    let set = v1::SetPolicyRequest { policy: Some(policy), ..Default::default() }.encode_to_vec();
+    // The leader refuses policies until every member has announced its version.
+    let is_set = async { while root.call(&path("Policies/SetPolicy"), set.clone()).await.is_err() {} };
+    tokio::time::timeout(DEADLINE, is_set).await.unwrap();
     for (caller, is_hidden) in [(&team, true), (&root, false)] {
+        let listed = caller.call(&path("Policies/ListPolicies"), Vec::new()).await.unwrap();
+        assert_eq!(v1::ListPoliciesResponse::decode(listed).unwrap().policies.is_empty(), is_hidden);
         let listed = caller.call(&path("Namespaces/ListNamespaces"), Vec::new()).await.unwrap();
         let namespace = v1::ListNamespacesResponse::decode(listed).unwrap().namespaces.remove(0);
         assert_eq!((namespace.usage_hidden, namespace.queues == 0), (is_hidden, is_hidden));

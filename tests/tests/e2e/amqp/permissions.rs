@@ -3,9 +3,9 @@
 use dwell_client::{Client, ClientOptions, Error, ExchangeSettings, NamespaceSettings, Permission, QueueSettings};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, leader_status, until};
 use futures::StreamExt as _;
-use lapin::options::{BasicConsumeOptions, QueueDeclareOptions};
+use lapin::options::{BasicConsumeOptions, ExchangeDeclareOptions, QueueDeclareOptions};
 use lapin::types::AMQPValue;
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 
 use super::{bind, consume, declare, publish, publish_to, ready, table, take, text};
 use crate::users::known;
@@ -111,7 +111,8 @@ async fn direct_replies_need_only_the_default_exchange_and_are_private() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_passive_declaration_needs_no_read_permission_and_commits_a_renewal() {
     let fixture = Fixture::start("default").await;
-    let (owner, writer) = (fixture.user("owner", [".*"; 3]).await, fixture.user("writer", ["", "wait", ""]).await);
+    let (owner, writer) =
+        (fixture.user("owner", [".*"; 3]).await, fixture.user("writer", ["", "wait|missing|private", ""]).await);
     declare(&owner.channel, "wait", &[("x-expires", AMQPValue::LongInt(3_600_000))]).await;
     let exclusive = QueueDeclareOptions { exclusive: true, ..QueueDeclareOptions::default() };
     owner.channel.queue_declare("private".into(), exclusive, table(&[])).await.unwrap();
@@ -125,6 +126,28 @@ async fn a_passive_declaration_needs_no_read_permission_and_commits_a_renewal() 
     for (queue, reason) in [("missing", "NOT_FOUND"), ("private", "RESOURCE_LOCKED")] {
         let error = ready(&writer.connection.create_channel().await.unwrap(), queue).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+/// RabbitMQ also requires a permission on the name, since rabbitmq-server#16272.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_without_a_permission_does_not_reveal_whether_the_name_exists() {
+    let fixture = Fixture::start("default").await;
+    let (owner, limited) = (fixture.user("owner", [".*"; 3]).await, fixture.user("limited", ["own"; 3]).await);
+    declare(&owner.channel, "secret", &[]).await;
+    owner.client.declare_exchange("secret", ExchangeSettings::fanout()).await.unwrap();
+    let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
+    for name in ["secret", "missing"] {
+        let channel = async || limited.connection.create_channel().await.unwrap();
+        let queue = ready(&channel().await, name).await.unwrap_err();
+        let exchange = channel().await.exchange_declare(name.into(), ExchangeKind::Fanout, passive, table(&[])).await;
+        for error in [queue.to_string(), exchange.unwrap_err().to_string()] {
+            assert!(error.contains("ACCESS_REFUSED"), "{error}");
+        }
+        assert_denied(limited.client.renew_queue(name).await);
+        assert_denied(limited.client.find_exchange(name).await);
+        assert_eq!(limited.client.list_queues(name).await.unwrap(), []);
+        assert_eq!(limited.client.list_exchanges(name).await.unwrap(), []);
     }
 }
 

@@ -111,7 +111,8 @@ impl ExchangesHandler {
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let exchanges = caller.with_permissions(|meets| {
-                    let is_listed = |name: &str| name == request.prefix || meets(&Requirement::List(name));
+                    let is_listed =
+                        |name: &str| (!request.exact || name == request.prefix) && meets(&Requirement::List(name));
                     machine.exchanges_where(&request.prefix, after.as_deref(), page_size + 1, is_listed)
                 });
                 inspected(exchanges, |exchange| inspector.exchange(exchange))

@@ -3,6 +3,7 @@
 use dwell_machine::{Command, DeletePolicy, Policy, PolicySettings, PolicyTarget};
 use dwell_proto::v1;
 
+use crate::auth::Requirement;
 use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
@@ -51,12 +52,13 @@ impl PoliciesHandler {
         call: &CallContext,
         _: v1::ListPoliciesRequest,
     ) -> Result<v1::ListPoliciesResponse, RequestError> {
+        let may_list = call.caller.meets(&Requirement::ListAll);
         let (policies, default_queue_type, applying) = self
             .executor
             .read_permit(call.consistency())
             .await
-            .read(|machine, _| {
-                let policies: Vec<Policy> = machine.policies().cloned().collect();
+            .read(move |machine, _| {
+                let policies: Vec<Policy> = machine.policies().filter(|_| may_list).cloned().collect();
                 (policies, machine.default_queue_type(), machine.is_applying_policies())
             })
             .await?;

@@ -2,7 +2,6 @@
 
 mod settings;
 
-use dwell_broker::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
     Command, Counts, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal, Reply,
@@ -110,8 +109,7 @@ impl QueuesHandler {
         let queues = self.executor.read_permit(call.consistency()).await.read(move |machine, store| {
             let queues = caller.with_permissions(|meets| {
                 machine.queues_where(&prefix, after.as_deref(), page_size + 1, |name| {
-                    let is_lookup = name == prefix && !name.starts_with(REPLY_QUEUE_PREFIX);
-                    name.contains(&request.name_contains) && (is_lookup || meets(&Requirement::List(name)))
+                    name.contains(&request.name_contains) && meets(&Requirement::List(name))
                 })
             });
             report(machine, store, queues)
