@@ -1,7 +1,7 @@
 //! Measures the latency of the timeline on a single node.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
 use serde::Deserialize;
@@ -12,8 +12,10 @@ use crate::namespaces::fixture::{Fixture, Leaders};
 use crate::namespaces::table::{Measurements, compare};
 use crate::report::Summary;
 
-/// The spans to request. `4h` is the unfavorable case, because it reads the most rows of the finest index level.
+/// The spans to request. `4h` covers the most counts of the finest index level.
 const SPANS: [&str; 7] = ["15m", "1h", "4h", "1d", "7d", "30d", "365d"];
+/// The offset of a range that evicts the cached counts for `4h`, because it reads the same level elsewhere.
+const EVICTION_OFFSET: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The number of requests for each span in a round.
 const SAMPLES: usize = 5;
 const BASELINE_MESSAGES: u64 = 10_000;
@@ -55,9 +57,15 @@ async fn compare_backlogs(dwell: &Path, backlogs: [(String, Backlog); 2], rounds
 async fn measure(api: &ApiClient) -> anyhow::Result<Measurements> {
     let mut measurements = Measurements::new();
     let (mut counted, mut truncated) = (0_u64, 0_u32);
-    for span in SPANS {
+    let elsewhere = humantime::format_rfc3339_seconds(SystemTime::now() + EVICTION_OFFSET);
+    let eviction = format!("/timeline?from={elsewhere}&span=1m");
+    let repeated = SPANS.into_iter().map(|span| (span, span, None));
+    for (label, span, before) in repeated.chain([("4h, not cached", "4h", Some(&eviction))]) {
         let mut latencies = Vec::new();
         for _ in 0..SAMPLES {
+            if let Some(path) = before {
+                api.get(path).await?;
+            }
             let started = Instant::now();
             let body = api.timeline(span).await?;
             latencies.push(started.elapsed().as_secs_f64() * 1000.0);
@@ -65,7 +73,7 @@ async fn measure(api: &ApiClient) -> anyhow::Result<Measurements> {
             counted = counted.max(timeline.messages.iter().sum());
             truncated += u32::from(timeline.truncated);
         }
-        measurements.push((span, Summary::of(latencies.into_iter()).context("no requests were sent")?.median));
+        measurements.push((label, Summary::of(latencies.into_iter()).context("no requests were sent")?.median));
     }
     measurements.extend([("messages counted", counted as f64), ("truncated responses", f64::from(truncated))]);
     Ok(measurements)

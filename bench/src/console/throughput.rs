@@ -17,6 +17,7 @@ use crate::workloads::{BODY, WINDOW};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of refreshes per request for the schedules and the cluster status.
 const REFRESHES_PER_STATUS: u32 = 6;
+const IDLE_ROUNDS: u32 = 3;
 const BACKLOG: Backlog = Backlog { queues: 20, messages: 100_000 };
 
 /// Compares the throughput without consoles and with `count` consoles, which are spread over the nodes.
@@ -28,7 +29,13 @@ pub async fn by_consoles(dwell: &Path, count: u32, rounds: u32) -> anyhow::Resul
     measure(&fixture, &consoles).await?;
     let label = format!("{count} consoles");
     let cases = [("no consoles", 0), (label.as_str(), consoles.len())];
-    compare("throughput: 3 nodes", &cases, rounds, async |open: usize| measure(&fixture, &consoles[..open]).await).await
+    // Throughput varies more between rounds than the consoles change it. Their CPU time on an idle cluster does not.
+    let idle =
+        compare("idle: 3 nodes", &cases, IDLE_ROUNDS, async |open| measure_idle(&fixture, &consoles[..open]).await);
+    let idle = idle.await?;
+    let loaded =
+        compare("throughput: 3 nodes", &cases, rounds, async |open| measure(&fixture, &consoles[..open]).await);
+    Ok(format!("{idle}\n{}", loaded.await?))
 }
 
 async fn populate(client: &Client) -> anyhow::Result<()> {
@@ -47,12 +54,25 @@ async fn measure(fixture: &Fixture, consoles: &[ApiClient]) -> anyhow::Result<Me
     let until = Until::Seconds(REFRESH_INTERVAL.as_secs_f64());
     let produce = Produce { producers, in_flight, body_bytes: BODY, until, rate: None, due: None };
     let load = fixture.load(&fixture.client, QUEUE, produce, true).await?;
+    let (report, slowest_ms) = tokio::try_join!(make(load), refresh_all(consoles))?;
+    Ok(vec![("messages/s", report.received as f64 / report.total_seconds), ("slowest refresh, ms", slowest_ms)])
+}
+
+async fn measure_idle(fixture: &Fixture, consoles: &[ApiClient]) -> anyhow::Result<Measurements> {
+    let cpu_seconds = || anyhow::Ok(fixture.usage()?.iter().map(|node| node.cpu_seconds).sum::<f64>());
+    let (before, started) = (cpu_seconds()?, Instant::now());
+    let (slowest_ms, ()) = tokio::join!(refresh_all(consoles), tokio::time::sleep(REFRESH_INTERVAL));
+    let percent = 100.0 * (cpu_seconds()? - before) / started.elapsed().as_secs_f64();
+    Ok(vec![("server CPU, % of a core", percent), ("slowest refresh, ms", slowest_ms?)])
+}
+
+/// Refreshes each console once, at staggered times. Returns the longest duration in milliseconds.
+async fn refresh_all(consoles: &[ApiClient]) -> anyhow::Result<f64> {
     let refreshes = (0_u32..).zip(consoles).map(|(number, api)| {
         let delay = REFRESH_INTERVAL * number / consoles.len() as u32;
         refresh(api, delay, number.is_multiple_of(REFRESHES_PER_STATUS))
     });
-    let (report, latencies) = tokio::try_join!(make(load), try_join_all(refreshes))?;
-    Ok(vec![("messages/s", report.received as f64 / report.total_seconds), ("slowest refresh, ms", most(latencies))])
+    Ok(most(try_join_all(refreshes).await?))
 }
 
 /// Sends the requests of one refresh of the home page after `delay`, and returns their duration in milliseconds.
