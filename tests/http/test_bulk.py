@@ -73,7 +73,10 @@ def test_a_group_without_an_error_matches_no_other_group(api, queue):
     reject(api, origin, "timeout", 2)
     reject(api, origin, "", 1)
     _, group = api.get(f"/queues/{queue}/dead-letters")["groups"]
-    assert (group["error"], api.post(f"/queues/{queue}/bulk/redrive", {"filter": group["filter"]})["changed"]) == (None, 1)
+    assert (group["error"], api.post(f"/queues/{queue}/bulk/redrive", {"filter": group["filter"]})["changed"]) == (
+        None,
+        1,
+    )
     assert api.counts(queue) == {"ready": 2}
 
 

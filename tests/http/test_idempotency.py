@@ -92,7 +92,10 @@ def test_a_partly_stored_batch_is_not_executed_again(api, queue, key):
     api.put(f"/exchanges/{exchange}", {"kind": "fanout"})
     batch = {"messages": [{"queue": queue}, {"exchange": exchange}]}
     for _ in range(2):
-        assert [it["outcome"] for it in api.post("/messages", batch, headers=key)["results"]] == ["stored", "unroutable"]
+        assert [it["outcome"] for it in api.post("/messages", batch, headers=key)["results"]] == [
+            "stored",
+            "unroutable",
+        ]
     assert api.counts(queue) == {"ready": 1}
 
 
