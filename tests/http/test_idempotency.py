@@ -87,6 +87,18 @@ def test_concurrent_retries_after_queue_full_store_one_message(node, api, key):
     assert api.counts(queue) == {"ready": 2}
 
 
+def test_retrying_a_rejected_publish_evicts_nothing_from_another_queue(api, key):
+    exchange = unique("exchange")
+    api.put(f"/exchanges/{exchange}", {"kind": "fanout"})
+    queues = [api.new_queue(messages_max=1, overflow=overflow) for overflow in ["drop_head", "reject"]]
+    for queue in queues:
+        api.post(f"/exchanges/{exchange}/bindings", {"queue": queue})
+        api.publish(queue)
+    for _ in range(2):
+        api.fails(409, "queue_full", "POST", f"/exchanges/{exchange}/messages", headers=key)
+    assert [api.counts(queue) for queue in queues] == [{"ready": 1}] * 2
+
+
 def test_a_partly_stored_batch_is_not_executed_again(api, queue, key):
     exchange = unique("exchange")
     api.put(f"/exchanges/{exchange}", {"kind": "fanout"})

@@ -159,6 +159,12 @@ impl Reference {
                 return rejected_by(self, queue);
             }
         }
+        if self.has_v0_2 && admission == Admission::IfItFits && !message.independent {
+            let mut new_targets = targets.iter().filter(|queue| !known.contains_key(queue));
+            if let Some(&queue) = new_targets.find(|queue| self.rejects_without_evicting(**queue, message)) {
+                return rejected_by(self, queue);
+            }
+        }
         let (mut rejected, mut full) = (None, BTreeSet::new());
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
             let fits = match self.growth(queue, message) {
@@ -338,10 +344,24 @@ impl Reference {
     /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Evicts
     /// nothing if the message is too large even for an empty queue.
     pub fn reserve_capacity(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
+        !self.can_never_fit(queue, content) && self.evict_for(queue, content, priority)
+    }
+
+    fn can_never_fit(&self, queue: u64, content: &Content) -> bool {
         let settings = &self.queue(queue).settings;
-        let can_never_fit = (1..self.size_of(content)).contains(&settings.bytes_max)
-            || (1..content.body.len() as u64).contains(&settings.ready_bytes_max);
-        !can_never_fit && self.evict_for(queue, content, priority)
+        (1..self.size_of(content)).contains(&settings.bytes_max)
+            || (1..content.body.len() as u64).contains(&settings.ready_bytes_max)
+    }
+
+    fn rejects_without_evicting(&self, queue: u64, message: &PublishMessage) -> bool {
+        if let Some(growth) = self.growth(queue, message) {
+            return !self.has_room(queue, growth, (0, 0));
+        }
+        let settings = &self.queue(queue).settings;
+        let priority = message.priority.min(settings.priority_max.unwrap_or(255));
+        let can_evict = settings.overflow() != Overflow::Reject
+            && self.eligible(queue).iter().any(|victim| self.messages[victim].record.priority <= priority);
+        self.can_never_fit(queue, &message.content) || !can_evict && !self.fits(queue, &message.content)
     }
 
     /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Unlike

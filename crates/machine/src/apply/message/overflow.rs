@@ -19,15 +19,24 @@ const TRIMMED_MAX: usize = 500;
 /// Applies the queue's overflow policy for a published message. Returns whether the message fits.
 pub fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
     let queue = &step.queues[queue_id];
-    if !queue.settings().has_limit() {
-        return Ok(true);
-    }
+    let (may_fit, evicts) = (may_admit(queue, message), !queue.settings().trims_front());
+    Ok(may_fit && (!evicts || evict_for(step, queue_id, Load::from(&message.content), message.priority)?))
+}
+
+/// Returns whether a published message fits, or the queue can evict a message for it.
+pub fn may_admit(queue: &Queue, message: &PublishMessage) -> bool {
     if queue.settings().trims_front() {
         // Only deliverable messages can be trimmed. Others, such as a blocked ordering group, must not grow unbounded.
-        return Ok(queue.ready.has_deliverable() || queue.fits(Load::default(), Load::default()));
+        return queue.ready.has_deliverable() || queue.fits(Load::default(), Load::default());
     }
     let size = Load::from(&message.content);
-    Ok(queue.can_ever_fit(size) && evict_for(step, queue_id, size, message.priority)?)
+    let can_evict = queue.settings().overflow() != Overflow::Reject && evictable(queue, message.priority).is_some();
+    queue.can_ever_fit(size) && (can_evict || queue.fits(size, Load::default()))
+}
+
+/// Returns the priority level from which a message of `priority` would evict, if there is one.
+fn evictable(queue: &Queue, priority: u32) -> Option<u8> {
+    queue.ready.lowest_priority().filter(|lowest| *lowest <= queue.clamp_priority(priority))
 }
 
 /// Tries to make room for a message that cannot be rejected, such as a dead letter. Evicts other messages only if the
@@ -96,8 +105,7 @@ fn evict_for(step: &mut Step<'_, impl Store>, queue_id: u64, size: Load, priorit
             Overflow::DropHead => Removal::Evicted,
             Overflow::DeadLetterHead => Removal::Died(DeathReason::Overflow),
         };
-        let priority = queue.clamp_priority(priority);
-        let Some(lowest) = queue.ready.lowest_priority().filter(|lowest| *lowest <= priority) else { break };
+        let Some(lowest) = evictable(queue, priority) else { break };
         let Some((position, ticket)) = queue.ready.pop_priority(step.store, lowest)? else { break };
         evict(step, queue_id, position.sequence, &ticket, removal)?;
     }

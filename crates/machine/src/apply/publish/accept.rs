@@ -91,6 +91,15 @@ fn store_routed(
             None => targets.push(queue_id),
         }
     }
+    // One queue must not evict messages for a publish that another one rejects.
+    if step.meta.has_v0_2() && limits == Limits::Enforce && !message.independent && targets.len() > 1 {
+        for &queue_id in &targets {
+            let fits = fits_without_eviction(step, queue_id, &message)?;
+            if !fits.unwrap_or_else(|| overflow::may_admit(&step.queues[queue_id], &message)) {
+                return Ok(reject(step, queue_id));
+            }
+        }
+    }
     let mut rejected = None;
     for queue_id in std::mem::take(&mut targets) {
         if admit(step, queue_id, &message)? || limits == Limits::Checked {
@@ -122,16 +131,22 @@ fn store_routed(
     })
 }
 
-/// Applies a queue's limits to a message, and returns whether it fits. A replacement evicts nothing.
+/// Applies a queue's limits to a message, and returns whether it fits.
 fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
+    fits_without_eviction(step, queue_id, message)?.map_or_else(|| overflow::admit(step, queue_id, message), Ok)
+}
+
+/// Returns whether a message fits, or `None` if the overflow policy decides that. A replacement evicts nothing.
+fn fits_without_eviction(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    message: &PublishMessage,
+) -> StoreResult<Option<bool>> {
     if !step.queues[queue_id].settings().has_limit() {
-        return Ok(true);
+        return Ok(Some(true));
     }
-    if let Some(growth) = growth(step, queue_id, message)? {
-        let queue = &step.queues[queue_id];
-        return Ok(growth.bytes == 0 || queue.settings().trims_front() || queue.fits(growth, Load::default()));
-    }
-    overflow::admit(step, queue_id, message)
+    let (growth, queue) = (growth(step, queue_id, message)?, &step.queues[queue_id]);
+    Ok(growth.map(|growth| growth.bytes == 0 || queue.settings().trims_front() || queue.fits(growth, Load::default())))
 }
 
 /// Returns the [additional room](conflict::growth) that a published message needs if it has a conflict.
