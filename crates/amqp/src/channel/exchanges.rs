@@ -28,9 +28,13 @@ impl Channel {
         reject_default_exchange(&exchange)?;
         let (settings, signature) =
             (exchange_settings(&exchange, kind, flags, arguments)?, exchange_signature(kind, flags));
-        if exchange.starts_with(RESERVED_PREFIX) && self.require_exchange(&exchange).await.is_err() {
-            let reason = format!("exchange name '{exchange}' contains reserved prefix 'amq.*'");
-            return Err(Failure::access_refused(reason));
+        if exchange.starts_with(RESERVED_PREFIX) {
+            self.require_exchange(&exchange).await.map_err(|failure| match failure.code {
+                Code::NotFound => {
+                    Failure::access_refused(format!("exchange name '{exchange}' contains reserved prefix 'amq.*'"))
+                }
+                _ => failure,
+            })?;
         }
         let client = &self.context.account.client;
         if predeclared(&exchange).is_some()

@@ -175,7 +175,7 @@ pub async fn run(global: &GlobalArguments, command: PolicyCommand) -> anyhow::Re
 
 impl Listed<6> for Policy {
     const COLUMNS: [&str; 6] = ["policy", "kind", "pattern", "applies to", "priority", "settings"];
-    const EMPTY: &str = "no policies; create one with `dwell policy set POLICY PATTERN`";
+    const EMPTY: &str = "no policies that you may list; create one with `dwell policy set POLICY PATTERN`";
 
     fn row(&self) -> [String; 6] {
         [

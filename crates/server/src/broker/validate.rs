@@ -117,7 +117,7 @@ fn headers(field: &str, headers: &BTreeMap<String, String>) -> Checked<()> {
 fn header_names<'a>(field: &str, mut names: impl ExactSizeIterator<Item = &'a String>) -> Checked<()> {
     count(field, names.len(), 0, HEADERS_MAX)?;
     if names.any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
-        return invalid(field, format!("must have keys of 1 to {NAME_BYTES_MAX} bytes"));
+        return invalid(field, format!("must have names of 1 to {NAME_BYTES_MAX} bytes"));
     }
     Ok(())
 }
