@@ -17,16 +17,19 @@ const PROGRAM_VARIABLE: &str = "DWELL_CONFORMANCE_PROGRAM";
 /// The environment variable that selects which scenarios run. Its value must be a substring of the scenario's name or
 /// file name.
 const ONLY_VARIABLE: &str = "DWELL_CONFORMANCE_ONLY";
-/// The scenario files for features that the Rust client does not have.
-const NOT_IN_RUST: [&str; 2] = ["replies.json", "workers.json"];
+/// The environment variable that lists the operations that the client does not offer, separated by spaces. Scenarios
+/// that use one of them are skipped.
+const UNSUPPORTED_VARIABLE: &str = "DWELL_CONFORMANCE_UNSUPPORTED";
+const UNSUPPORTED_IN_RUST: &str = "message.reply queue.call worker.run";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_passes_all_scenarios() {
     let mut scenarios = scenarios();
-    let command = std::env::var(PROGRAM_VARIABLE).unwrap_or_else(|_| {
-        scenarios.retain(|(subject, _)| !NOT_IN_RUST.contains(&&**subject));
-        format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner"))
-    });
+    let (command, unsupported) = match std::env::var(PROGRAM_VARIABLE) {
+        Ok(command) => (command, std::env::var(UNSUPPORTED_VARIABLE).unwrap_or_default()),
+        Err(_) => (format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner")), UNSUPPORTED_IN_RUST.to_owned()),
+    };
+    scenarios.retain(|(_, scenario)| !unsupported.split_whitespace().any(|operation| scenario.uses(operation)));
     let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();
     scenarios.retain(|(subject, scenario)| subject.contains(&only) || scenario.name.contains(&only));
     assert!(!scenarios.is_empty(), "no scenario has {only:?} in its name");
