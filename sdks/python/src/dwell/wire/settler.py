@@ -67,12 +67,13 @@ class UnarySettler:
 
 
 async def has_backoff(cluster: Cluster, queue: str) -> bool:
-    """Returns whether the queue has a backoff, or False if its settings cannot be read.
+    """Returns whether the queue has a backoff, or may have one because its settings cannot be read.
 
-    The result is not cached, because the setting can change while a worker runs.
+    A fallback delay would override a longer backoff. The result is not cached, because the setting can change while a
+    worker runs.
     """
     try:
         result = await cluster.call(DESCRIBE_QUEUE, queues_pb2.DescribeQueueRequest(queue=queue), Idempotency.READ_ONLY)
     except DwellError:
-        return False
+        return True
     return result.response.queue.settings.HasField("backoff")
