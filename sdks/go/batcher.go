@@ -1,0 +1,169 @@
+package dwell
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// Each queue has one request in flight while the next batch accumulates. This preserves the order and lets batches grow
+// with the load. The backlog is bounded because every publisher waits for its messages.
+
+const (
+	batchMessagesMax = 1000
+	batchBytesMax    = 1 << 20 // A larger message is sent alone.
+)
+
+// outgoing is a message whose publisher is waiting. Client.mu guards batch, and the result until done is closed.
+type outgoing struct {
+	message  *pb.PublishMessage
+	size     int
+	deadline time.Time
+	batch    *batch // nil while unsent
+
+	done      chan struct{}
+	finished  bool
+	published Published
+	err       error
+}
+
+// batch is the cancellation state of a request in flight.
+type batch struct {
+	waiting int
+	cancel  context.CancelCauseFunc
+}
+
+func newOutgoing(m *pb.PublishMessage) *outgoing {
+	return &outgoing{message: m, size: proto.Size(m), done: make(chan struct{})}
+}
+
+// finish requires Client.mu. Only the first result counts.
+func (o *outgoing) finish(published Published, err error) {
+	if !o.finished {
+		o.finished, o.published, o.err = true, published, err
+		if o.batch != nil {
+			o.batch.waiting--
+		}
+		close(o.done)
+	}
+}
+
+// submit queues messages and returns once each has a result.
+func (q *Queue) submit(ctx context.Context, messages []*outgoing) {
+	c, deadline := q.client, time.Now().Add(q.client.pool.timeout)
+	for _, out := range messages {
+		out.deadline = deadline
+	}
+	if ctx.Err() == nil {
+		c.mu.Lock()
+		lane, running := c.lanes[q.name]
+		c.lanes[q.name] = append(lane, messages...)
+		c.mu.Unlock()
+		if !running {
+			go q.sendBatches()
+		}
+	}
+	for i, out := range messages {
+		select {
+		case <-out.done:
+		case <-ctx.Done():
+			q.abandon(messages[i:], contextError(ctx))
+			for _, rest := range messages[i:] {
+				<-rest.done
+			}
+			return
+		}
+	}
+}
+
+// abandon makes messages finish promptly because their publisher's context has ended.
+func (q *Queue) abandon(messages []*outgoing, cause error) {
+	c := q.client
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	own := map[*batch]int{}
+	for _, out := range messages {
+		if !out.finished {
+			own[out.batch]++
+		}
+	}
+	for b, count := range own {
+		if b != nil && b.waiting == count {
+			// Nobody else waits for this request. Cancelling it reveals whether it was ever sent.
+			b.cancel(cause)
+			delete(own, b)
+		}
+	}
+	for _, out := range messages {
+		if out.batch == nil {
+			out.finish(Published{}, newError(ErrUnavailable, "the message was not sent: %v", cause).because(cause))
+		} else if own[out.batch] > 0 {
+			out.finish(Published{}, newError(ErrOutcomeUnknown, "the message may be stored: %v", cause).because(cause))
+		}
+	}
+	if lane, running := c.lanes[q.name]; running {
+		c.lanes[q.name] = slices.DeleteFunc(lane, func(out *outgoing) bool { return out.finished })
+	}
+}
+
+func (q *Queue) sendBatches() {
+	c := q.client
+	for {
+		c.mu.Lock()
+		lane := c.lanes[q.name]
+		if len(lane) == 0 {
+			delete(c.lanes, q.name)
+			c.mu.Unlock()
+			return
+		}
+		count, size := 1, lane[0].size
+		for count < min(len(lane), batchMessagesMax) && size+lane[count].size <= batchBytesMax {
+			count, size = count+1, size+lane[count].size
+		}
+		ctx, cancel := context.WithCancelCause(context.Background())
+		messages, b := slices.Clone(lane[:count]), &batch{waiting: count, cancel: cancel}
+		for _, out := range messages {
+			out.batch = b
+		}
+		c.lanes[q.name] = slices.Delete(lane, 0, count)
+		c.mu.Unlock()
+		q.store(ctx, messages)
+		cancel(nil)
+	}
+}
+
+func (q *Queue) store(ctx context.Context, messages []*outgoing) {
+	c, request := q.client, &pb.PublishRequest{Messages: make([]*pb.PublishMessage, len(messages))}
+	for i, out := range messages {
+		request.Messages[i] = out.message
+	}
+	conn := c.caller(idempotent)
+	conn.deadline = messages[len(messages)-1].deadline
+	response, err := sequenced(c, func(producer *pb.ProducerSequence) (*pb.PublishResponse, error) {
+		request.Producer = producer
+		return pb.NewMessagesClient(conn).Publish(ctx, request)
+	})
+	if len(messages) > 1 && (errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrFailedPrecondition)) {
+		// Nothing was stored. Splitting the batch isolates the message that is at fault.
+		q.store(ctx, messages[:len(messages)/2])
+		q.store(ctx, messages[len(messages)/2:])
+		return
+	}
+	if err == nil && len(response.Results) != len(messages) {
+		err = newError(ErrOutcomeUnknown, "the server sent %d results for %d messages", len(response.Results), len(messages))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, out := range messages {
+		if err != nil {
+			out.finish(Published{}, err)
+		} else {
+			out.finish(publishedFrom(out.message, response.Results[i]))
+		}
+	}
+}

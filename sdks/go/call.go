@@ -1,0 +1,239 @@
+package dwell
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// attemptTimeout is the time to wait for one node's response before trying another node.
+const attemptTimeout = 5 * time.Second
+
+// retryPolicy describes the side effects of a request, which determine how it is retried.
+type retryPolicy int
+
+const (
+	readOnly   retryPolicy = iota
+	idempotent             // by nature, or through a producer sequence number
+	creates                // idempotent, but waiting does not help against a resource limit
+	deletes                // idempotent, but a retry gets NotFound if an earlier attempt succeeded
+	atMostOnce             // retried only if the previous attempt had no effect
+)
+
+// failure is an attempt's error that a retry may resolve.
+type failure struct {
+	reason    string
+	sent      bool // the request may have taken effect
+	exhausted bool
+	hint      time.Duration // the retry delay that the server requested
+}
+
+func (f *failure) Error() string { return f.reason }
+
+// caller is a gRPC connection for the generated stubs that adds node selection, credentials and retries.
+type caller struct {
+	*pool
+	policy   retryPolicy
+	longPoll time.Duration // extends the timeouts
+	deadline time.Time     // replaces the client's timeout, if set
+	repeated *bool         // if not nil, set to true once a failed attempt may have taken effect
+}
+
+func (c caller) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
+	started := time.Now()
+	if c.deadline.IsZero() {
+		c.deadline = started.Add(c.timeout + c.longPoll)
+	}
+	if c.repeated == nil {
+		c.repeated = new(bool)
+	}
+	bound, unbind := c.bind(ctx)
+	defer unbind()
+	bound, cancel := context.WithDeadline(bound, c.deadline)
+	defer cancel()
+	request = c.withNamespace(request)
+	retry := newBackoff()
+	for {
+		err := c.attempt(bound, method, request, response, opts)
+		failed, retryable := err.(*failure)
+		if !retryable {
+			if *c.repeated && c.hidesEarlierAttempt(err) {
+				return newError(ErrOutcomeUnknown, "an earlier attempt may have succeeded, but the retry failed: %v", err)
+			}
+			return err
+		}
+		*c.repeated = *c.repeated || failed.sent && c.policy != readOnly
+		if retry.shouldWarn() {
+			c.log.WarnContext(ctx, "dwell: no node is available; retrying", "method", method, "error", failed)
+		}
+		if !(*c.repeated && c.policy == atMostOnce) && retry.sleep(bound, failed.hint) {
+			continue
+		}
+		elapsed, cause := time.Since(started).Round(time.Millisecond), contextError(ctx)
+		switch {
+		case *c.repeated:
+			return newError(ErrOutcomeUnknown, "no response after %v; the call may have taken effect: %v", elapsed, failed).because(cause)
+		case c.ctx.Err() != nil:
+			return newError(ErrClosed, "the client is closed")
+		case failed.exhausted:
+			return newError(ErrResourceExhausted, "%v", failed).because(cause)
+		}
+		return newError(ErrUnavailable, "no node served the call within %v: %v", elapsed, failed).because(cause)
+	}
+}
+
+// hidesEarlierAttempt reports whether a retry can fail with err although an earlier attempt succeeded.
+func (c caller) hidesEarlierAttempt(err error) bool {
+	switch {
+	case err == nil, errors.Is(err, ErrInvalidArgument), errors.Is(err, ErrAlreadyExists):
+		return false
+	case errors.Is(err, ErrNotFound):
+		return c.policy == deletes
+	case errors.Is(err, ErrFailedPrecondition):
+		// An older leader may have accepted the request and ignored the feature that the new leader refuses.
+		return strings.Contains(err.Error(), "upgrade it first")
+	}
+	return true
+}
+
+func (c caller) attempt(ctx context.Context, method string, request, response any, opts []grpc.CallOption) error {
+	conn, err := c.acquire(ctx)
+	if err != nil {
+		return &failure{reason: strings.ReplaceAll(err.Error(), "\n", "; ")}
+	}
+	defer c.release(conn)
+	attempt := c.outgoing(ctx, conn.address)
+	if c.policy != atMostOnce {
+		var cancel context.CancelFunc
+		attempt, cancel = context.WithTimeout(attempt, attemptTimeout+c.longPoll)
+		defer cancel()
+	}
+	var header, trailer metadata.MD
+	var remote peer.Peer
+	opts = append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer), grpc.Peer(&remote)}, opts...)
+	sentAt := time.Now()
+	if err = conn.Invoke(attempt, method, request, response, opts...); err == nil {
+		c.observe(header)
+		return nil
+	}
+	s := status.Convert(err)
+	if s.Code() == codes.ResourceExhausted && c.policy == creates {
+		return rejection(s)
+	}
+	// gRPC reports the peer only if it opened a stream.
+	sent := remote.Addr != nil
+	if ctx.Err() != nil && isTransient(s) && time.Since(sentAt) < c.longPoll+time.Second {
+		// The caller gave up too early to cast doubt on the node.
+		return &failure{reason: fmt.Sprintf("%s: %s", conn.address, s.Message()), sent: sent}
+	}
+	return c.classify(conn, s, trailer, sent)
+}
+
+// classify returns a *failure if s is retryable and an *Error otherwise. It retires the connection if it is at fault.
+func (p *pool) classify(c *conn, s *status.Status, trailer metadata.MD, sent bool) error {
+	exhausted := s.Code() == codes.ResourceExhausted
+	if !exhausted && !isTransient(s) {
+		return rejection(s)
+	}
+	hint, _ := strconv.Atoi(firstValue(trailer, "dwell-retry-after-ms"))
+	// A hint shows that the connection works. It is still replaced eventually, because its node may be partitioned.
+	if !exhausted && (hint == 0 || time.Since(c.openedAt) > time.Second) {
+		p.retire(c)
+	}
+	p.observe(trailer)
+	return &failure{
+		reason:    fmt.Sprintf("%s: %v: %s", c.address, s.Code(), s.Message()),
+		sent:      sent && !exhausted,
+		exhausted: exhausted,
+		hint:      time.Duration(hint) * time.Millisecond,
+	}
+}
+
+func (c caller) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	connecting, stop := context.WithTimeout(ctx, c.timeout)
+	defer stop()
+	conn, err := c.acquireForStream(connecting)
+	if err != nil {
+		return nil, newError(ErrUnavailable, "%v", err).because(contextError(ctx))
+	}
+	ctx, cancel := c.bind(c.outgoing(ctx, conn.address))
+	context.AfterFunc(ctx, func() { c.release(conn) })
+	stream, err := conn.NewStream(ctx, desc, method, append(opts[:len(opts):len(opts)], grpc.OnFinish(func(error) { cancel() }))...)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	return namespacedStream{stream, c.pool}, nil
+}
+
+type namespacedStream struct {
+	grpc.ClientStream
+	pool *pool
+}
+
+func (s namespacedStream) SendMsg(m any) error {
+	return s.ClientStream.SendMsg(s.pool.withNamespace(m))
+}
+
+// withNamespace returns request with its namespace field filled in, if it has one. A server without namespaces ignores
+// the metadata, but rejects the field instead of writing to the default namespace.
+func (p *pool) withNamespace(request any) any {
+	message, ok := request.(proto.Message)
+	if !ok || p.namespace == defaultNamespace {
+		return request
+	}
+	original := message.ProtoReflect()
+	field := original.Descriptor().Fields().ByName("namespace")
+	if field == nil || field.Kind() != protoreflect.StringKind || original.Has(field) {
+		return request
+	}
+	// A shallow copy leaves the caller's request unchanged without copying message bodies.
+	clone := original.New()
+	for f, value := range original.Range {
+		clone.Set(f, value)
+	}
+	clone.Set(field, protoreflect.ValueOfString(p.namespace))
+	return clone.Interface()
+}
+
+// backoff paces the retries and the warnings of one outage.
+type backoff struct {
+	next   time.Duration
+	warnAt time.Time
+}
+
+func newBackoff() backoff {
+	// The first warning waits long enough for a leader election to finish.
+	return backoff{next: 10 * time.Millisecond, warnAt: time.Now().Add(time.Second)}
+}
+
+// sleep waits before the next attempt. It returns false if ctx ends first.
+func (b *backoff) sleep(ctx context.Context, hint time.Duration) bool {
+	delay := max(b.next/2, min(hint, 5*time.Second)) + rand.N(b.next)
+	b.next = min(b.next*5/4, 100*time.Millisecond)
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+func (b *backoff) shouldWarn() bool {
+	if time.Now().Before(b.warnAt) {
+		return false
+	}
+	b.warnAt = time.Now().Add(10 * time.Second)
+	return true
+}

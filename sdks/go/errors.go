@@ -1,0 +1,149 @@
+package dwell
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// The kinds of [Error], for use with [errors.Is].
+var (
+	// ErrNotFound means that the queue, schedule or namespace does not exist.
+	ErrNotFound = errors.New("not found")
+	// ErrAlreadyExists means that the queue or schedule exists with different settings.
+	ErrAlreadyExists = errors.New("already exists")
+	// ErrInvalidArgument means that an argument is malformed or out of range.
+	ErrInvalidArgument = errors.New("invalid argument")
+	// ErrFailedPrecondition means that the current state does not allow the call.
+	ErrFailedPrecondition = errors.New("failed precondition")
+	// ErrPermissionDenied means that the user lacks a permission.
+	ErrPermissionDenied = errors.New("permission denied")
+	// ErrUnauthenticated means that the credentials are missing, wrong or expired.
+	ErrUnauthenticated = errors.New("unauthenticated")
+	// ErrResourceExhausted means that a limit was reached. The client has already retried if that could help.
+	ErrResourceExhausted = errors.New("resource exhausted")
+	// ErrQueueFull means that the message was not stored because the queue is at its limit.
+	ErrQueueFull = errors.New("queue full")
+	// ErrUnroutable means that the message was not stored because it reached no queue.
+	ErrUnroutable = errors.New("unroutable")
+	// ErrLeaseLost means that the message is no longer leased to the caller. Another consumer may have it.
+	ErrLeaseLost = errors.New("lease lost")
+	// ErrDisplaced means that another consumer attached with the same ID.
+	ErrDisplaced = errors.New("displaced")
+	// ErrUnavailable means that the call timed out or was cancelled, and had no effect.
+	ErrUnavailable = errors.New("unavailable")
+	// ErrOutcomeUnknown means that the call may or may not have taken effect.
+	ErrOutcomeUnknown = errors.New("outcome unknown")
+	// ErrClosed means that the client or consumer is closed.
+	ErrClosed = errors.New("closed")
+	// ErrServer means that the server's response was unexpected.
+	ErrServer = errors.New("unexpected server response")
+)
+
+// Error is the error type of this package. [errors.Is] matches its Kind, and also the context's error if the context
+// ended the call.
+type Error struct {
+	// Kind is one of the Err variables, such as [ErrNotFound].
+	Kind error
+	// Message describes the problem.
+	Message string
+
+	cause error
+	code  codes.Code
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("dwell: %v: %s", e.Kind, e.Message) }
+
+// Unwrap returns the kind and the underlying cause, if any.
+func (e *Error) Unwrap() []error {
+	if e.cause == nil {
+		return []error{e.Kind}
+	}
+	return []error{e.Kind, e.cause}
+}
+
+// GRPCStatus returns the status with which the server rejected the call, or an Unknown status for other errors.
+func (e *Error) GRPCStatus() *status.Status {
+	if e.code == codes.OK {
+		return status.New(codes.Unknown, e.Error())
+	}
+	return status.New(e.code, e.Message)
+}
+
+func newError(kind error, format string, args ...any) *Error {
+	return &Error{Kind: kind, Message: fmt.Sprintf(format, args...)}
+}
+
+func (e *Error) because(cause error) *Error {
+	e.cause = cause
+	return e
+}
+
+// contextError returns an error that matches both ctx.Err() and a custom cause, or nil if ctx is still active.
+func contextError(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	if errors.Is(cause, context.Canceled) || errors.Is(cause, context.DeadlineExceeded) || cause == nil {
+		return cause
+	}
+	// The cause is not wrapped, because it may be an Error whose kind says nothing about the current call.
+	return fmt.Errorf("%w: %v", ctx.Err(), cause)
+}
+
+var kinds = map[codes.Code]error{
+	codes.NotFound:           ErrNotFound,
+	codes.AlreadyExists:      ErrAlreadyExists,
+	codes.InvalidArgument:    ErrInvalidArgument,
+	codes.OutOfRange:         ErrInvalidArgument,
+	codes.FailedPrecondition: ErrFailedPrecondition,
+	codes.Aborted:            ErrFailedPrecondition,
+	codes.PermissionDenied:   ErrPermissionDenied,
+	codes.Unauthenticated:    ErrUnauthenticated,
+	codes.ResourceExhausted:  ErrResourceExhausted,
+}
+
+var fieldPath = regexp.MustCompile("^`?(?:[a-z_]+(?:\\[\\d+])?\\.)*([a-z_]+)")
+
+// parameters maps the protocol's field names to the options that set them.
+var parameters = map[string]string{
+	"delay_ms": "Delay", "deliver_at_ms": "At", "ttl_ms": "TTL", "expire_at_ms": "ExpireAt", "message_id": "ID",
+	"dedupe_id": "DedupeID", "max_wait_ms": "MaxWait", "credit": "Prefetch", "session_timeout_ms": "SessionTimeout",
+	"attempts_max": "Attempts", "lease_timeout_ms": "LeaseTimeout", "work_timeout_ms": "WorkTimeout",
+	"default_delay_ms": "DefaultDelay", "message_ttl_ms": "MessageTTL", "idle_ttl_ms": "IdleTTL",
+	"dedupe_window_ms": "DedupeWindow", "concurrency_max": "ConcurrencyMax", "every_ms": "Every",
+	"group_concurrency_max": "GroupConcurrencyMax", "jitter_ms": "Jitter",
+}
+
+// rejection converts a status that is not transient to an Error.
+func rejection(s *status.Status) *Error {
+	err := &Error{Kind: kinds[s.Code()], Message: s.Message(), code: s.Code()}
+	switch {
+	case isUnsendable(s):
+		err.Kind = ErrInvalidArgument
+	case err.Kind == nil:
+		err.Kind = ErrServer
+	case err.Kind == ErrInvalidArgument:
+		if field := fieldPath.FindStringSubmatch(err.Message); field != nil && parameters[field[1]] != "" {
+			err.Message = parameters[field[1]] + ": " + err.Message
+		}
+	}
+	return err
+}
+
+// isTransient reports whether a status indicates a node or network failure rather than a problem with the request.
+func isTransient(s *status.Status) bool {
+	switch s.Code() {
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
+		return !isUnsendable(s)
+	}
+	return false
+}
+
+// isUnsendable reports whether gRPC could not encode the request, for example because a string is not valid UTF-8.
+func isUnsendable(s *status.Status) bool {
+	return s.Code() == codes.Internal && strings.HasPrefix(s.Message(), "grpc: error while marshaling")
+}

@@ -1,0 +1,283 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"sync"
+
+	"dwell.example/dwell"
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// runner holds the state of one scenario.
+type runner struct {
+	clients sync.Map
+	named   sync.Map // messages, consumers, handles and workers
+}
+
+func load[T any](values *sync.Map, name string) T {
+	value, _ := values.Load(name)
+	return value.(T)
+}
+
+func (r *runner) do(a arguments) (any, error) {
+	ctx, operation, clientName, as := context.Background(), a.text("do"), cmp.Or(a.text("client"), "client"), a.text("as")
+	kind, method, _ := strings.Cut(operation, ".")
+	switch kind {
+	case "reset":
+		var errs []error
+		for _, client := range r.clients.Range {
+			errs = append(errs, client.(*dwell.Client).Close())
+		}
+		r.clients.Clear()
+		r.named.Clear()
+		return nil, errors.Join(errs...)
+	case "connect":
+		follow := take[*bool](a, "follow_leader")
+		client, err := dwell.Connect(dwell.Config{
+			Servers: take[[]string](a, "servers"), User: a.text("user"), Password: dwell.Secret(a.text("password")),
+			TokenFile: a.text("token_file"), Timeout: a.duration("timeout"), DisableFollowLeader: follow != nil && !*follow,
+			// Scenarios cause failures on purpose, so warnings are expected.
+			Logger: slog.New(slog.DiscardHandler),
+		})
+		if err == nil {
+			r.clients.Store(clientName, client)
+		}
+		return nil, err
+	case "consumer":
+		return r.consumer(ctx, load[*dwell.Consumer](&r.named, a.text(kind)), method, as, a)
+	case "message":
+		return nil, settle(ctx, load[*dwell.Message](&r.named, a.text(kind)), method, a)
+	}
+	client := load[*dwell.Client](&r.clients, clientName)
+	switch kind {
+	case "close":
+		return nil, client.Close()
+	case "queue":
+		return r.queue(ctx, client.Queue(a.text(kind)), method, as, a)
+	case "schedule":
+		return schedule(ctx, client.Schedule(a.text(kind)), method, a)
+	case "user":
+		return nil, user(ctx, pb.NewUsersClient(client.Conn()), a.text(kind), method, a)
+	case "worker":
+		return nil, r.worker(ctx, client, a.text(kind), method, a)
+	}
+	return nil, unsupported(operation)
+}
+
+func unsupported(operation string) error { return fmt.Errorf("unsupported operation %q", operation) }
+
+func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a arguments) (any, error) {
+	switch method {
+	case "declare":
+		return nil, q.Declare(ctx, a.queueSettings()...)
+	case "update":
+		return nil, q.Update(ctx, a.queueSettings()...)
+	case "delete":
+		if take[bool](a, "if_empty") {
+			return q.Delete(ctx, dwell.IfEmpty)
+		}
+		return q.Delete(ctx)
+	case "describe":
+		info, err := q.Describe(ctx)
+		return object{"scheduled": info.Scheduled, "ready": info.Ready, "leased": info.Leased}, err
+	case "publish":
+		p, err := q.Publish(ctx, decodeBody(a.text("body")), a.publishOptions()...)
+		r.named.Store(as, p.Handle)
+		answer := object{"queues": []string{p.Handle.Queue}, "duplicate": p.Duplicate, "original_state": p.OriginalState, "capped": false}
+		if p.Conflict != nil {
+			answer["conflict"], answer["capped"] = p.Conflict.Outcome, p.Conflict.Capped
+		}
+		return answer, err
+	case "publish_all":
+		var messages []dwell.Outgoing
+		options := a.publishOptions()
+		for _, body := range take[[]string](a, "bodies") {
+			messages = append(messages, dwell.Outgoing{Body: decodeBody(body), Options: options})
+		}
+		results, err := q.PublishAll(ctx, messages)
+		handles := map[dwell.Handle]bool{}
+		for _, result := range results {
+			handles[result.Handle] = true
+		}
+		return len(handles), err
+	case "receive":
+		m, err := q.Receive(ctx, a.duration("wait"))
+		return r.delivered(m, as), err
+	case "consume":
+		c, err := q.Consume(ctx, &dwell.ConsumerOptions{Prefetch: take[int](a, "prefetch"), SessionTimeout: a.duration("session_timeout")})
+		r.named.Store(as, c)
+		return nil, err
+	case "recall":
+		return mutation(q.Recall(ctx, r.target(a), revoke(a)...))
+	case "reschedule":
+		return mutation(q.Reschedule(ctx, r.target(a), a.dueTime(), revoke(a)...))
+	case "history":
+		history, err := q.History(ctx, r.target(a))
+		events := []object{}
+		for _, e := range history.Events {
+			events = append(events, object{"kind": e.Kind, "attempt": e.Attempt, "reason": e.Reason})
+		}
+		return object{"events": events, "enabled": history.Enabled, "complete": history.Complete}, err
+	case "forecast":
+		forecast, err := q.Forecast(ctx, a.duration("within"))
+		return object{"due": forecast.Due}, err
+	}
+	return nil, unsupported(method)
+}
+
+func (r *runner) target(a arguments) dwell.Target {
+	name := a.text("message")
+	if name == "" {
+		return dwell.ID(a.text("id"))
+	}
+	if m, ok := load[any](&r.named, name).(*dwell.Message); ok {
+		return m.Handle
+	}
+	return load[dwell.Handle](&r.named, name)
+}
+
+func revoke(a arguments) []dwell.MutationOption {
+	if take[bool](a, "revoke") {
+		return []dwell.MutationOption{dwell.Revoke()}
+	}
+	return nil
+}
+
+func mutation(m dwell.Mutation, err error) (any, error) {
+	var outcomes []dwell.Outcome
+	for _, one := range m.Messages {
+		outcomes = append(outcomes, one.Outcome)
+	}
+	return object{"outcome": m.Outcome, "outcomes": outcomes}, err
+}
+
+func (r *runner) delivered(m *dwell.Message, as string) any {
+	if m == nil {
+		return nil
+	}
+	r.named.Store(as, m)
+	deaths, headers := []object{}, map[string]string{}
+	maps.Copy(headers, m.Headers)
+	for _, d := range m.Deaths {
+		deaths = append(deaths, object{"queue": d.Queue, "reason": d.Reason, "explanation": d.Explanation})
+	}
+	return object{
+		"body": encodeBody(m.Body), "id": m.ID, "headers": headers, "priority": m.Priority, "content_type": m.ContentType,
+		"correlation_id": m.CorrelationID, "reply_to": m.ReplyTo, "group": m.Group, "attempt": m.Attempt,
+		"exchange": m.Exchange, "key": m.Key, "due_at": m.DueAt.UnixMilli(), "deaths": deaths,
+	}
+}
+
+func (r *runner) consumer(ctx context.Context, c *dwell.Consumer, method, as string, a arguments) (any, error) {
+	switch method {
+	case "close":
+		return nil, c.Close()
+	case "next":
+		ctx, cancel := context.WithTimeout(ctx, a.duration("timeout"))
+		defer cancel()
+		m, err := c.Next(ctx)
+		if err == context.DeadlineExceeded {
+			err = nil
+		}
+		return r.delivered(m, as), err
+	}
+	return nil, unsupported(method)
+}
+
+func settle(ctx context.Context, m *dwell.Message, method string, a arguments) error {
+	switch method {
+	case "ack":
+		return m.Ack(ctx)
+	case "nack":
+		if a["delay"] != nil {
+			return m.NackAfter(ctx, a.duration("delay"), a.text("reason"))
+		}
+		return m.Nack(ctx, a.text("reason"))
+	case "reject":
+		return m.Reject(ctx, a.text("reason"))
+	case "requeue":
+		return m.Requeue(ctx)
+	case "snooze":
+		return m.Snooze(ctx, a.duration("delay"))
+	case "cancelled":
+		ctx, cancel := m.Context(ctx)
+		defer cancel()
+		<-ctx.Done()
+		return nil
+	}
+	return unsupported(method)
+}
+
+func schedule(ctx context.Context, s *dwell.Schedule, method string, a arguments) (any, error) {
+	switch method {
+	case "declare":
+		return nil, s.Declare(ctx, dwell.ScheduleDefinition{
+			Cron: a.text("cron"), Zone: a.text("zone"), Every: a.duration("every"), Queue: a.text("to"),
+			Body: decodeBody(a.text("body")), Replace: take[bool](a, "replace"), Options: a.publishOptions(),
+		})
+	case "trigger":
+		firing, err := s.Trigger(ctx)
+		return object{"outcome": firing.Outcome}, err
+	case "delete":
+		return nil, s.Delete(ctx)
+	}
+	return nil, unsupported(method)
+}
+
+func user(ctx context.Context, users pb.UsersClient, name, method string, a arguments) (err error) {
+	permission := &pb.Permission{Read: a.text("read"), Write: a.text("write")}
+	switch method {
+	case "add":
+		_, err = users.AddUser(ctx, &pb.AddUserRequest{User: name, Password: a.text("password"), Permission: permission})
+	case "set_permission":
+		_, err = users.SetPermission(ctx, &pb.SetPermissionRequest{User: name, Permission: permission})
+	case "remove":
+		_, err = users.RemoveUser(ctx, &pb.RemoveUserRequest{User: name})
+	default:
+		err = unsupported(method)
+	}
+	return err
+}
+
+// RuntimeError is the error type that the scenarios expect from a failing handler.
+type RuntimeError string
+
+func (e RuntimeError) Error() string { return string(e) }
+
+func (r *runner) worker(ctx context.Context, client *dwell.Client, name, method string, a arguments) error {
+	if method == "stop" {
+		load[context.CancelFunc](&r.named, name)()
+		return nil
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	r.named.Store(name, stop)
+	q, verdicts := client.Queue(a.text("queue")), take[map[string]arguments](a, "verdicts")
+	return q.Work(ctx, func(ctx context.Context, m *dwell.Message) error {
+		switch v := maps.Clone(verdicts[string(m.Body)]); {
+		case v["fail"] != nil:
+			return RuntimeError(v.text("fail"))
+		case v["reject"] != nil:
+			return dwell.Reject(errors.New(v.text("reject")))
+		case string(v["retry"]) == "null":
+			return errors.New("retry")
+		case v["retry"] != nil:
+			return dwell.RetryAfter(v.duration("retry"), nil)
+		case v["snooze"] != nil:
+			return dwell.Snooze(v.duration("snooze"))
+		case v["until_requeued"] != nil:
+			for count := take[uint64](v, "until_requeued"); ; {
+				if info, err := q.Describe(ctx); err != nil || info.Details.Totals.Requeued >= count {
+					return err
+				}
+			}
+		}
+		return nil
+	}, nil)
+}

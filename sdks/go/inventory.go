@@ -1,0 +1,187 @@
+package dwell
+
+import (
+	"context"
+	"time"
+
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// Handle identifies a stored message for the lifetime of its namespace.
+type Handle struct {
+	Namespace string
+	Queue     string
+	Sequence  uint64
+}
+
+func handleFrom(h *pb.Handle) Handle { return Handle{h.GetNamespace(), h.GetQueue(), h.GetSequence()} }
+
+// Target selects stored messages: a [Handle] selects one, and an [ID] selects all that have the ID.
+type Target interface {
+	target(*Queue) (*pb.Target, error)
+}
+
+func (id ID) target(q *Queue) (*pb.Target, error) {
+	return &pb.Target{Queue: q.name, By: &pb.Target_MessageId{MessageId: string(id)}}, nil
+}
+
+func (h Handle) target(q *Queue) (*pb.Target, error) {
+	if namespace := q.client.pool.namespace; h.Namespace != namespace || h.Queue != q.name {
+		return nil, newError(ErrInvalidArgument, "the handle belongs to queue %q in namespace %q, not to queue %q in namespace %q",
+			h.Queue, h.Namespace, q.name, namespace)
+	}
+	return &pb.Target{Queue: q.name, By: &pb.Target_Sequences{Sequences: &pb.Sequences{Sequences: []uint64{h.Sequence}}}}, nil
+}
+
+// MutationOption is an option for [Queue.Recall] and [Queue.Reschedule].
+type MutationOption struct{ revoke bool }
+
+// Revoke includes leased messages. Their handlers are cancelled, and their outcome is [OutcomeRevoked].
+func Revoke() MutationOption { return MutationOption{revoke: true} }
+
+// Outcome is the result of recalling or rescheduling a message. Only [OutcomeDone] is a success.
+type Outcome string
+
+// The values of [Outcome].
+const (
+	OutcomeDone         Outcome = "done"         // The message was changed.
+	OutcomeLeased       Outcome = "leased"       // A consumer holds the message, so it was not changed.
+	OutcomeRevoked      Outcome = "revoked"      // The message was changed, but a handler may have processed it.
+	OutcomeRecalled     Outcome = "recalled"     // The message was already recalled.
+	OutcomeReplaced     Outcome = "replaced"     // The message was already replaced.
+	OutcomeAcknowledged Outcome = "acknowledged" // The message was already acknowledged.
+	OutcomeExpired      Outcome = "expired"      // The message has already expired.
+	OutcomeDiscarded    Outcome = "discarded"    // The message was already dead-lettered or dropped.
+	OutcomeGone         Outcome = "gone"         // The message was removed, and the reason is no longer known.
+	OutcomeNoRecord     Outcome = "unknown"      // The queue has no record of the message.
+)
+
+// Mutation is the result of [Queue.Recall] or [Queue.Reschedule].
+type Mutation struct {
+	// Outcome is [OutcomeDone] if every message was changed. Otherwise, it is [OutcomeLeased] if any message is leased,
+	// or else the outcome of the newest message that is not done.
+	Outcome Outcome
+	// Messages has one entry per message, oldest first. An unknown ID has one entry with a zero handle.
+	Messages []MessageOutcome
+}
+
+// MessageOutcome is the outcome for one message of a [Mutation].
+type MessageOutcome struct {
+	Handle  Handle
+	Outcome Outcome
+}
+
+// Recall removes messages. Check the result: only [OutcomeDone] means that they will never be processed.
+func (q *Queue) Recall(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
+	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		return c.Recall(ctx, &pb.RecallRequest{Target: t, Producer: p})
+	})
+}
+
+// Reschedule changes the due time of messages. Check the result as for [Queue.Recall].
+func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts ...MutationOption) (Mutation, error) {
+	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: due.newTime(), Producer: p})
+	})
+}
+
+type mutationCall func(pb.InventoryClient, *pb.Target, *pb.ProducerSequence) (*pb.MutationResponse, error)
+
+func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) (Mutation, error) {
+	t, err := target.target(q)
+	if err != nil {
+		return Mutation{}, err
+	}
+	for _, option := range opts {
+		t.Revoke = t.Revoke || option.revoke
+	}
+	result := Mutation{Outcome: OutcomeDone}
+	for {
+		page, err := sequenced(q.client, func(producer *pb.ProducerSequence) (*pb.MutationResponse, error) {
+			return call(pb.NewInventoryClient(q.client.caller(idempotent)), t, producer)
+		})
+		if err != nil {
+			if count := len(result.Messages); count > 0 {
+				err = newError(ErrOutcomeUnknown, "interrupted after %d messages; repeat the call: %v", count, err)
+			}
+			return Mutation{Messages: result.Messages}, err
+		}
+		for _, one := range page.Mutated {
+			outcome := Outcome(enumName(one.Outcome, "MUTATION_OUTCOME_"))
+			result.Messages = append(result.Messages, MessageOutcome{handleFrom(one.Handle), outcome})
+			if outcome != OutcomeDone && result.Outcome != OutcomeLeased {
+				result.Outcome = outcome
+			}
+			t.After = one.Handle.GetSequence()
+		}
+		if !page.HasMore {
+			return result, nil
+		}
+	}
+}
+
+// History is the recorded life of a message. An empty history proves nothing unless it is Enabled and Complete.
+type History struct {
+	Events    []Event   // the newest 1,000 events, oldest first
+	Truncated bool      // whether older events were omitted
+	Enabled   bool      // whether the queue records history
+	Complete  bool      // whether the history covers the queue's whole lifetime
+	Since     time.Time // the start of the period that the history covers
+}
+
+// Event is an entry in a [History].
+type Event struct {
+	Kind         string // such as "published", "delivered", "failed" or "acknowledged"
+	At           time.Time
+	Sequence     uint64    // distinguishes messages with the same ID
+	Attempt      int       // starts at 1; 0 if the event does not concern a delivery
+	DueAt        time.Time // the new due time, if the event set one
+	Reason       string    // the consumer's explanation of a failure
+	DeadLettered bool
+}
+
+// History returns the events of messages, even if they have left the queue. By default, only messages with an [ID] have
+// a full history.
+func (q *Queue) History(ctx context.Context, target Target) (History, error) {
+	t, err := target.target(q)
+	if err != nil {
+		return History{}, err
+	}
+	request := &pb.GetHistoryRequest{Queue: q.name, MessageId: t.GetMessageId()}
+	if sequences := t.GetSequences(); sequences != nil {
+		request.Sequence = sequences.Sequences[0]
+	}
+	r, err := pb.NewInventoryClient(q.client.caller(readOnly)).GetHistory(ctx, request)
+	if err != nil {
+		return History{}, err
+	}
+	history := History{Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceAtMs)}
+	for _, e := range r.Events {
+		history.Events = append(history.Events, Event{
+			Kind: enumName(e.Kind, "HISTORY_EVENT_KIND_"), At: fromMillis(e.AtMs), Sequence: e.Sequence,
+			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Reason: e.Reason, DeadLettered: e.DeadLettered,
+		})
+	}
+	return history, nil
+}
+
+// Forecast is the work that becomes due within a period.
+type Forecast struct {
+	Due     int  // scheduled messages
+	Firings int  // messages that schedules will publish, in addition to Due
+	Exact   bool // false if the counts are estimates
+}
+
+// Forecast counts the messages that become due within the given time from now.
+func (q *Queue) Forecast(ctx context.Context, within time.Duration) (Forecast, error) {
+	response, err := pb.NewInventoryClient(q.client.caller(readOnly)).Forecast(ctx,
+		&pb.ForecastRequest{Queue: q.name, HorizonsMs: []int64{millis(within)}})
+	if err != nil {
+		return Forecast{}, err
+	}
+	if len(response.Due) != 1 {
+		return Forecast{}, newError(ErrServer, "the server sent %d forecasts instead of 1", len(response.Due))
+	}
+	due := response.Due[0]
+	return Forecast{Due: int(due.Messages), Firings: int(due.Firings), Exact: due.Exact}, nil
+}

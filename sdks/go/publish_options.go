@@ -1,0 +1,145 @@
+package dwell
+
+import (
+	"maps"
+	"strings"
+	"time"
+
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// PublishOption sets a property of a published message. [ID], [Delay] and [At] are also options. If an option is
+// repeated, the last one applies. Strings must be valid UTF-8 of at most 255 bytes, unless stated otherwise.
+type PublishOption interface {
+	applyTo(*pb.PublishMessage)
+}
+
+type publishOption func(*pb.PublishMessage)
+
+func (f publishOption) applyTo(m *pb.PublishMessage) { f(m) }
+
+// ID is an application-defined message ID, which need not be unique. It is both a [PublishOption] and a [Target].
+type ID string
+
+func (id ID) applyTo(m *pb.PublishMessage) { m.Message.MessageId = string(id) }
+
+// DueTime is the time at which a message becomes ready: a [Delay] or an [At].
+type DueTime interface {
+	PublishOption
+	newTime() *pb.NewTime
+}
+
+// Delay is a due time from 0 to 10 years after the server commits the call. It overrides the queue's [DefaultDelay].
+type Delay time.Duration
+
+func (d Delay) applyTo(m *pb.PublishMessage) {
+	m.Timing.Visible = &pb.Timing_DelayMs{DelayMs: millis(time.Duration(d))}
+}
+
+func (d Delay) newTime() *pb.NewTime {
+	return &pb.NewTime{Visible: &pb.NewTime_DelayMs{DelayMs: millis(time.Duration(d))}}
+}
+
+// At is an absolute due time within 10 years of now. A time in the past makes the message ready immediately.
+type At time.Time
+
+// millis rounds up, so that a message is never early.
+func (t At) millis() int64 { return time.Time(t).Add(time.Millisecond - 1).UnixMilli() }
+
+func (t At) applyTo(m *pb.PublishMessage) {
+	m.Timing.Visible = &pb.Timing_DeliverAtMs{DeliverAtMs: t.millis()}
+}
+
+func (t At) newTime() *pb.NewTime {
+	return &pb.NewTime{Visible: &pb.NewTime_DeliverAtMs{DeliverAtMs: t.millis()}}
+}
+
+// TTL expires the message if it stays ready for longer than d, from 1 ms to 10 years.
+func TTL(d time.Duration) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Timing.TtlMs = new(millis(d)) })
+}
+
+// ExpireAt expires the message at t, which must be within 10 years of now, unless it is leased.
+func ExpireAt(t time.Time) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Timing.ExpireAtMs = new(t.UnixMilli()) })
+}
+
+// Headers sets up to 256 headers, with a total size of at most 64 KiB.
+func Headers(headers map[string]string) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Message.Headers = maps.Clone(headers) })
+}
+
+// Priority sets the priority. Higher priorities are delivered first, and the default is 0.
+func Priority(priority uint8) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Message.Priority = uint32(priority) })
+}
+
+// ContentType sets the MIME type of the body.
+func ContentType(mime string) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Message.ContentType = mime })
+}
+
+// CorrelationID sets the ID that associates a reply with its request.
+func CorrelationID(id string) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Message.CorrelationId = id })
+}
+
+// ReplyTo names the queue for replies.
+func ReplyTo(queue string) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Message.ReplyTo = queue })
+}
+
+// Group sets the ordering group. By default, the messages of a group are delivered in order, one at a time.
+func Group(name string) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Group = name })
+}
+
+// DedupeID drops the message if the queue received the same ID within its [DedupeWindow]. See [Published.Duplicate].
+func DedupeID(id string) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.DedupeId = id })
+}
+
+// Unique makes [DedupeID] suppress duplicates for exactly as long as the message is in the queue.
+func Unique() PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Unique = true })
+}
+
+// ConflictAction is the action to take if a message with the same [ID] is waiting in the queue.
+type ConflictAction string
+
+// The actions for [OnConflict].
+const (
+	Keep           ConflictAction = "keep"             // Discard the new message.
+	Replace        ConflictAction = "replace"          // Replace the content and the due time.
+	ReplaceBody    ConflictAction = "replace_body"     // Replace the content and keep the due time.
+	ReplaceDueTime ConflictAction = "replace_due_time" // Replace the due time and keep the content.
+)
+
+// OnConflict sets the action to take if a message with the same [ID] is waiting. It excludes [DedupeID].
+func OnConflict(action ConflictAction) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) {
+		// The server rejects the zero value that an unknown action maps to.
+		conflictRule(m).Action = pb.ConflictAction(pb.ConflictAction_value["CONFLICT_ACTION_"+strings.ToUpper(string(action))])
+	})
+}
+
+// MaxWait limits how long [Replace] and [ReplaceDueTime] can postpone a message, measured from its first publish. It
+// must be at least the [Delay] and at most 10 years.
+func MaxWait(d time.Duration) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { conflictRule(m).MaxWaitMs = millis(d) })
+}
+
+func conflictRule(m *pb.PublishMessage) *pb.OnConflict {
+	if m.OnConflict == nil {
+		m.OnConflict = &pb.OnConflict{}
+	}
+	return m.OnConflict
+}
+
+func newPublishMessage(queue string, body []byte, opts []PublishOption) *pb.PublishMessage {
+	m := &pb.PublishMessage{RoutingKey: queue, Message: &pb.Message{Body: body}, Timing: &pb.Timing{}}
+	for _, option := range opts {
+		option.applyTo(m)
+	}
+	return m
+}

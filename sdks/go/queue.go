@@ -1,0 +1,81 @@
+package dwell
+
+import (
+	"context"
+	"slices"
+
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// Queue is a handle for a queue. Except for Declare, its methods return [ErrNotFound] if the queue does not exist.
+type Queue struct {
+	client *Client
+	name   string
+}
+
+// Name returns the name of the queue.
+func (q *Queue) Name() string { return q.name }
+
+// Declare creates the queue unless it exists. It returns [ErrAlreadyExists] if the queue has different settings, and
+// logs a warning if the settings can lose messages.
+func (q *Queue) Declare(ctx context.Context, settings ...QueueSetting) error {
+	values, _ := buildSettings(settings)
+	response, err := pb.NewQueuesClient(q.client.caller(creates)).DeclareQueue(ctx,
+		&pb.DeclareQueueRequest{Queue: q.name, Settings: values})
+	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
+	return err
+}
+
+// Update changes the given settings and keeps the others. It returns [ErrFailedPrecondition] for an immutable setting.
+func (q *Queue) Update(ctx context.Context, settings ...QueueSetting) error {
+	values, fields := buildSettings(settings)
+	response, err := pb.NewQueuesClient(q.client.caller(idempotent)).UpdateQueue(ctx,
+		&pb.UpdateQueueRequest{Queue: q.name, Settings: values, Fields: fields})
+	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
+	return err
+}
+
+func (c *Client) warn(ctx context.Context, kind, name string, warnings []string) {
+	for _, warning := range warnings {
+		c.pool.log.WarnContext(ctx, "dwell: configuration problem", kind, name, "problem", warning)
+	}
+}
+
+// DeleteCondition is a precondition for [Queue.Delete].
+type DeleteCondition int
+
+// The preconditions for [Queue.Delete].
+const (
+	IfEmpty  DeleteCondition = iota + 1 // The queue has no messages.
+	IfUnused                            // The queue has no consumers.
+)
+
+// Delete deletes the queue, and returns the number of messages deleted with it. It returns [ErrFailedPrecondition] if a
+// condition is not met.
+func (q *Queue) Delete(ctx context.Context, conditions ...DeleteCondition) (int, error) {
+	response, err := pb.NewQueuesClient(q.client.caller(deletes)).DeleteQueue(ctx, &pb.DeleteQueueRequest{
+		Queue: q.name, IfEmpty: slices.Contains(conditions, IfEmpty), IfUnused: slices.Contains(conditions, IfUnused),
+	})
+	return int(response.GetMessages()), err
+}
+
+// QueueInfo is a snapshot of a queue.
+type QueueInfo struct {
+	// Scheduled, Ready and Leased count the messages that wait for their due time, wait for a consumer, or have one.
+	Scheduled, Ready, Leased int
+	// Consumers includes disconnected consumers whose sessions have not timed out.
+	Consumers int
+	// Details is the server's full description, including the settings and cumulative counters.
+	Details *pb.Queue
+}
+
+// Describe returns the queue's message counts and settings.
+func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
+	response, err := pb.NewQueuesClient(q.client.caller(readOnly)).DescribeQueue(ctx, &pb.DescribeQueueRequest{Queue: q.name})
+	queue := response.GetQueue()
+	counts := queue.GetCounts()
+	return QueueInfo{
+		Scheduled: int(counts.GetScheduled()), Ready: int(counts.GetReady()), Leased: int(counts.GetLeased()),
+		Consumers: int(queue.GetConsumers()), Details: queue,
+	}, err
+}

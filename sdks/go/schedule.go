@@ -1,0 +1,95 @@
+package dwell
+
+import (
+	"context"
+	"time"
+
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// Schedule is a handle for a schedule, which publishes a message repeatedly.
+type Schedule struct {
+	client *Client
+	name   string
+}
+
+// ScheduleDefinition describes what a schedule publishes and when. Set exactly one of Cron and Every.
+type ScheduleDefinition struct {
+	// Cron is an expression with five fields, six fields with seconds first, or a macro such as "@daily".
+	Cron string
+	// Zone is the IANA time zone of Cron, such as "Europe/Vienna". Defaults to UTC.
+	Zone string
+	// Every is a fixed interval, from 100 ms to 10 years.
+	Every time.Duration
+
+	// Queue is the name of the destination queue.
+	Queue string
+	// Body is the message body. Together with the headers, it is limited to 64 KiB.
+	Body []byte
+	// Options apply to each message. [At], [ExpireAt] and [OnConflict] are not allowed.
+	Options []PublishOption
+
+	// Start (inclusive) and End (exclusive) bound the due times, unless they are zero.
+	Start, End time.Time
+	// Jitter is the maximum pseudorandom delay of each firing, at most 24 hours.
+	Jitter time.Duration
+	// SkipOverlap skips a due time if the previous message is still in the queue.
+	SkipOverlap bool
+	// Replace allows Declare to change an existing schedule.
+	Replace bool
+}
+
+// Declare creates the schedule unless it exists. It returns [ErrAlreadyExists] if the schedule has a different
+// definition and Replace is not set, and logs a warning if the message cannot be routed.
+func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
+	definition := &pb.ScheduleDefinition{Message: newPublishMessage(d.Queue, d.Body, d.Options), JitterMs: millis(d.Jitter)}
+	switch {
+	case (d.Cron == "") == (d.Every == 0):
+		return newError(ErrInvalidArgument, "set exactly one of Cron and Every (got %q and %v)", d.Cron, d.Every)
+	case d.Cron != "":
+		definition.Recurrence = &pb.ScheduleDefinition_Cron{Cron: &pb.Cron{Expression: d.Cron, TimeZone: d.Zone}}
+	case d.Zone != "":
+		return newError(ErrInvalidArgument, "Zone applies only to Cron; remove it (got %q)", d.Zone)
+	default:
+		definition.Recurrence = &pb.ScheduleDefinition_Interval{Interval: &pb.Interval{EveryMs: millis(d.Every)}}
+	}
+	if !d.Start.IsZero() {
+		definition.StartAtMs = new(d.Start.UnixMilli())
+	}
+	if !d.End.IsZero() {
+		definition.EndAtMs = new(d.End.UnixMilli())
+	}
+	if d.SkipOverlap {
+		definition.Overlap = pb.Overlap_OVERLAP_SKIP
+	}
+	response, err := pb.NewSchedulesClient(s.client.caller(creates)).DeclareSchedule(ctx,
+		&pb.DeclareScheduleRequest{Schedule: s.name, Definition: definition, Replace: d.Replace})
+	if err == nil && d.SkipOverlap && response.Description == "" {
+		return newError(ErrServer, "the server ignored SkipOverlap and declared the schedule; upgrade all nodes")
+	}
+	s.client.warn(ctx, "schedule", s.name, response.GetWarnings())
+	return err
+}
+
+// Firing is the result of [Schedule.Trigger].
+type Firing struct {
+	// Outcome is "stored", "duplicate", "unroutable" or "rejected".
+	Outcome string
+	// Problem explains why the message was not stored.
+	Problem string
+}
+
+// Trigger publishes the schedule's message now. Check the firing's outcome. The call is not idempotent, so a lost
+// response results in [ErrOutcomeUnknown]. It returns [ErrNotFound] if the schedule does not exist.
+func (s *Schedule) Trigger(ctx context.Context) (Firing, error) {
+	response, err := pb.NewSchedulesClient(s.client.caller(atMostOnce)).TriggerSchedule(ctx,
+		&pb.TriggerScheduleRequest{Schedule: s.name})
+	firing := response.GetFiring()
+	return Firing{enumName(firing.GetOutcome(), "FIRING_OUTCOME_"), firing.GetProblem()}, err
+}
+
+// Delete deletes the schedule. It returns [ErrNotFound] if the schedule does not exist.
+func (s *Schedule) Delete(ctx context.Context) error {
+	_, err := pb.NewSchedulesClient(s.client.caller(deletes)).DeleteSchedule(ctx, &pb.DeleteScheduleRequest{Schedule: s.name})
+	return err
+}
