@@ -1,0 +1,69 @@
+import { type Config, type ConnectOptions, resolveConfig } from "./config.js";
+import { Context } from "./context.js";
+import { text } from "./convert.js";
+import { Queue } from "./queue.js";
+import { Schedule } from "./schedule.js";
+import type { UnaryMethod } from "./transport/connection.js";
+import type { CallOptions } from "./transport/transport.js";
+
+/**
+ * Returns a client. It connects on first use and reconnects as needed, so share one client within a process.
+ *
+ * Throws `InvalidArgument` if an option is invalid, or if credentials would be sent to a remote host in plain text.
+ */
+export function connect(options: ConnectOptions = {}): Client {
+  return new Client(resolveConfig(options, process.env));
+}
+
+/** A client for one namespace of a Dwell cluster. */
+export class Client implements AsyncDisposable {
+  readonly namespace: string;
+  readonly #context: Context;
+  #closed: Promise<void> | undefined;
+
+  /** @internal */
+  constructor(config: Config) {
+    this.namespace = config.namespace;
+    this.#context = new Context(config);
+  }
+
+  /** Returns a handle to a queue without contacting the server. `T` is the type of the messages' `data`. */
+  queue<T = unknown>(name: string): Queue<T> {
+    return new Queue(this.#context, text(name, "name"));
+  }
+
+  /** Returns a handle to a schedule without contacting the server. */
+  schedule(name: string): Schedule {
+    return new Schedule(this.#context, text(name, "name"));
+  }
+
+  /**
+   * Calls a unary method from `dwell-client/api` with this client's connections, credentials and namespace.
+   *
+   * If the response is lost, throws `OutcomeUnknown`, unless `idempotent` allows a retry.
+   */
+  call<Request extends object, Response>(
+    method: UnaryMethod<Request, Response>,
+    request: NoInfer<Request>,
+    { idempotent = false, signal }: CallOptions & { idempotent?: boolean } = {},
+  ): Promise<Response> {
+    // The attempt may use the whole timeout if it cannot be repeated.
+    const waitMs = idempotent ? 0 : this.#context.transport.config.timeoutMs;
+    const deadline = performance.now() + this.#context.transport.config.timeoutMs;
+    const effect = idempotent ? "idempotent" : "once";
+    return this.#context.transport.invoke(method, request, effect, { signal, waitMs, deadline });
+  }
+
+  /**
+   * Shuts down workers gracefully, waits for pending publishes and settlements, requeues the consumers' messages, and
+   * disconnects. A handler must not await this method, because it would wait for itself.
+   */
+  close(): Promise<void> {
+    this.#closed ??= this.#context.close();
+    return this.#closed;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

@@ -1,0 +1,153 @@
+import { type EnumName, enumName, rejectUnknown } from "../convert.js";
+import { DeathReason, Handle as ProtoHandle, Message as ProtoMessage } from "../generated/dwell/v1/message.js";
+import { decodeHandle, type Handle } from "../publish/outgoing.js";
+import { type Duration, milliseconds, optionalMilliseconds, toDate } from "../time.js";
+import { withPublisherContext } from "../tracing.js";
+import { type Lease, REQUEUE, type Settlement } from "./lease.js";
+
+/** An entry in a message's dead-letter history. */
+export interface Death {
+  queue: string;
+  reason: EnumName<typeof DeathReason>;
+  /** The reason that the consumer gave, if any. */
+  explanation: string;
+  count: number;
+  lastAt: Date;
+}
+
+/**
+ * A leased message. Settle it once, with `ack`, `nack`, `reject`, `requeue` or `snooze`.
+ *
+ * These methods throw `LeaseLost` if the lease has ended, and `OutcomeUnknown` if the response was lost.
+ * String properties are empty if the publisher did not set them.
+ */
+export class Message<T = unknown> {
+  readonly handle: Handle;
+  readonly id: string;
+  readonly body: Buffer;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly contentType: string;
+  readonly correlationId: string;
+  readonly replyTo: string;
+  readonly priority: number;
+  readonly group: string;
+  /** The number of this delivery attempt, starting at 1. */
+  readonly attempt: number;
+  /** The exchange that the message was published to, or an empty string if it was published to the queue. */
+  readonly exchange: string;
+  /** The routing key. */
+  readonly key: string;
+  readonly publishedAt: Date;
+  readonly dueAt: Date;
+  /** The dead-letter history, newest first. */
+  readonly deaths: readonly Death[];
+  readonly #lease: Lease;
+  #decoded: { data: T } | undefined;
+
+  /** @internal */
+  constructor(lease: Lease) {
+    const { delivery } = lease;
+    const content = delivery.message ?? ProtoMessage.create();
+    this.#lease = lease;
+    this.handle = decodeHandle(delivery.handle ?? ProtoHandle.create());
+    this.id = content.messageId;
+    this.body = content.body;
+    this.headers = content.headers;
+    this.contentType = content.contentType;
+    this.correlationId = content.correlationId;
+    this.replyTo = content.replyTo;
+    this.priority = content.priority;
+    this.group = delivery.group;
+    this.attempt = delivery.deliveryCount + 1;
+    this.exchange = delivery.exchange;
+    this.key = delivery.routingKey;
+    this.publishedAt = toDate(delivery.publishedAtMs);
+    this.dueAt = toDate(delivery.readyAtMs);
+    this.deaths = delivery.deaths.map(({ queue, reason, explanation, count, lastAtMs }) => ({
+      queue,
+      reason: enumName(DeathReason, reason),
+      explanation,
+      count: Number(count),
+      lastAt: toDate(lastAtMs),
+    }));
+  }
+
+  /**
+   * The body, decoded according to `contentType`: a JSON value, a string for `text/*`, and otherwise a `Buffer`.
+   * It is not validated against `T`. Throws `SyntaxError` for malformed JSON.
+   */
+  get data(): T {
+    if (!this.#decoded) {
+      const isJson = /^application\/([\w.-]+\+)?json\s*(;|$)/i.test(this.contentType);
+      const data = isJson ? this.json() : /^text\//i.test(this.contentType) ? this.text() : this.body;
+      this.#decoded = { data: data as T };
+    }
+    return this.#decoded.data;
+  }
+
+  /** Returns the body as UTF-8 text, regardless of its content type. */
+  text(): string {
+    return this.body.toString();
+  }
+
+  /** Parses the body as JSON, regardless of its content type. */
+  json(): T {
+    return JSON.parse(this.text());
+  }
+
+  /**
+   * A signal that aborts when the consumer learns that the lease was revoked or lost. Pass it to `fetch` and similar
+   * APIs. It never aborts for a message from `Queue.receive`.
+   */
+  get signal(): AbortSignal {
+    return this.#lease.signal;
+  }
+
+  /** Runs `callback` in the publisher's OpenTelemetry context. Workers do this automatically. */
+  withContext<R>(callback: () => R): R {
+    return withPublisherContext(this.headers, callback);
+  }
+
+  /** Removes the message from the queue. */
+  ack(): Promise<void> {
+    return this.#settle("ack");
+  }
+
+  /**
+   * Counts a failed attempt and retries the message after `delay`. The default is the queue's backoff, or no delay if it
+   * has none. `reason` is truncated to 255 bytes.
+   */
+  async nack({ delay, reason = "", ...rest }: { delay?: Duration; reason?: string } = {}): Promise<void> {
+    rejectUnknown(rest);
+    const delayMs = optionalMilliseconds(delay, "delay");
+    await this.#settle({ delayMs, reason: truncate(reason), reject: false, skipDeliveryCount: false });
+  }
+
+  /** Dead-letters the message, or drops it if the queue has no `deadLetters`. `reason` is truncated to 255 bytes. */
+  async reject(reason = ""): Promise<void> {
+    await this.#settle({ reason: truncate(reason), reject: true, skipDeliveryCount: false });
+  }
+
+  /** Returns the message to its position in the queue without counting an attempt. */
+  requeue(): Promise<void> {
+    return this.#settle(REQUEUE);
+  }
+
+  /** Delivers the message again after `delay`, without counting an attempt. */
+  async snooze(delay: Duration): Promise<void> {
+    await this.#settle({ ...REQUEUE, delayMs: milliseconds(delay, "delay") });
+  }
+
+  #settle(settlement: Settlement): Promise<void> {
+    const lease = this.#lease;
+    if (lease.settling) return Promise.reject(lease.lostError());
+    lease.settling = true;
+    return lease.settle(lease, settlement);
+  }
+}
+
+function truncate(reason: string): string {
+  // `write` omits a character that does not fit completely.
+  const bytes = Buffer.allocUnsafe(255);
+  return bytes.toString("utf8", 0, bytes.write(reason));
+}

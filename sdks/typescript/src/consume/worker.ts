@@ -1,0 +1,196 @@
+import { EventEmitter } from "node:events";
+import { inspect } from "node:util";
+import type { Context } from "../context.js";
+import { integer } from "../convert.js";
+import { InvalidArgument } from "../errors.js";
+import { QueuesService } from "../generated/dwell/v1/queues.js";
+import { type Duration, invalid, milliseconds } from "../time.js";
+import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
+import type { Lease } from "./lease.js";
+import { Message } from "./message.js";
+import type { Subscription } from "./subscription.js";
+
+/** Thrown by a handler to dead-letter its message without further attempts. The message text is the reason. */
+export class Reject extends Error {
+  override name = "Reject";
+}
+
+/** Thrown by a handler to count a failed attempt and retry after a delay, by default the queue's backoff. */
+export class Retry extends Error {
+  override name = "Retry";
+
+  constructor(readonly after?: Duration) {
+    super("the handler requested a retry");
+    if (after !== undefined) milliseconds(after, "after");
+  }
+}
+
+/** Thrown by a handler to run again after a delay, without counting an attempt. */
+export class Snooze extends Error {
+  override name = "Snooze";
+
+  constructor(readonly after: Duration) {
+    super("the handler requested a snooze");
+    milliseconds(after, "after");
+  }
+}
+
+/** A function that processes a message. Returning acknowledges the message, and throwing retries it. */
+export type Handler<T> = (message: Message<T>) => unknown;
+
+export interface WorkerOptions extends ConsumeOptions {
+  /** The maximum number of handlers that run at a time, from 1 (the default) to 10,000. */
+  concurrency?: number;
+  /** The maximum number of unsettled messages, from `concurrency` to 10,000. Defaults to twice that, and at least 16. */
+  prefetch?: number;
+}
+
+export interface WorkerEvents<T> {
+  /** The handler returned, and the server confirmed the acknowledgement. */
+  completed: [message: Message<T>];
+  /** The handler threw something other than `Snooze`. Without a listener, unexpected errors are logged. */
+  failed: [message: Message<T>, error: unknown];
+}
+
+/** Runs a handler for each message of a queue. It waits for the cluster at startup, and reconnects indefinitely. */
+export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implements AsyncDisposable {
+  /** Resolves when the worker has shut down. Rejects if a permanent error, such as `NotFound`, stopped it. */
+  readonly done: Promise<void>;
+  readonly #context: Context;
+  readonly #queue: string;
+  readonly #handler: Handler<T>;
+  readonly #subscription: Subscription;
+  readonly #reporting = new Set<Promise<void>>();
+
+  /** @internal */
+  constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions) {
+    super();
+    const { concurrency = 1, prefetch = Math.min(Math.max(2 * concurrency, 16), 10_000), signal, ...rest } = options;
+    integer(prefetch, "prefetch", integer(concurrency, "concurrency", 1, 10_000), 10_000);
+    // Calling a generator function does not run its body, so every message would be acknowledged unprocessed.
+    if (typeof handler !== "function" || handler.constructor.name.endsWith("GeneratorFunction")) {
+      throw invalid("handler", "must be a function other than a generator", handler);
+    }
+    this.#context = context;
+    this.#queue = queue;
+    this.#handler = handler;
+    this.#subscription = context.subscribe(queue, subscriptionOptions({ prefetch, ...rest }, true), signal);
+    this.done = this.#run(concurrency);
+    context.workers.add(this);
+    this.done
+      .catch((error) => this.#log("error", `the worker has stopped: ${error}`))
+      .finally(() => context.workers.delete(this));
+  }
+
+  /**
+   * Waits for running handlers, and requeues the other messages without counting an attempt. Never throws; see `done`.
+   * A handler must not await this method, because it would wait for itself.
+   */
+  async close(): Promise<void> {
+    this.#subscription.stop();
+    await Promise.allSettled([this.done]);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #run(concurrency: number): Promise<void> {
+    // Each idle slot waits in the inbox, which makes the on-demand mode request one message per free handler.
+    const slots = await Promise.allSettled(Array.from({ length: concurrency }, () => this.#runSlot()));
+    await Promise.all(this.#reporting);
+    await this.#subscription.close();
+    for (const slot of slots) if (slot.status === "rejected") throw slot.reason;
+  }
+
+  async #runSlot(): Promise<void> {
+    const { inbox } = this.#subscription;
+    for (let lease = await inbox.take(); lease; lease = await inbox.take()) {
+      if (lease.lost) continue;
+      const message = new Message<T>(lease);
+      let failure: { error: unknown } | undefined;
+      try {
+        await message.withContext(() => this.#handler(message));
+      } catch (error) {
+        failure = { error };
+      }
+      // The slot does not wait for the server's confirmation. The prefetch limit bounds the number of pending ones.
+      const reporting: Promise<void> = this.#report(lease, message, failure)
+        .catch((error) => this.#log("warn", `could not settle message ${lease.sequence}: ${error}`))
+        .finally(() => this.#reporting.delete(reporting));
+      this.#reporting.add(reporting);
+    }
+  }
+
+  async #report(lease: Lease, message: Message<T>, failure: { error: unknown } | undefined): Promise<void> {
+    if (!failure) {
+      if (lease.settling) return;
+      await message.ack();
+      this.#notify(() => this.emit("completed", message));
+      return;
+    }
+    const { error } = failure;
+    const expected = error instanceof Reject || error instanceof Retry || lease.lost;
+    if (!(error instanceof Snooze)) {
+      if (!expected && this.listenerCount("failed") === 0) {
+        this.#log("error", `attempt ${message.attempt} at message ${lease.sequence} failed: ${inspect(error)}`);
+      }
+      this.#notify(() => this.emit("failed", message, error));
+    }
+    if (lease.settling || lease.lost) return;
+    try {
+      if (error instanceof Reject) await message.reject(error.message);
+      else if (error instanceof Snooze) await message.snooze(error.after);
+      else await this.#retry(message, error, error instanceof Retry ? error.after : undefined);
+    } catch (refusal) {
+      // An out-of-range delay must not leave the message leased for as long as the worker runs.
+      if (refusal instanceof InvalidArgument) await this.#retry(message, refusal, undefined);
+      throw refusal;
+    }
+  }
+
+  async #retry(message: Message<T>, error: unknown, delay: Duration | undefined): Promise<void> {
+    if (delay === undefined && !(await this.#queueHasBackoff())) {
+      delay = Math.min(1000 * 2 ** (message.attempt - 1), 60_000);
+    }
+    await message.nack({ delay, reason: error instanceof Error ? `${error.name}: ${error.message}` : inspect(error) });
+  }
+
+  /** Reads the setting for each failure, because it can change while the worker runs. */
+  #queueHasBackoff(): Promise<boolean> {
+    const request = { namespace: "", queue: this.#queue, renew: false };
+    return this.#context.transport.invoke(QueuesService.describeQueue, request, "read").then(
+      ({ queue }) => queue?.settings?.backoff !== undefined,
+      // The default delay would override a longer backoff.
+      () => true,
+    );
+  }
+
+  #notify(emit: () => void): void {
+    try {
+      emit();
+    } catch (error) {
+      this.#log("error", `an event listener failed: ${inspect(error)}`);
+    }
+  }
+
+  #log(level: "warn" | "error", text: string): void {
+    this.#context.transport.config.logger[level](`dwell: queue \`${this.#queue}\`: ${text}`);
+  }
+}
+
+/**
+ * Waits for SIGINT or SIGTERM, then shuts the workers down gracefully. A second signal ends the process immediately,
+ * unless the application has its own listener. If one worker stops, the others are shut down and its error is thrown.
+ */
+export async function runUntilSignal(...workers: Pick<Worker, "done" | "close">[]): Promise<void> {
+  let stop = () => {};
+  const signalled = new Promise<void>((resolve) => {
+    stop = resolve;
+  });
+  process.on("SIGINT", stop).on("SIGTERM", stop);
+  await Promise.allSettled([Promise.race([signalled, ...workers.map((worker) => worker.done)])]);
+  process.off("SIGINT", stop).off("SIGTERM", stop);
+  await Promise.all(workers.map((worker) => worker.close()));
+  await Promise.all(workers.map((worker) => worker.done));
+}

@@ -1,0 +1,46 @@
+/** The base class of all errors that the client reports. `name` is the name of the subclass. */
+export class DwellError extends Error {
+  override name = this.constructor.name;
+}
+
+/** The queue, schedule or namespace does not exist. */
+export class NotFound extends DwellError {}
+
+/** The queue or schedule exists with different settings. */
+export class AlreadyExists extends DwellError {}
+
+/** An argument is invalid. The message names the parameter and its limit. */
+export class InvalidArgument extends DwellError {}
+
+/** The current state does not allow the operation, for example deleting a nonempty queue with `ifEmpty`. */
+export class FailedPrecondition extends DwellError {}
+
+/** The user lacks the required permission. */
+export class PermissionDenied extends DwellError {}
+
+/** The credentials are missing, wrong or expired. */
+export class Unauthenticated extends DwellError {}
+
+/** A limit was reached and the call had no effect. The client has already retried if that could help. */
+export class ResourceExhausted extends DwellError {}
+
+/** The message was not stored because the queue is full. */
+export class QueueFull extends DwellError {}
+
+/** The message was not stored because it matched no queue. */
+export class Unroutable extends DwellError {}
+
+/** The lease expired, was revoked or was already settled. Another consumer may have the message. */
+export class LeaseLost extends DwellError {}
+
+/** Another consumer attached with the same ID. */
+export class Displaced extends DwellError {}
+
+/** No node served the call in time, or the client is closed. The call had no effect. */
+export class Unavailable extends DwellError {}
+
+/** The call may or may not have taken effect. */
+export class OutcomeUnknown extends DwellError {}
+
+/** The server sent a response that this client does not expect. */
+export class ServerError extends DwellError {}

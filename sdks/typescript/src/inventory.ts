@@ -1,0 +1,122 @@
+// Operations on stored messages.
+
+import type { Context } from "./context.js";
+import { type EnumName, enumName, integer } from "./convert.js";
+import { OutcomeUnknown } from "./errors.js";
+import {
+  HistoryEventKind,
+  InventoryService,
+  MutationOutcome,
+  type MutationResponse,
+  type MutationResult,
+  Target,
+} from "./generated/dwell/v1/inventory.js";
+import type { ProducerSequence } from "./generated/dwell/v1/messages.js";
+import { decodeHandle, type Handle } from "./publish/outgoing.js";
+import { invalid, toDate } from "./time.js";
+
+/** A message `id`, which selects all messages that have it, or one message's handle or an object that contains it. */
+export type MessageRef = string | Handle | { handle: Handle };
+
+/**
+ * The outcome of a recall or reschedule. Only `"done"` is a success.
+ *
+ * - `"leased"`: a consumer holds the message, which is unchanged.
+ * - `"revoked"`: the operation ended a lease, so a handler may have started.
+ * - `"acknowledged"`, `"recalled"`, `"replaced"`, `"expired"`, `"discarded"`: the message was already removed.
+ * - `"gone"`: the message was removed too long ago to tell why. See `Queue.history`.
+ * - `"unknown"`: there is no record of the message.
+ */
+export type Outcome = EnumName<typeof MutationOutcome>;
+
+export interface Mutation {
+  /** `"done"` if all outcomes are. Otherwise, `"leased"` or `"revoked"` if any is, or else the newest other outcome. */
+  outcome: Outcome;
+  /** The outcome for each message, oldest first. An unknown ID has one entry without a handle. */
+  outcomes: { handle?: Handle; outcome: Outcome }[];
+}
+
+export interface HistoryEvent {
+  kind: EnumName<typeof HistoryEventKind>;
+  at: Date;
+  sequence: number;
+  /** The delivery attempt that the event belongs to, or 0. */
+  attempt: number;
+  dueAt?: Date;
+  reason: string;
+  deadLettered: boolean;
+}
+
+/** The recorded events of a message. An empty list proves nothing unless `enabled` and `complete` are true. */
+export interface History {
+  /** The events, oldest first. */
+  events: HistoryEvent[];
+  enabled: boolean;
+  /** False if events may be missing, for example because they were older than the retention period. */
+  complete: boolean;
+  /** True if there were more events than fit in the response. */
+  truncated: boolean;
+}
+
+function select(context: Context, queue: string, ref: MessageRef): { messageId?: string; sequence?: bigint } {
+  if (typeof ref === "string") return { messageId: ref };
+  const handle = ref instanceof Object && "handle" in ref ? ref.handle : ref;
+  const { namespace } = context.transport.config;
+  // The same sequence number identifies an unrelated message in another namespace.
+  if (handle?.namespace !== namespace || handle.queue !== queue) {
+    throw invalid("message", `must be an ID, or a handle from queue ${queue} in namespace ${namespace}`, handle);
+  }
+  return { sequence: BigInt(integer(handle.sequence, "message.sequence", 1, Number.MAX_SAFE_INTEGER)) };
+}
+
+/** Applies a recall or reschedule to every selected message. The server handles at most 1,000 per request. */
+export async function mutate(
+  context: Context,
+  queue: string,
+  ref: MessageRef,
+  revoke: boolean,
+  call: (request: { namespace: string; target: Target; producer: ProducerSequence }) => Promise<MutationResponse>,
+): Promise<Mutation> {
+  const { messageId, sequence } = select(context, queue, ref);
+  const sequences = sequence === undefined ? undefined : { sequences: [sequence] };
+  const results: MutationResult[] = [];
+  for (let hasMore = true; hasMore; ) {
+    const target = Target.create({ queue, messageId, sequences, revoke, after: results.at(-1)?.handle?.sequence });
+    const page = await context.producers
+      .use((producer) => call({ namespace: "", target, producer }))
+      .catch((cause) => {
+        if (results.length === 0) throw cause;
+        throw new OutcomeUnknown(`interrupted after ${results.length} messages; call again: ${cause}`, { cause });
+      });
+    results.push(...page.mutated);
+    hasMore = page.hasMore;
+  }
+  const outcomes = results.map(({ handle, outcome }) => ({
+    handle: handle && decodeHandle(handle),
+    outcome: enumName(MutationOutcome, outcome),
+  }));
+  const others = outcomes.map(({ outcome }) => outcome).filter((outcome) => outcome !== "done");
+  const running = (["leased", "revoked"] as const).find((outcome) => others.includes(outcome));
+  return { outcome: running ?? others.at(-1) ?? "done", outcomes };
+}
+
+export async function history(
+  context: Context,
+  queue: string,
+  ref: MessageRef,
+  signal?: AbortSignal,
+): Promise<History> {
+  const { messageId = "", sequence = 0n } = select(context, queue, ref);
+  const request = { namespace: "", queue, messageId, sequence };
+  const response = await context.transport.invoke(InventoryService.getHistory, request, "read", { signal });
+  const events = response.events.map((event) => ({
+    kind: enumName(HistoryEventKind, event.kind),
+    at: toDate(event.atMs),
+    sequence: Number(event.sequence),
+    attempt: event.attempt,
+    dueAt: event.dueAtMs ? toDate(event.dueAtMs) : undefined,
+    reason: event.reason,
+    deadLettered: event.deadLettered,
+  }));
+  return { events, enabled: response.enabled, complete: response.complete, truncated: response.truncated };
+}

@@ -1,0 +1,155 @@
+// The options and results of publishing, and their protobuf forms.
+
+import { type EnumName, enumName, enumValue, integer, kindOf, record, rejectUnknown, text } from "../convert.js";
+import { InvalidArgument, QueueFull, ServerError, Unroutable } from "../errors.js";
+import type * as proto from "../generated/dwell/v1/message.js";
+import {
+  ConflictAction,
+  ConflictOutcome,
+  OriginalState,
+  type PublishMessage,
+  PublishOutcome,
+  type PublishResult,
+} from "../generated/dwell/v1/messages.js";
+import { type Duration, epochMilliseconds, invalid, optionalMilliseconds, toDate } from "../time.js";
+
+/** The identifier of a stored message. It can be saved as JSON and passed to `recall` later. */
+export interface Handle {
+  namespace: string;
+  queue: string;
+  sequence: number;
+}
+
+/** The properties and timing of a message. Strings are limited to 255 bytes, and durations to 10 years. */
+export interface MessageOptions {
+  /** The time until the message is due. Cannot be combined with `at`. Defaults to the queue's `defaultDelay`. */
+  delay?: Duration;
+  /** The due time. A time in the past makes the message ready immediately. */
+  at?: Date;
+  /** The time for which the message may wait once it is due. */
+  ttl?: Duration;
+  /** The time at which the message expires, unless it is leased. */
+  expireAt?: Date;
+  /** An ID for `recall`, `reschedule`, `history` and `onConflict`. It does not deduplicate by itself. */
+  id?: string;
+  /** The action to take if a message with the same `id` is waiting. By default, both messages are kept. */
+  onConflict?: "keep" | "replace" | "replace_body" | "replace_due_time";
+  /** The longest time for which repeated replacements can postpone delivery. Requires `onConflict`. */
+  maxWait?: Duration;
+  /** Drops the message if the queue has seen this ID within its `dedupeWindow`. */
+  dedupeId?: string;
+  /** Makes `dedupeId` apply for as long as the message is in the queue, instead of for the window. */
+  unique?: boolean;
+  /** From 0 (the default) to 255. Higher priorities are delivered first. */
+  priority?: number;
+  /** The ordering group. Messages in one group are delivered in order, one at a time. */
+  group?: string;
+  /** At most 256 headers, with a total size of 64 KiB. */
+  headers?: Readonly<Record<string, string>>;
+  /** Defaults to `application/json` for JSON values, `text/plain` for strings, and nothing for bytes. */
+  contentType?: string;
+  correlationId?: string;
+  replyTo?: string;
+}
+
+/** The result of a successful publish. */
+export interface Published {
+  /** The stored message, or the earlier one if this message was a duplicate or the earlier one was kept. */
+  handle: Handle;
+  /** True if the message was dropped because of its `dedupeId`. */
+  duplicate: boolean;
+  /** The state of the original message, if this one is a duplicate. */
+  originalState?: EnumName<typeof OriginalState>;
+  /** The effect of `onConflict`. `capped` is true if `maxWait` shortened the delay. */
+  conflict?: { outcome: EnumName<typeof ConflictOutcome>; dueAt: Date; capped: boolean };
+}
+
+const EMPTY = Buffer.alloc(0);
+
+export function encodeMessage(queue: string, data: unknown, options: MessageOptions): PublishMessage {
+  const { delay, at, ttl, expireAt, id, onConflict, maxWait, dedupeId, unique, ...properties } = options;
+  const { priority = 0, group, headers, contentType, correlationId, replyTo, ...rest } = properties;
+  rejectUnknown(rest);
+  if (delay !== undefined && at !== undefined) throw new InvalidArgument("`delay` and `at` cannot be used together");
+  if (maxWait !== undefined && !onConflict) throw new InvalidArgument("`maxWait` requires `onConflict`");
+  for (const [name, value] of Object.entries(record(headers ?? {}, "headers"))) {
+    // The value is not shown, because headers can carry secrets.
+    if (typeof value !== "string") throw invalid(`headers.${name}`, "must be of type string", typeof value);
+  }
+  const [body, defaultContentType] = encodeBody(data);
+  return {
+    routingKey: queue,
+    message: {
+      body,
+      headers: { ...headers },
+      contentType: text(contentType ?? defaultContentType, "contentType"),
+      correlationId: text(correlationId, "correlationId"),
+      replyTo: text(replyTo, "replyTo"),
+      messageId: text(id, "id"),
+      priority: integer(priority, "priority", 0, 255),
+      properties: EMPTY,
+      headerTypes: {},
+    },
+    timing: {
+      delayMs: optionalMilliseconds(delay, "delay"),
+      deliverAtMs: epochMilliseconds(at, "at"),
+      ttlMs: optionalMilliseconds(ttl, "ttl"),
+      expireAtMs: epochMilliseconds(expireAt, "expireAt"),
+      fromXDelay: false,
+      zeroTtl: false,
+    },
+    onConflict: onConflict && {
+      action: enumValue(ConflictAction, onConflict, "onConflict"),
+      maxWaitMs: optionalMilliseconds(maxWait, "maxWait") ?? 0n,
+    },
+    dedupeId: text(dedupeId, "dedupeId"),
+    unique: Boolean(unique),
+    group: text(group, "group"),
+    exchange: "",
+    queue: "",
+    mandatory: false,
+    independent: false,
+    additionalRoutingKeys: [],
+  };
+}
+
+function encodeBody(data: unknown): [body: Buffer, contentType: string] {
+  // Bytes are copied, because a retry must send the same content even if the caller reuses its buffer.
+  if (data instanceof Uint8Array) return [Buffer.from(data), ""];
+  if (typeof data === "string") return [Buffer.from(data), "text/plain; charset=utf-8"];
+  const rule = "`data` must be a Uint8Array, a string or a JSON value";
+  // JSON.stringify would silently turn other objects, such as a `Map` or a `Blob`, into `{}` or an object of indexes.
+  const lossy = typeof data === "object" && data && !("toJSON" in data) && !["Object", "Array"].includes(kindOf(data));
+  let json: string | undefined;
+  try {
+    json = lossy ? undefined : JSON.stringify(data);
+  } catch (cause) {
+    throw new InvalidArgument(`${rule}: ${cause}`, { cause });
+  }
+  if (json === undefined) throw new InvalidArgument(`${rule} (got ${kindOf(data)})`);
+  return [Buffer.from(json), "application/json"];
+}
+
+export function decodeHandle({ namespace, queue, sequence }: proto.Handle): Handle {
+  return { namespace: namespace || "default", queue, sequence: Number(sequence) };
+}
+
+export function decodeResult(message: PublishMessage, result: PublishResult): Published {
+  const { outcome, conflict } = result;
+  if (outcome === PublishOutcome.REJECTED) throw new QueueFull(`queue \`${result.rejectedBy}\` is full`);
+  if (!result.handle) throw new Unroutable("the message was not stored because it matched no queue");
+  const handle = decodeHandle(result.handle);
+  // `result.duplicate` is also set for the client's own retries, which the caller should not see.
+  if (outcome === PublishOutcome.DUPLICATE) {
+    return { handle, duplicate: true, originalState: enumName(OriginalState, result.originalState) };
+  }
+  if (conflict) {
+    const { outcome, dueAtMs, capped } = conflict;
+    const effect = { outcome: enumName(ConflictOutcome, outcome), dueAt: toDate(dueAtMs), capped };
+    return { handle, duplicate: false, conflict: effect };
+  }
+  if (message.onConflict) {
+    throw new ServerError("the server ignored `onConflict` and stored the message anyway; upgrade all nodes");
+  }
+  return { handle, duplicate: false };
+}

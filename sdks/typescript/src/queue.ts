@@ -1,0 +1,199 @@
+import { onAbort } from "./abort.js";
+import { type ConsumeOptions, Consumer, subscriptionOptions } from "./consume/consumer.js";
+import { Message } from "./consume/message.js";
+import { type ReceiveOptions, receive } from "./consume/receive.js";
+import { type Handler, Worker, type WorkerOptions } from "./consume/worker.js";
+import type { Context } from "./context.js";
+import { record, rejectUnknown } from "./convert.js";
+import { InvalidArgument } from "./errors.js";
+import { Due, InventoryService } from "./generated/dwell/v1/inventory.js";
+import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
+import { Queue as ProtoQueue, QueuesService, QueueTotals } from "./generated/dwell/v1/queues.js";
+import { type History, history, type MessageRef, type Mutation, mutate } from "./inventory.js";
+import { publishAll } from "./publish/bulk.js";
+import { decodeResult, encodeMessage, type MessageOptions, type Published } from "./publish/outgoing.js";
+import { encodeSettings, type QueueSettings } from "./settings.js";
+import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds } from "./time.js";
+import { injectContext } from "./tracing.js";
+import type { CallOptions } from "./transport/transport.js";
+
+export interface PublishOptions extends MessageOptions, CallOptions {}
+
+export interface RecallOptions extends CallOptions {
+  /** Also applies to a leased message, and aborts its `signal`. The outcome is then `"revoked"`. */
+  revoke?: boolean;
+}
+
+/** The new due time, as either `delay` or `at`. */
+export type RescheduleOptions = RecallOptions & ({ delay: Duration; at?: never } | { at: Date; delay?: never });
+
+export interface DeleteOptions extends CallOptions {
+  /** Throws `FailedPrecondition` if the queue has messages. */
+  ifEmpty?: boolean;
+  /** Throws `FailedPrecondition` if the queue has consumers. */
+  ifUnused?: boolean;
+}
+
+/** A queue's current message counts, and its counters since it was created. */
+export interface QueueInfo extends Record<keyof QueueCounts, number> {
+  consumers: number;
+  paused: boolean;
+  totals: Record<keyof QueueTotals, number>;
+  /** Configuration problems that cause messages to be lost or retained. */
+  problems: string[];
+}
+
+export interface Forecast {
+  /** The number of scheduled messages that become due in the period. */
+  due: number;
+  /** False if `due` is an estimate. */
+  exact: boolean;
+  /** The number of schedule firings in the period. */
+  firings: number;
+}
+
+/**
+ * A handle to a queue whose messages carry data of type `T`.
+ *
+ * Methods throw `NotFound` if the queue does not exist. After retrying for the client's timeout, they throw
+ * `Unavailable` if the call had no effect, and `OutcomeUnknown` if it may have had one.
+ */
+export class Queue<T = unknown> {
+  readonly name: string;
+  readonly #context: Context;
+
+  /** @internal */
+  constructor(context: Context, name: string) {
+    this.#context = context;
+    this.name = name;
+  }
+
+  /** Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ. */
+  async declare({ signal, ...options }: QueueSettings & CallOptions = {}): Promise<this> {
+    const request = { namespace: "", queue: this.name, settings: encodeSettings(options).settings, declaredWith: "" };
+    this.#warn(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
+    return this;
+  }
+
+  /** Changes the given settings and keeps the others. Throws `FailedPrecondition` for an immutable setting. */
+  async update({ signal, ...options }: QueueSettings & CallOptions): Promise<void> {
+    const request = { namespace: "", queue: this.name, ...encodeSettings(options) };
+    this.#warn(await this.#context.transport.invoke(QueuesService.updateQueue, request, "idempotent", { signal }));
+  }
+
+  /** Deletes the queue, and returns the number of messages that it contained. */
+  async delete({ ifEmpty = false, ifUnused = false, signal, ...rest }: DeleteOptions = {}): Promise<number> {
+    rejectUnknown(rest);
+    const request = { namespace: "", queue: this.name, ifEmpty, ifUnused, ignoreLeased: false };
+    const response = await this.#context.transport.invoke(QueuesService.deleteQueue, request, "delete", { signal });
+    return Number(response.messages);
+  }
+
+  /** Returns the queue's message counts. */
+  async describe({ signal }: CallOptions = {}): Promise<QueueInfo> {
+    const request = { namespace: "", queue: this.name, renew: false };
+    const response = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
+    const { counts, totals, consumers, problems, settings } = response.queue ?? ProtoQueue.create();
+    return {
+      ...toNumbers(QueueCounts.create(counts)),
+      totals: toNumbers(QueueTotals.create(totals)),
+      paused: settings?.paused ?? false,
+      consumers,
+      problems,
+    };
+  }
+
+  /**
+   * Stores a message, and resolves once a majority of replicas has it on disk. Bytes are sent unchanged, strings as
+   * UTF-8, and other values as JSON. Concurrent publishes are batched in order, and retries never store a second copy.
+   *
+   * Throws `QueueFull` if the queue rejects the message, and `ResourceExhausted` above `publishBufferBytes`.
+   */
+  async publish(data: T, options: PublishOptions = {}): Promise<Published> {
+    const { signal, ...rest } = record(options, "options");
+    return this.#publish(encodeMessage(this.name, data, rest), signal);
+  }
+
+  /**
+   * Publishes messages in order, and reads from `messages` only as fast as the server confirms them. This is not
+   * atomic: after a failure, it stops reading and throws `PublishAllError` with the outcome of each submitted message.
+   */
+  publishAll(
+    messages: Iterable<MessageOptions & { data: T }> | AsyncIterable<MessageOptions & { data: T }>,
+    { signal }: CallOptions = {},
+  ): Promise<Published[]> {
+    const encode = ({ data, ...options }: MessageOptions & { data: T }) => encodeMessage(this.name, data, options);
+    const { publishBufferBytes } = this.#context.transport.config;
+    return publishAll(messages, encode, (message) => this.#publish(message, signal), publishBufferBytes, signal);
+  }
+
+  /** Leases one message, or returns undefined if none is ready within `wait`. `consume` and `work` are faster. */
+  async receive(options: ReceiveOptions = {}): Promise<Message<T> | undefined> {
+    const lease = await receive(this.#context, this.name, options);
+    return lease && new Message(lease);
+  }
+
+  /** Opens a consumer, and resolves once it is attached. Its leases need no renewal. */
+  async consume({ signal, ...options }: ConsumeOptions = {}): Promise<Consumer<T>> {
+    const subscription = this.#context.subscribe(this.name, subscriptionOptions(options, false), signal);
+    const unregister = onAbort(signal, () => void subscription.close());
+    const error = await Promise.race([subscription.attached, subscription.ended]);
+    unregister();
+    signal?.throwIfAborted();
+    if (error) throw error;
+    return new Consumer(subscription);
+  }
+
+  /**
+   * Starts a worker. A message is acknowledged if `handler` returns. If it throws, the message is retried after the
+   * queue's backoff, or else after 1 second, doubling up to a minute. `Reject`, `Retry` and `Snooze` override this.
+   */
+  work(handler: Handler<T>, options: WorkerOptions = {}): Worker<T> {
+    return new Worker(this.#context, this.name, handler, options);
+  }
+
+  /** Removes messages before they are delivered. Check `outcome`: only `"done"` means that they will never run. */
+  async recall(message: MessageRef, { revoke = false, signal, ...rest }: RecallOptions = {}): Promise<Mutation> {
+    rejectUnknown(rest);
+    return mutate(this.#context, this.name, message, revoke, (request) =>
+      this.#context.transport.invoke(InventoryService.recall, request, "idempotent", { signal }),
+    );
+  }
+
+  /** Changes the due time of messages. Check `outcome`: only `"done"` is a success. */
+  async reschedule(message: MessageRef, options: RescheduleOptions): Promise<Mutation> {
+    const { delay, at, revoke = false, signal, ...rest } = options;
+    rejectUnknown(rest);
+    if ((delay === undefined) === (at === undefined)) throw new InvalidArgument("set exactly one of `delay` and `at`");
+    const time = { delayMs: optionalMilliseconds(delay, "delay"), deliverAtMs: epochMilliseconds(at, "at") };
+    return mutate(this.#context, this.name, message, revoke, (request) =>
+      this.#context.transport.invoke(InventoryService.reschedule, { ...request, time }, "idempotent", { signal }),
+    );
+  }
+
+  /** Returns the recorded events of messages, even if they have left the queue. */
+  history(message: MessageRef, { signal }: CallOptions = {}): Promise<History> {
+    return history(this.#context, this.name, message, signal);
+  }
+
+  /** Counts the scheduled messages that become due `within` the given time from now. */
+  async forecast(within: Duration, { signal }: CallOptions = {}): Promise<Forecast> {
+    const request = { namespace: "", queue: this.name, horizonsMs: [milliseconds(within, "within")] };
+    const response = await this.#context.transport.invoke(InventoryService.forecast, request, "read", { signal });
+    const { messages, exact, firings } = Due.create(response.due[0]);
+    return { due: Number(messages), exact, firings: Number(firings) };
+  }
+
+  async #publish(message: PublishMessage, signal?: AbortSignal): Promise<Published> {
+    if (message.message) injectContext(message.message.headers);
+    return decodeResult(message, await this.#context.publisher.publish(message, signal));
+  }
+
+  #warn({ warnings }: { warnings: string[] }): void {
+    for (const text of warnings) this.#context.transport.config.logger.warn(`dwell: queue \`${this.name}\`: ${text}`);
+  }
+}
+
+function toNumbers<Key extends string>(counts: Record<Key, bigint>): Record<Key, number> {
+  return Object.fromEntries(Object.entries(counts).map(([key, count]) => [key, Number(count)])) as Record<Key, number>;
+}

@@ -1,0 +1,129 @@
+import type { Context } from "./context.js";
+import { type EnumName, enumName, enumValue, integer, text } from "./convert.js";
+import { InvalidArgument, ServerError } from "./errors.js";
+import {
+  Firing,
+  FiringOutcome,
+  Misfire,
+  Overlap,
+  ScheduleDefinition,
+  SchedulesService,
+} from "./generated/dwell/v1/schedules.js";
+import { encodeMessage, type MessageOptions } from "./publish/outgoing.js";
+import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds, toDate } from "./time.js";
+import type { CallOptions } from "./transport/transport.js";
+
+/** The due times of a schedule: a cron expression or a fixed interval. */
+export type Recurrence =
+  | {
+      /** Five fields, six with seconds first, or a macro such as `@daily`. */
+      cron: string;
+      /** An IANA time zone, such as `Europe/Vienna`. Defaults to UTC. */
+      zone?: string;
+      every?: never;
+    }
+  | {
+      /** The interval, from 100 ms to 10 years. It is counted from `start`, or else from the declaration. */
+      every: Duration;
+      cron?: never;
+      zone?: never;
+    };
+
+export interface ScheduleOptions
+  extends CallOptions,
+    Omit<MessageOptions, "at" | "expireAt" | "onConflict" | "maxWait"> {
+  /** The queue to publish to. */
+  to: string;
+  /** The content of each message, encoded as in `Queue.publish`. At most 64 KiB, including headers. */
+  data: unknown;
+  /** Updates an existing schedule that has a different definition. */
+  replace?: boolean;
+  /** The earliest due time. */
+  start?: Date;
+  /** The time before which the last firing is due. */
+  end?: Date;
+  /** The maximum random delay of each firing, at most 24 hours. */
+  jitter?: Duration;
+  /** The policy for due times that were missed during an outage. Defaults to `"once"`. */
+  misfire?: "skip" | "once" | "all";
+  /** With `misfire: "all"`, the maximum number of firings to catch up on, from 1 to 1,000. */
+  misfiresMax?: number;
+  /** The policy for a due time at which the previous message is unfinished. Defaults to `"allow"`. */
+  overlap?: "allow" | "skip";
+  /** The number of firings after which the schedule finishes. */
+  firingsMax?: number;
+}
+
+export interface DeclaredSchedule {
+  /** The server's interpretation of the definition, in English. */
+  description: string;
+  /** Up to three upcoming due times. */
+  nextDue: Date[];
+}
+
+export interface Triggered {
+  /** Only `"stored"` means that a message was published. */
+  outcome: EnumName<typeof FiringOutcome>;
+  /** The reason that the message was not stored, if any. */
+  problem: string;
+}
+
+/** A handle to a schedule, which publishes a message at recurring times. It runs on the server. */
+export class Schedule {
+  readonly name: string;
+  readonly #context: Context;
+
+  /** @internal */
+  constructor(context: Context, name: string) {
+    this.#context = context;
+    this.name = name;
+  }
+
+  /** Creates the schedule, and logs any warnings. Without `replace`, throws `AlreadyExists` if it exists and differs. */
+  async declare(options: Recurrence & ScheduleOptions): Promise<DeclaredSchedule> {
+    const { cron, zone, every, to, data, replace = false, signal, ...policies } = options;
+    const { start, end, jitter = 0, misfire, misfiresMax = 0, overlap, firingsMax = 0, ...message } = policies;
+    if ((cron === undefined) === (every === undefined))
+      throw new InvalidArgument("set exactly one of `cron` and `every`");
+    if (zone !== undefined && cron === undefined) throw new InvalidArgument("`zone` requires `cron`");
+    const everyMs = optionalMilliseconds(every, "every");
+    const definition = ScheduleDefinition.create({
+      cron: cron === undefined ? undefined : { expression: text(cron, "cron"), timeZone: text(zone, "zone") },
+      interval: everyMs === undefined ? undefined : { everyMs },
+      startAtMs: epochMilliseconds(start, "start"),
+      endAtMs: epochMilliseconds(end, "end"),
+      jitterMs: milliseconds(jitter, "jitter"),
+      misfire: enumValue(Misfire, misfire, "misfire"),
+      misfiresMax: integer(misfiresMax, "misfiresMax"),
+      overlap: enumValue(Overlap, overlap, "overlap"),
+      firingsMax: integer(firingsMax, "firingsMax"),
+      message: encodeMessage(text(to, "to"), data, message),
+    });
+    const { transport } = this.#context;
+    const request = { namespace: "", schedule: this.name, definition, replace };
+    const response = await transport.invoke(SchedulesService.declareSchedule, request, "create", { signal });
+    const { description, warnings, nextDue } = response;
+    // Version 0.1.0 returns no description, and ignores these options.
+    if (!description && (firingsMax || overlap === "skip")) {
+      throw new ServerError("the server declared the schedule without `firingsMax` and `overlap`; upgrade all nodes");
+    }
+    for (const warning of warnings) transport.config.logger.warn(`dwell: schedule \`${this.name}\`: ${warning}`);
+    return { description, nextDue: nextDue.map((due) => toDate(due.atMs)) };
+  }
+
+  /** Fires the schedule now. Throws `OutcomeUnknown` if the response is lost, because a retry could fire twice. */
+  async trigger({ signal }: CallOptions = {}): Promise<Triggered> {
+    const request = { namespace: "", schedule: this.name };
+    const response = await this.#context.transport.invoke(SchedulesService.triggerSchedule, request, "once", {
+      signal,
+    });
+    const { outcome, problem } = Firing.create(response.firing);
+    return { outcome: enumName(FiringOutcome, outcome), problem };
+  }
+
+  /** Deletes the schedule, but not the messages that it has published. Throws `NotFound` if it does not exist. */
+  async delete({ signal }: CallOptions = {}): Promise<void> {
+    const request = { namespace: "", schedule: this.name };
+    await this.#context.transport.invoke(SchedulesService.deleteSchedule, request, "delete", { signal });
+  }
+}

@@ -1,0 +1,126 @@
+// A real server with a manual clock, for application tests.
+
+import { spawn } from "node:child_process";
+import { createInterface } from "node:readline";
+import { Client } from "./client.js";
+import { type ConnectOptions, resolveConfig } from "./config.js";
+import { DwellError } from "./errors.js";
+import { ClusterService, GetClusterStatusRequest } from "./generated/dwell/v1/cluster.js";
+import { CreateNamespaceRequest, NamespacesService } from "./generated/dwell/v1/namespaces.js";
+import { TimeService } from "./generated/dwell/v1/time.js";
+import { type Duration, epochMilliseconds, milliseconds, toDate } from "./time.js";
+
+export interface TestServerOptions {
+  /** The initial time of each namespace, in the years 2020 to 9999. Defaults to the system time. */
+  now?: Date;
+  /** The path of the `dwell` binary. Defaults to `DWELL_BINARY`, and then to `dwell` on the `PATH`. */
+  binary?: string;
+}
+
+/** A namespace on a test server. Its clock stays paused until `advance` moves it. */
+export class TestNamespace {
+  /** The server's address, as `host:port`. */
+  readonly address: string;
+  /** A client for this namespace, which is closed with the server. */
+  readonly client: Client;
+  /** The variables that point `connect()` or a child process to this namespace. */
+  readonly env: { DWELL_SERVER: string; DWELL_NAMESPACE: string };
+  readonly #clients: Client[];
+  readonly #clock: Client;
+
+  /** @internal */
+  constructor(address: string, namespace: string, clients: Client[]) {
+    this.address = address;
+    this.env = { DWELL_SERVER: address, DWELL_NAMESPACE: namespace };
+    this.#clients = clients;
+    this.client = this.connect();
+    // An advance takes one commit per due time, so it can be slow.
+    this.#clock = this.connect({ timeout: "10m" });
+  }
+
+  /** Returns another client, which is closed with the server. It ignores the process's `DWELL_*` variables. */
+  connect(options: ConnectOptions = {}): Client {
+    const client = new Client(resolveConfig(options, this.env));
+    this.#clients.push(client);
+    return client;
+  }
+
+  /** Returns the time on this namespace's clock. Base absolute times on it instead of on `new Date()`. */
+  async now(): Promise<Date> {
+    const request = GetClusterStatusRequest.create();
+    const { clock } = await this.#clock.call(ClusterService.getClusterStatus, request, { idempotent: true });
+    return toDate((clock?.clusterTimeUs ?? 0n) / 1000n);
+  }
+
+  /** Lets time pass, and resolves once everything due has been released. Does not wait for workers. */
+  async advance(by: Duration): Promise<void> {
+    await this.#clock.call(TimeService.advanceClock, { durationMs: milliseconds(by, "by") });
+  }
+}
+
+/** A running `dwell test-server` and its default namespace. It stops when this process exits, at the latest. */
+export class TestServer extends TestNamespace implements AsyncDisposable {
+  readonly #clients: Client[];
+  readonly #stop: () => Promise<void>;
+  #namespaces = 0;
+
+  private constructor(address: string, clients: Client[], stop: () => Promise<void>) {
+    super(address, "default", clients);
+    this.#clients = clients;
+    this.#stop = stop;
+  }
+
+  /** Starts a server on a free loopback port. Throws `DwellError` with the server's output if it fails to start. */
+  static async start({
+    now,
+    binary = process.env.DWELL_BINARY || "dwell",
+  }: TestServerOptions = {}): Promise<TestServer> {
+    const options = now ? [`--start-at=${epochMilliseconds(now, "now")}`] : [];
+    // The variables may be meant for the developer's own cluster.
+    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DWELL_")));
+    const server = spawn(binary, ["test-server", ...options], { env, stdio: ["ignore", "pipe", "pipe"] });
+    const exited = new Promise((resolve) => server.on("close", resolve));
+    let log = "";
+    server.stderr.on("data", (chunk) => {
+      log = `${log}${chunk}`.slice(-8192);
+    });
+    const address = await new Promise<string>((resolve, reject) => {
+      createInterface(server.stdout).on("line", (line) => {
+        const address = /^export .*\bDWELL_SERVER=['"]?([^\s'"]+)/.exec(line)?.[1];
+        if (address) resolve(address);
+      });
+      server.on("error", (cause) => {
+        reject(new DwellError(`cannot run \`${binary}\`; add \`dwell\` to the PATH or set DWELL_BINARY`, { cause }));
+      });
+      void exited.then((code) => reject(new DwellError(`\`${binary} test-server\` exited with ${code}: ${log}`)));
+    });
+    // The kernel closes the watchdog's input even if this process is killed, when no exit handler would run.
+    const watchdog = spawn("/bin/sh", ["-c", `read -r line; kill ${server.pid}`], {
+      detached: true,
+      stdio: ["pipe", "ignore", "ignore"],
+    });
+    server.on("exit", () => watchdog.kill());
+    return new TestServer(address, [], async () => {
+      server.kill();
+      await exited;
+    });
+  }
+
+  /** Creates an empty namespace with its own clock, so that tests can share a server. */
+  async createNamespace(): Promise<TestNamespace> {
+    const name = `test-${++this.#namespaces}`;
+    const request = CreateNamespaceRequest.create({ name });
+    await this.client.call(NamespacesService.createNamespace, request, { idempotent: true });
+    return new TestNamespace(this.address, name, this.#clients);
+  }
+
+  /** Closes the server's clients, stops the server and deletes its data. */
+  async close(): Promise<void> {
+    await Promise.all(this.#clients.map((client) => client.close()));
+    await this.#stop();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

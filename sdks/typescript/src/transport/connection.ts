@@ -1,0 +1,143 @@
+import { isIP } from "node:net";
+import { checkServerIdentity } from "node:tls";
+import { Client, type ClientDuplexStream, connectivityState, credentials, Metadata } from "@grpc/grpc-js";
+import { onAbort } from "../abort.js";
+import { type Config, hostOf } from "../config.js";
+
+/** A method from a generated service definition, such as `UsersService.addUser`. */
+export interface Method<Request, Response> {
+  path: string;
+  requestSerialize(request: Request): Buffer;
+  responseDeserialize(bytes: Buffer): Response;
+}
+
+export interface UnaryMethod<Request, Response> extends Method<Request, Response> {
+  requestStream: false;
+  responseStream: false;
+}
+
+const MESSAGE_BYTES_MAX = 64 * 2 ** 20;
+const CHANNEL_OPTIONS = {
+  "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
+  "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
+  // A frozen or partitioned node does not close its connections.
+  "grpc.keepalive_time_ms": 1000,
+  "grpc.keepalive_timeout_ms": 2000,
+  // With a shared pool, a replacement channel would reuse the failed connection and its backoff.
+  "grpc.use_local_subchannel_pool": 1,
+  "grpc.enable_retries": 0,
+  "grpc.enable_channelz": 0,
+  "grpc.service_config_disable_resolution": 1,
+  // A proxy from the environment would receive credentials that are meant for loopback.
+  "grpc.enable_http_proxy": 0,
+  "grpc-node.flow_control_window": 4 * 2 ** 20,
+  // At Node's default of 10 MB, sending a large body resets the other streams.
+  "grpc-node.max_session_memory": 1024,
+};
+
+function createClient(address: string, { tls }: Config): Client {
+  const target = `dns:${address}`;
+  if (!tls) return new Client(target, credentials.createInsecure(), CHANNEL_OPTIONS);
+  const host = hostOf(address);
+  const secure = credentials.createFromSecureContext(tls, {
+    checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate),
+  });
+  // grpc-js always sends the host as the TLS server name, but recent versions of Node.js refuse to send an IP address.
+  // The certificate is still checked against the real host.
+  const serverName = isIP(host) ? { "grpc.ssl_target_name_override": "dwell.invalid" } : {};
+  return new Client(target, secure, { ...CHANNEL_OPTIONS, ...serverName });
+}
+
+/** The pool's view of response and request metadata that identifies the cluster and its leader. */
+export interface Routing {
+  observe(metadata: Metadata): void;
+  /** Returns the ID of the cluster that the node at `address` must belong to. */
+  expectedCluster(address: string): string | undefined;
+}
+
+/** One HTTP/2 connection to one node. */
+export class Connection {
+  readonly openedAt = performance.now();
+  readonly #client: Client;
+  readonly #calls = new Set<{ cancel(): void }>();
+  #retired = false;
+
+  constructor(
+    readonly address: string,
+    private readonly config: Config,
+    private readonly routing: Routing,
+    private readonly onClosed: () => void,
+  ) {
+    this.#client = createClient(address, config);
+  }
+
+  get ready(): boolean {
+    return !this.#retired && this.#client.getChannel().getConnectivityState(false) === connectivityState.READY;
+  }
+
+  /** Makes one attempt at a call. Rejects with a gRPC `ServiceError`. */
+  unary<Request, Response>(
+    { path, requestSerialize, responseDeserialize }: Method<Request, Response>,
+    request: Request,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<Response> {
+    return new Promise((resolve, reject) => {
+      const call = this.#client.makeUnaryRequest(
+        path,
+        requestSerialize,
+        responseDeserialize,
+        request,
+        this.#metadata(),
+        { deadline: Date.now() + Math.ceil(timeoutMs) },
+        (error, response) => {
+          unregister();
+          if (error) reject(error);
+          else resolve(response as Response);
+        },
+      );
+      const unregister = onAbort(signal, () => call.cancel());
+      this.#track(call);
+    });
+  }
+
+  stream<Request, Response>(method: Method<Request, Response>): ClientDuplexStream<Request, Response> {
+    const { path, requestSerialize, responseDeserialize } = method;
+    const call = this.#client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadata());
+    this.#track(call);
+    return call;
+  }
+
+  /** Closes the connection once its calls have finished. */
+  retire(): void {
+    this.#retired = true;
+    if (this.#calls.size > 0) return;
+    this.#client.close();
+    this.onClosed();
+  }
+
+  /** Cancels all calls and closes the connection. */
+  close(): void {
+    for (const call of this.#calls) call.cancel();
+    this.retire();
+  }
+
+  #track(call: NodeJS.EventEmitter & { cancel(): void }): void {
+    this.#calls.add(call);
+    call.on("metadata", (metadata: Metadata) => this.routing.observe(metadata));
+    call.on("status", () => {
+      this.#calls.delete(call);
+      if (this.#retired) this.retire();
+    });
+  }
+
+  #metadata(): Metadata {
+    const { namespace, authorization } = this.config;
+    const metadata = new Metadata();
+    const cluster = this.routing.expectedCluster(this.address);
+    if (cluster) metadata.set("dwell-cluster", cluster);
+    if (namespace !== "default") metadata.set("dwell-namespace", namespace);
+    if (authorization) metadata.set("authorization", authorization());
+    return metadata;
+  }
+}

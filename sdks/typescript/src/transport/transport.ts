@@ -1,0 +1,114 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import type { ServiceError } from "@grpc/grpc-js";
+import type { Config } from "../config.js";
+import { NotFound, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable } from "../errors.js";
+import type { UnaryMethod } from "./connection.js";
+import { Pool } from "./pool.js";
+import { retryDelay, TransientFailure, timeoutError } from "./status.js";
+
+/** The options of every call. */
+export interface CallOptions {
+  /** Cancels the call. It then throws the signal's reason if it had no effect, and `OutcomeUnknown` otherwise. */
+  signal?: AbortSignal;
+}
+
+/**
+ * The effect of a request, which determines how it is retried:
+ *
+ * - `read` has no side effects.
+ * - `idempotent` is safe to repeat.
+ * - `create` is safe to repeat, but waiting does not help if it exceeds a quota.
+ * - `delete` is safe to repeat, but can fail with `NotFound` because an earlier attempt succeeded.
+ * - `once` is repeated only if the previous attempt had no effect.
+ */
+export type Effect = "read" | "idempotent" | "create" | "delete" | "once";
+
+interface InvokeOptions extends CallOptions {
+  /** The time that the server may spend on each attempt, in addition to the usual timeouts. */
+  waitMs?: number;
+  /** The `performance.now()` value at which to stop retrying. */
+  deadline?: number;
+  /** Called when an attempt fails but may have taken effect. */
+  onUncertain?(): void;
+  /** Returns true once nobody waits for the result. Unlike `signal`, this lets the attempt in flight finish. */
+  isAbandoned?(): boolean | undefined;
+}
+
+const ATTEMPT_TIMEOUT_MS = 5000;
+const ATTEMPT_MIN_MS = 100;
+
+/** Unary calls with node selection, retries and deadlines. */
+export class Transport {
+  readonly pool: Pool;
+  /** The value for the `namespace` field of requests. Servers without namespaces reject it unless it is empty. */
+  readonly namespace: string;
+  #warnedAt = Number.NEGATIVE_INFINITY;
+
+  constructor(readonly config: Config) {
+    this.pool = new Pool(config);
+    this.namespace = config.namespace === "default" ? "" : config.namespace;
+  }
+
+  async invoke<Request extends object, Response>(
+    method: UnaryMethod<Request, Response>,
+    request: Request,
+    effect: Effect,
+    { signal, waitMs = 0, deadline, onUncertain, isAbandoned }: InvokeOptions = {},
+  ): Promise<Response> {
+    if (this.namespace && "namespace" in request && request.namespace === "") {
+      request = { ...request, namespace: this.namespace };
+    }
+    const startedAt = performance.now();
+    deadline ??= startedAt + this.config.timeoutMs + waitMs;
+    let maybeApplied = false;
+    for (let retry = 0; ; retry++) {
+      try {
+        signal?.throwIfAborted();
+        const connection = await this.pool.acquire();
+        signal?.throwIfAborted();
+        if (!connection.ready) throw new TransientFailure(`${connection.address}: connection closed`, "unsent");
+        const timeoutMs = Math.min(ATTEMPT_TIMEOUT_MS + waitMs, Math.max(deadline - performance.now(), ATTEMPT_MIN_MS));
+        return await connection.unary(method, request, timeoutMs, signal).catch((error: ServiceError) => {
+          if (signal?.aborted) throw new TransientFailure("the call was aborted", "unknown");
+          throw this.pool.classify(connection, error);
+        });
+      } catch (error) {
+        if (!(error instanceof TransientFailure)) {
+          if (!maybeApplied || !(signal?.aborted || hidesEarlierAttempt(error, effect))) throw error;
+          const reason = error instanceof Error ? error.message : String(error);
+          throw new OutcomeUnknown(`${reason}; an earlier attempt may have taken effect`, { cause: error });
+        }
+        if (error.kind === "unknown" && effect !== "read") {
+          if (effect === "once") throw new OutcomeUnknown(`the call may have taken effect: ${error.message}`);
+          maybeApplied = true;
+          onUncertain?.();
+        }
+        if (signal?.aborted) continue;
+        const delay = retryDelay(retry, error);
+        const isFutile = isAbandoned?.() || (error.kind === "exhausted" && effect === "create");
+        if (isFutile || performance.now() + delay >= deadline) {
+          throw timeoutError(error, maybeApplied);
+        }
+        this.warnOfOutage(startedAt, error);
+        await sleep(delay);
+      }
+    }
+  }
+
+  /** Logs at most one warning per ten seconds, and none during the first second, which allows for an election. */
+  warnOfOutage(since: number, failure: TransientFailure): void {
+    const now = performance.now();
+    if (now - since < 1000 || now - this.#warnedAt < 10_000) return;
+    this.#warnedAt = now;
+    this.config.logger.warn(`dwell: still retrying after ${Math.round((now - since) / 1000)} s: ${failure.message}`);
+  }
+}
+
+/** Returns whether a retry can fail with `error` even though an earlier attempt succeeded. */
+function hidesEarlierAttempt(error: unknown, effect: Effect): boolean {
+  if (error instanceof NotFound) return effect === "delete";
+  if (error instanceof Unavailable || error instanceof Unauthenticated || error instanceof PermissionDenied)
+    return true;
+  // An older leader ignores a feature that a newer leader rejects until all nodes are upgraded.
+  return error instanceof Error && error.message.includes("upgrade it first");
+}
