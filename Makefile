@@ -111,11 +111,30 @@ $(RELEASE_BINARY): | setup
 upgrade-test: $(or $(BEFORE),$(RELEASE_BINARY)) test-build ## rolling upgrade from the last release under load; BEFORE names its binary
 	DWELL_OLD_BINARY=$(abspath $<) $(E2E) upgrade:: --ignored --nocapture
 
-sdks: export DWELL_BINARY = $(TARGET)/debug/dwell
-sdks: test-build setup-sdks ## build, lint and test the SDKs against real servers
+sdks: sdk-python sdk-go sdk-typescript java-example ## build, lint and test the SDKs against real servers; sdk-go etc. run one
+
+sdk-python sdk-go sdk-typescript java-example: export DWELL_BINARY = $(TARGET)/debug/dwell
+# tools/setup installs these toolchains only if the system's are missing or too old, so its copies take precedence.
+sdk-go sdk-typescript: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
+# These two clients leave the following operations to their generated stubs.
+sdk-go sdk-typescript: export DWELL_CONFORMANCE_UNSUPPORTED = exchange.bind exchange.declare exchange.publish message.reply \
+	queue.browse queue.call queue.expire queue.get queue.recall_matching queue.redrive transaction
+
+sdk-python: test-build setup-sdks
 	sdks/python/check $(TOOLS_DIR)/sdks/bin
 	sdks/celery/check $(TOOLS_DIR)/sdks/bin
 	DWELL_CONFORMANCE_PROGRAM="'$(TOOLS_DIR)/sdks/bin/python' '$(CURDIR)/sdks/python/tests/conformance.py'" $(E2E) conformance::
+
+sdk-go: test-build setup-sdk-go
+	GOTOOLCHAIN=auto sdks/go/check
+	DWELL_CONFORMANCE_PROGRAM="'$(CURDIR)/sdks/go/bin/conformance'" $(E2E) conformance::
+
+sdk-typescript: test-build setup-sdk-typescript
+	sdks/typescript/check
+	DWELL_CONFORMANCE_PROGRAM="node '$(CURDIR)/sdks/typescript/build/conformance.js'" $(E2E) conformance::
+
+java-example: test-build setup-java
+	examples/java/check
 
 http-test: export DWELL_BINARY = $(TARGET)/debug/dwell
 http-test: test-build setup-http-test ## test the HTTP API against real servers: FUZZ_EXAMPLES (20) per operation, FUZZ_SEED (1), ARGS
