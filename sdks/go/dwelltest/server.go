@@ -29,7 +29,7 @@ type Options struct {
 	StartAt time.Time
 }
 
-// Server is a namespace of a test server. Its clock stands still until [Server.Advance] moves it.
+// Server is a namespace of a test server. Its clock is paused until [Server.Advance] moves it.
 //
 // Its methods fail the test on an error, so call them from the test's goroutine.
 type Server struct {
