@@ -1,11 +1,13 @@
-"""Container images, built on first use by the `image` script."""
+"""Container images, built on first use by `tools/image`."""
 
 import hashlib
 import secrets
 import tempfile
 from pathlib import Path
 
-from .commands import ROOT, SUITE, run
+from .commands import ROOT, run
+
+SCRIPT = ROOT / "tools/image"
 
 
 def dwell_image(cluster, binary=None):
@@ -31,7 +33,7 @@ def tool_image(cluster, binary):
 def _tag(*files):
     """Derives a tag from the image's inputs, so that a reused cluster needs no rebuild."""
     digest = hashlib.sha256()
-    for file in (SUITE / "image", *files):
+    for file in (SCRIPT, *files):
         digest.update(file.read_bytes())
     return f"test-{digest.hexdigest()[:12]}"
 
@@ -40,6 +42,6 @@ def _load(cluster, kind, repository, tag, *source):
     if not cluster.has_image(f"{repository}:{tag}"):
         with tempfile.TemporaryDirectory() as directory:
             archive = Path(directory, "image.tar")
-            run(SUITE / "image", kind, tag, archive, *source, timeout=None)
+            run(SCRIPT, kind, tag, archive, *source, timeout=None)
             cluster.load_image(archive)
     return tag
