@@ -110,9 +110,14 @@ pub const HOPS_MAX: usize = 100;
 pub const HOLDING_QUEUE_IDLE_MS: u64 = 10_000;
 /// Maximum number of entries in a message's dead-letter history. The newest entries are kept.
 pub const DEATHS_MAX: usize = 32;
-/// Maximum number of messages that one new message can evict from a full queue. If the queue is still over its limit,
-/// eviction continues when the next message arrives.
+/// Maximum number of messages that one new message can evict from a full queue. If the queue was already over its limit
+/// and still is, eviction continues when the next message arrives.
 pub const OVERFLOW_STEP_MAX: usize = 64;
+/// Number of evictions for one message that does not count toward [`LONG_PREVIEWS_MAX`].
+pub const FEW_EVICTIONS: usize = 4;
+/// Maximum number of messages in one request, counted per queue, that may need more than [`FEW_EVICTIONS`] to fit
+/// within a byte limit. Further ones are rejected.
+pub const LONG_PREVIEWS_MAX: usize = 128;
 /// Maximum number of messages that one log entry can evict and dead-letter to make room for other dead letters. This
 /// limit bounds cascading evictions. Once it is reached, dead letters are stored even if their target queue is full.
 pub const DEAD_LETTER_EVICTIONS_MAX: usize = 1000;

@@ -9,7 +9,7 @@ const COST_PER_ADDITIONAL_COPY: usize = 20;
 /// Tracks the work done so far while applying the current log entry.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
-    /// The cost of routing published messages.
+    /// The cost of routing published messages, and of checking whether full queues can make room for them.
     pub routing: usize,
     /// The cost of storing the additional copies of messages that are routed to several queues.
     copying: usize,
@@ -23,6 +23,8 @@ pub(crate) struct Budget {
     pub displaced: usize,
     /// The number of messages trimmed from AMQP queues, beyond one for each message that became ready.
     pub trimmed: usize,
+    /// The number of long series of evictions that the current publish request has previewed.
+    pub long_previews: usize,
 }
 
 impl Budget {

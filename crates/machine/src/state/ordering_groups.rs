@@ -8,7 +8,8 @@
 //! while it is leased.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::Clock;
 use super::meta::Meta;
@@ -137,6 +138,34 @@ impl<S: Store> OrderingGroups<'_, S> {
         self.update(ticket.group, group)
     }
 
+    /// Returns the message that [`Self::advance`] would unblock, at its position in the ready index. Changes only
+    /// `groups`, in which a series of calls keeps its copies of the groups.
+    pub fn preview_advance(
+        &self,
+        groups: &mut BTreeMap<u64, GroupRecord>,
+        sequence: u64,
+        ticket: &Ticket,
+    ) -> StoreResult<Option<(Position, Ticket)>> {
+        let group = match groups.entry(ticket.group) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(self.read(ticket.group)?),
+        };
+        if group.current == sequence {
+            group.current = 0
+        } else {
+            group.candidate = None
+        }
+        if group.candidate.is_some() || group.waiting == 0 || !self.may_deliver(group, false) {
+            return Ok(None);
+        }
+        let (position, next) = self.first_blocked(ticket.group, group)?;
+        group.waiting -= 1;
+        group.waiting_from = Some(candidate(position.successor(), &next));
+        let next = self.with_next_turn(position, next);
+        group.candidate = Some(candidate(position, &next));
+        Ok(Some((position.with_offset(next.turn_offset_ms), next)))
+    }
+
     /// Resumes a rate-limited group whose timer has fired.
     pub fn on_timer(&mut self, id: u64) -> StoreResult<()> {
         self.update(id, GroupRecord { timer_ms: 0, ..self.read(id)? })
@@ -179,18 +208,24 @@ impl<S: Store> OrderingGroups<'_, S> {
             self.promote(&mut group, order(&retry).1, ticket);
         }
         if group.candidate.is_none() && group.waiting > 0 && self.may_deliver(&group, false) {
-            let (position, mut ticket) = self.first_blocked(id, &group)?;
+            let (position, ticket) = self.first_blocked(id, &group)?;
             group.waiting_from = self.meta.has_v0_2().then(|| candidate(position, &ticket));
-            if self.queue.settings().round_robin {
-                let turn_ms = self.clock.now_ms().max(self.queue.throttle.last_turn_ms).saturating_add(1);
-                ticket.turn_offset_ms = turn_ms.saturating_sub(position.ready_at_ms);
-            }
+            let ticket = self.with_next_turn(position, ticket);
             group.candidate = Some(candidate(position, &ticket));
             self.promote(&mut group, position, ticket);
         }
         self.set_timer(id, &mut group)?;
         self.write(id, &group);
         Ok(())
+    }
+
+    /// Assigns a message to the next round if the queue uses round-robin delivery.
+    fn with_next_turn(&self, position: Position, mut ticket: Ticket) -> Ticket {
+        if self.queue.settings().round_robin {
+            let turn_ms = self.clock.now_ms().max(self.queue.throttle.last_turn_ms).saturating_add(1);
+            ticket.turn_offset_ms = turn_ms.saturating_sub(position.ready_at_ms);
+        }
+        ticket
     }
 
     /// Sets the timer for the next token if a message needs it, and otherwise for deleting the refilled bucket.

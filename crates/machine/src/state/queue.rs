@@ -83,6 +83,11 @@ impl Load {
         self.bytes += other.bytes;
         self.body_bytes += other.body_bytes;
     }
+
+    /// Returns whether this load is at least as large as `other` in every respect.
+    pub fn covers(self, other: Load) -> bool {
+        self.messages >= other.messages && self.bytes >= other.bytes && self.body_bytes >= other.body_bytes
+    }
 }
 
 impl From<&Content> for Load {
@@ -311,6 +316,20 @@ impl Queue {
     pub fn can_ever_fit(&self, message: Load) -> bool {
         is_within(message.bytes, self.settings.bytes_max)
             && is_within(message.body_bytes, self.settings.ready_bytes_max)
+    }
+
+    /// Returns the load that evictions must remove from a full queue before it stores `message`. This is at most the
+    /// message's own load, so a queue that is already over a limit accepts a message that leaves it no fuller.
+    pub fn shortfall(&self, message: Load) -> Load {
+        let missing = |used: u64, added: u64, limit: u64| match limit {
+            0 => 0,
+            _ => added.saturating_sub(limit.saturating_sub(used)),
+        };
+        Load {
+            messages: 1,
+            bytes: missing(self.bytes - self.retained_bytes, message.bytes, self.settings.bytes_max),
+            body_bytes: missing(self.ready.bytes(), message.body_bytes, self.settings.ready_bytes_max),
+        }
     }
 
     /// Returns whether the queue has room for the `incoming` messages. `leaving` counts leased messages that are about

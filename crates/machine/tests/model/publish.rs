@@ -169,6 +169,13 @@ impl Reference {
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
             let fits = match self.growth(queue, message) {
                 Some(growth) => self.has_room(queue, growth, (0, 0)),
+                None if self.has_v0_2 && admission == Admission::IfItFits => {
+                    let is_accepted = !self.rejects_without_evicting(queue, message);
+                    if is_accepted {
+                        self.evict_for(queue, &message.content, message.priority);
+                    }
+                    is_accepted
+                }
                 None => self.reserve_capacity(queue, &message.content, message.priority),
             };
             if !fits && admission == Admission::IfItFits {
@@ -357,11 +364,24 @@ impl Reference {
         if let Some(growth) = self.growth(queue, message) {
             return !self.has_room(queue, growth, (0, 0));
         }
-        let settings = &self.queue(queue).settings;
-        let priority = message.priority.min(settings.priority_max.unwrap_or(255));
-        let can_evict = settings.overflow() != Overflow::Reject
-            && self.eligible(queue).iter().any(|victim| self.messages[victim].record.priority <= priority);
-        self.can_never_fit(queue, &message.content) || !can_evict && !self.fits(queue, &message.content)
+        if self.can_never_fit(queue, &message.content) {
+            return true;
+        }
+        if self.fits(queue, &message.content) {
+            return false;
+        }
+        // Evict from a copy. The queue accepts the message if that leaves it within each limit, or no fuller than it was.
+        let mut trial = self.clone();
+        trial.evict_for(queue, &message.content, message.priority);
+        let (settings, added) = (&self.queue(queue).settings, self.room_for(&message.content));
+        let exceeds = |before: u64, after: u64, limit: u64| limit != 0 && after > before.max(limit);
+        trial.load(queue).0 == self.load(queue).0
+            || exceeds(self.load(queue).1, trial.load(queue).1 + added.bytes, settings.bytes_max)
+            || exceeds(
+                self.ready_bytes(queue),
+                trial.ready_bytes(queue) + added.body_bytes as u64,
+                settings.ready_bytes_max,
+            )
     }
 
     /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Unlike

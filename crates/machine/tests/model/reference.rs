@@ -421,11 +421,16 @@ impl Reference {
 
     /// Returns whether adding `more` body bytes would exceed the queue's `ready_bytes_max`.
     pub fn has_too_much_ready(&self, queue: u64, more: usize) -> bool {
+        (1..self.ready_bytes(queue) + more as u64).contains(&self.queue(queue).settings.ready_bytes_max)
+    }
+
+    /// Returns the value that a queue compares with `ready_bytes_max`.
+    pub fn ready_bytes(&self, queue: u64) -> u64 {
         let sizes = self.limited(queue).map(|message| match message.place {
             Place::Ready => message.record.content.body.len() as u64,
             Place::Scheduled | Place::Retained(_) | Place::Leased { .. } => 0,
         });
-        (1..sizes.sum::<u64>() + more as u64).contains(&self.queue(queue).settings.ready_bytes_max)
+        sizes.sum()
     }
 
     /// Returns the values that a queue compares with `messages_max` and `bytes_max`.

@@ -3,35 +3,91 @@
 //! A native queue makes room before it stores a message, and evicts its lowest priority first. An AMQP queue with
 //! `drop-head` behaves as in RabbitMQ: it stores the message, and is then [trimmed](trim) from the front.
 
+use std::collections::BTreeMap;
+
 use super::removal;
 use super::removal::Removal;
 use crate::apply::step::Step;
 use crate::command::{Overflow, PublishMessage};
-use crate::limits::{DEAD_LETTER_EVICTIONS_MAX, OVERFLOW_STEP_MAX};
+use crate::limits::{DEAD_LETTER_EVICTIONS_MAX, FEW_EVICTIONS, LONG_PREVIEWS_MAX, OVERFLOW_STEP_MAX};
 use crate::record::{DeathReason, Ticket};
 use crate::state::{Load, Queue};
-use crate::store::{Store, StoreResult};
+use crate::store::{Position, Store, StoreResult};
 
 /// The maximum number of messages that one log entry trims from a backlog. Dead-lettering them leaves part of the work
 /// budget for timers.
 const TRIMMED_MAX: usize = 500;
 
-/// Applies the queue's overflow policy for a published message. Returns whether the message fits.
+/// The cost of previewing one eviction, which can read two rows.
+const COST_PER_PREVIEWED: usize = 20;
+
+/// Applies the queue's overflow policy for a published message. Returns whether the queue accepts the message, and
+/// evicts nothing if it does not.
 pub fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
-    let queue = &step.queues[queue_id];
-    let (may_fit, evicts) = (may_admit(queue, message), !queue.settings().trims_front());
-    Ok(may_fit && (!evicts || evict_for(step, queue_id, Load::from(&message.content), message.priority)?))
+    // Dwell 0.1.0 decides after it has evicted.
+    if !step.meta.has_v0_2() {
+        return make_room(step, queue_id, message);
+    }
+    let is_accepted = accepts(step, queue_id, message)?;
+    if is_accepted {
+        make_room(step, queue_id, message)?;
+    }
+    Ok(is_accepted)
 }
 
-/// Returns whether a published message fits, or the queue can evict a message for it.
-pub fn may_admit(queue: &Queue, message: &PublishMessage) -> bool {
+/// Evicts as much as the overflow policy allows for a published message. Returns whether the message then fits.
+pub fn make_room(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
+    let (queue, size) = (&step.queues[queue_id], Load::from(&message.content));
     if queue.settings().trims_front() {
-        // Only deliverable messages can be trimmed. Others, such as a blocked ordering group, must not grow unbounded.
-        return queue.ready.has_deliverable() || queue.fits(Load::default(), Load::default());
+        return Ok(can_trim(queue));
     }
-    let size = Load::from(&message.content);
+    Ok(queue.can_ever_fit(size) && evict_for(step, queue_id, size, message.priority)?)
+}
+
+/// Returns whether a published message fits, or evictions would make room for it.
+pub fn accepts(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
+    let (queue, size) = (&step.queues[queue_id], Load::from(&message.content));
+    if queue.settings().trims_front() {
+        return Ok(can_trim(queue));
+    }
+    if queue.fits(size, Load::default()) {
+        return Ok(true);
+    }
     let can_evict = queue.settings().overflow() != Overflow::Reject && evictable(queue, message.priority).is_some();
-    queue.can_ever_fit(size) && (can_evict || queue.fits(size, Load::default()))
+    if !can_evict || !queue.can_ever_fit(size) {
+        return Ok(false);
+    }
+    let (needed, priority) = (queue.shortfall(size), queue.clamp_priority(message.priority));
+    if Load::single(0, 0).covers(needed) || preview_evictions(step, queue_id, priority, FEW_EVICTIONS)?.covers(needed) {
+        return Ok(true);
+    }
+    // A rejected request changes nothing, so a client could repeat an unbounded amount of this work.
+    step.budget.long_previews += 1;
+    Ok(step.budget.long_previews <= LONG_PREVIEWS_MAX
+        && preview_evictions(step, queue_id, priority, OVERFLOW_STEP_MAX)?.covers(needed))
+}
+
+/// Only deliverable messages can be trimmed. Others, such as a blocked ordering group, must not grow unbounded.
+fn can_trim(queue: &Queue) -> bool {
+    queue.ready.has_deliverable() || queue.fits(Load::default(), Load::default())
+}
+
+/// Returns the load of the first `limit` messages that [`evict_for`] would remove for a message of `priority`.
+fn preview_evictions(step: &mut Step<'_, impl Store>, queue_id: u64, priority: u8, limit: usize) -> StoreResult<Load> {
+    let in_order = |(position, ticket): (Position, Ticket)| ((ticket.priority, position), ticket);
+    let lowest = step.queues[queue_id].ready.lowest(step.store, priority, limit)?;
+    let mut victims: BTreeMap<_, _> = lowest.into_iter().map(in_order).collect();
+    let (groups, mut copies, mut freed) = (step.ordering_groups(queue_id), BTreeMap::new(), Load::default());
+    for _ in 0..limit {
+        let Some(((_, position), ticket)) = victims.pop_first() else { break };
+        freed.add(Load::single(ticket.bytes, ticket.headers_bytes));
+        if ticket.group != 0 {
+            let next = groups.preview_advance(&mut copies, position.sequence, &ticket)?;
+            victims.extend(next.filter(|(_, next)| next.priority <= priority.into()).map(in_order));
+        }
+    }
+    step.budget.routing += limit * COST_PER_PREVIEWED;
+    Ok(freed)
 }
 
 /// Returns the priority level from which a message of `priority` would evict, if there is one.

@@ -19,8 +19,8 @@ use crate::store::{Store, StoreRead, StoreResult};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Limits {
     Enforce,
-    /// The messages cannot be rejected, because they belong to a transaction that has already checked the queue limits
-    /// and applied its acks.
+    /// The messages cannot be rejected, because the queue limits were already checked. A transaction does that before
+    /// it applies its acks.
     Checked,
 }
 
@@ -40,6 +40,7 @@ pub fn all(
 ) -> ApplyResult<Vec<PublishResult>> {
     let (routes, now_ms) = (route::all(step, &messages)?, step.clock.now_ms());
     let mut results = Vec::with_capacity(messages.len());
+    step.budget.long_previews = 0;
     for (message, route) in messages.into_iter().zip(routes) {
         // An earlier message of this request may be leaving a delayed exchange. This one must find it in its queue.
         if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
@@ -52,7 +53,7 @@ pub fn all(
                     && !message.from_x_delay
                     && !step.queues[queue_id].settings().dead_letters_rejected() =>
             {
-                if !admit(step, queue_id, &message)? && limits == Limits::Enforce {
+                if !admit(step, queue_id, &message, limits)? {
                     reject(step, queue_id)
                 } else if message.on_conflict.is_none() {
                     PublishResult::Stored {
@@ -74,7 +75,7 @@ fn store_routed(
     step: &mut Step<'_, impl Store>,
     message: PublishMessage,
     route: Route,
-    limits: Limits,
+    mut limits: Limits,
 ) -> StoreResult<PublishResult> {
     let route = held_original(step, &message, &route)?.map_or(route, Route::Held);
     let (mut copies, mut targets) = (Vec::new(), Vec::new());
@@ -95,14 +96,15 @@ fn store_routed(
     if step.meta.has_v0_2() && limits == Limits::Enforce && !message.independent && targets.len() > 1 {
         for &queue_id in &targets {
             let fits = fits_without_eviction(step, queue_id, &message)?;
-            if !fits.unwrap_or_else(|| overflow::may_admit(&step.queues[queue_id], &message)) {
+            if !fits.map_or_else(|| overflow::accepts(step, queue_id, &message), Ok)? {
                 return Ok(reject(step, queue_id));
             }
         }
+        limits = Limits::Checked;
     }
     let mut rejected = None;
     for queue_id in std::mem::take(&mut targets) {
-        if admit(step, queue_id, &message)? || limits == Limits::Checked {
+        if admit(step, queue_id, &message, limits)? {
             targets.push(queue_id);
         } else if message.independent {
             rejected = Some(reject(step, queue_id));
@@ -131,9 +133,18 @@ fn store_routed(
     })
 }
 
-/// Applies a queue's limits to a message, and returns whether it fits.
-fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
-    fits_without_eviction(step, queue_id, message)?.map_or_else(|| overflow::admit(step, queue_id, message), Ok)
+/// Applies a queue's limits to a message, and returns whether the queue accepts it.
+fn admit(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    message: &PublishMessage,
+    limits: Limits,
+) -> StoreResult<bool> {
+    match (fits_without_eviction(step, queue_id, message)?, limits) {
+        (Some(fits), _) => Ok(fits || limits == Limits::Checked),
+        (None, Limits::Enforce) => overflow::admit(step, queue_id, message),
+        (None, Limits::Checked) => overflow::make_room(step, queue_id, message).map(|_| true),
+    }
 }
 
 /// Returns whether a message fits, or `None` if the overflow policy decides that. A replacement evicts nothing.

@@ -2,7 +2,7 @@
 
 use crate::record::{LaneRecord, Ticket};
 use crate::state::index_head::IndexHead;
-use crate::store::{Position, Store, StoreError, StoreRead, StoreResult, Table, decode, key};
+use crate::store::{Position, Store, StoreError, StoreRead, StoreResult, Table, decode, key, malformed};
 
 /// A queue's ready messages at one priority level, in delivery order.
 #[derive(Debug)]
@@ -71,10 +71,18 @@ impl Lane {
         if self.is_cached() {
             return Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)));
         }
+        Ok(self.scan(store, 1)?.pop().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
+    }
+
+    /// Reads the first `limit` messages from the store. Their positions include the round-robin offset.
+    pub fn scan(&self, store: &impl StoreRead, limit: usize) -> StoreResult<Vec<(Position, Ticket)>> {
         let [from, until] = [self.head, Position::MAX].map(|position| key::ready(self.queue, self.priority, position));
-        let Some((row_key, value)) = store.scan(Table::Ready, &from, &until, 1)?.pop() else { return Ok(None) };
-        let ticket: Ticket = decode(Table::Ready, value)?;
-        Ok(key::parse_position(&row_key).map(|position| position.without_offset(ticket.turn_offset_ms)))
+        let mut messages = Vec::new();
+        for (row_key, value) in store.scan(Table::Ready, &from, &until, limit)? {
+            let position = key::parse_position(&row_key).ok_or_else(|| malformed(Table::Ready, &row_key))?;
+            messages.push((position, decode(Table::Ready, value)?));
+        }
+        Ok(messages)
     }
 
     /// Returns `true` if [`Lane::first`] does not need to read from the store.

@@ -57,6 +57,24 @@ impl ReadyIndex {
         self.lanes.last_key_value().map(|(priority, _)| priority.0)
     }
 
+    /// Returns up to `limit` deliverable messages of at most `priority_max`, lowest priority first. Their positions
+    /// include the round-robin offset.
+    pub fn lowest(
+        &self,
+        store: &impl StoreRead,
+        priority_max: u8,
+        limit: usize,
+    ) -> StoreResult<Vec<(Position, Ticket)>> {
+        let mut messages = Vec::new();
+        for (_, lane) in self.lanes.range(Reverse(priority_max)..).rev() {
+            messages.extend(lane.scan(store, limit - messages.len())?);
+            if messages.len() == limit {
+                break;
+            }
+        }
+        Ok(messages)
+    }
+
     /// Returns the start key for scanning the queue's deliverable messages, or `None` if there are no such messages.
     pub fn first_key(&self) -> Option<Bytes> {
         let (priority, lane) = self.lanes.first_key_value()?;
