@@ -16,6 +16,15 @@ pub fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file)
 }
 
+/// Reads a golden file. If the file does not exist and `WRITE_GOLDEN` is set, creates it from `current` first.
+pub fn read_or_record(file: &str, current: impl FnOnce() -> String) -> String {
+    let path = path(file);
+    if std::env::var_os("WRITE_GOLDEN").is_some() && !fs::exists(&path).unwrap() {
+        fs::write(&path, current()).unwrap();
+    }
+    fs::read_to_string(&path).unwrap()
+}
+
 /// Returns the names of all scenarios that have golden files, in sorted order.
 pub fn scenarios() -> Vec<String> {
     let mut names = Vec::new();
@@ -45,6 +54,11 @@ pub fn rows(scenario: &str) -> MemoryStore {
     store
 }
 
+/// Formats a state store as in a `.rows` file.
+pub fn format_rows(store: &MemoryStore) -> String {
+    store.rows().map(|(table, key, value)| format!("{} {} {}\n", table as u8, hex(key), hex(&value))).collect()
+}
+
 /// Returns the log entries of all scenarios.
 pub fn all_entries() -> Vec<Bytes> {
     scenarios().iter().flat_map(|scenario| entries(scenario)).collect()
@@ -60,6 +74,11 @@ pub fn all_stores() -> Vec<MemoryStore> {
         machine.apply(store, machine.now_ms(), vec![Command::adopt_current_format()]).unwrap();
     }
     [recorded, upgraded].concat()
+}
+
+/// Encodes bytes as hexadecimal text.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Decodes hexadecimal text.

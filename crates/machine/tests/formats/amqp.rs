@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, apply_all, check_log, let_two_minutes_pass, message, orders, rows_of};
+use crate::scenario::{START_MS, apply_all, check_log, let_two_minutes_pass, message, orders};
 
 /// Returns what Dwell 0.1.0 stores for a queue with a TTL of 0 that dead-letters to the default exchange.
 fn old_settings() -> QueueSettings {
@@ -60,7 +60,7 @@ fn new_fields_have_no_effect_before_adoption() {
         let (mut machine, mut store) = before_adoption(commands(has_new_fields));
         let rows = [0, 500, 600].map(|after_ms: u64| {
             machine.apply(&mut store, START_MS + after_ms, vec![Command::Release(Release::default())]).unwrap();
-            rows_of(&store)
+            golden::format_rows(&store)
         });
         assert_eq!(machine.command_format_applied(), FORMAT_V0_1);
         let lost = machine.queue("wait").unwrap().totals.dead_letters_lost;
@@ -113,4 +113,18 @@ fn retained_dead_letters_are_compatible_and_survive_a_restore() {
     let_two_minutes_pass(&mut machine, &mut store);
     assert_eq!(machine.queue("wait").unwrap().counts, Counts::default());
     assert_eq!(machine.queue("orders").unwrap().counts.ready, 2);
+}
+
+#[test]
+fn policies_and_the_default_queue_type_are_compatible() {
+    let set = |name: &str, operator, messages_max| {
+        let settings = PolicySettings { messages_max: Some(messages_max), ..PolicySettings::default() };
+        let policy = Policy { name: name.into(), pattern: orders(), operator, settings, ..Policy::default() };
+        Command::SetPolicy(Box::new(policy))
+    };
+    let default_type = Command::SetDefaultQueueType(SetDefaultQueueType { queue_type: QueueType::Quorum.into() });
+    let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), ..DeclareQueue::default() });
+    let delete = Command::DeletePolicy(DeletePolicy { policy: "short".into(), operator: false });
+    let start = vec![default_type, declare, set("short", false, 10), set("cap", true, 100)];
+    check_log("v0.2/policies", vec![(START_MS, start), (START_MS + 1, vec![delete])]);
 }

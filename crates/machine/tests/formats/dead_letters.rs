@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders, read_or_record, rows_of};
+use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
 
 /// Returns a log that rejects two messages with a reason and then redrives one of them.
 fn redrive_log() -> Vec<(u64, Vec<Command>)> {
@@ -65,9 +65,9 @@ fn a_partially_routed_dead_letter_is_compatible() {
     // source queue and the timer for the remaining copies.
     let prefixes = [format!("{} ", Table::Timers as u8), format!("{} 0000000000000001 ", Table::Queues as u8)];
     let has_progress = |row: &&str| prefixes.iter().any(|prefix| row.starts_with(prefix));
-    let rows: String = rows_of(&store).split_inclusive('\n').filter(has_progress).collect();
+    let rows: String = golden::format_rows(&store).split_inclusive('\n').filter(has_progress).collect();
     assert_eq!(
         (rows.lines().count(), &rows),
-        (2, &read_or_record("v0.1/partial_dead_letter.excerpt", || rows.clone()))
+        (2, &golden::read_or_record("v0.1/partial_dead_letter.excerpt", || rows.clone()))
     );
 }

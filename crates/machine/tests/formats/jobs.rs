@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, apply_all, check_log, let_two_minutes_pass, message, orders, rows_of, tables_of};
+use crate::scenario::{START_MS, apply_all, check_log, let_two_minutes_pass, message, orders, tables_of};
 
 const SETTINGS: [&str; 6] =
     ["rate_limit", "concurrency_max", "group_rate_limit", "group_concurrency_max", "round_robin", "history"];
@@ -155,7 +155,7 @@ fn history_demand_and_new_totals_start_only_after_adoption() {
             [timed, attach(supports_demand), publish(vec![message("a"), message("b")]), snooze(1), revoke("b")];
         apply_all(&[Batch::encode(START_MS, [Command::adopt_format(FORMAT_V0_1)]), Batch::encode(START_MS, commands)])
     });
-    assert_eq!(rows_of(&old), rows_of(&store));
+    assert_eq!(golden::format_rows(&old), golden::format_rows(&store));
     let mut machine = Machine::open(&store).unwrap();
     let totals = machine.queue("orders").unwrap().totals;
     assert_eq!((totals.requeued, totals.recalled, totals.snoozed, totals.revoked), (1, 1, 0, 0));

@@ -1,6 +1,6 @@
 //! Tests compatibility with the log entries and stored data of every release.
 //!
-//! The golden files in `v0.1` were written by the state machine of Dwell 0.1.0. Old and new replicas must store
+//! The golden files in `v0.1` and `v0.2` record the behavior of Dwell 0.1.0 and 0.2.0. Old and new replicas must store
 //! identical data during a rolling upgrade, so a failure here means that a change would break running clusters. Never
 //! regenerate the golden files of a released version. Set `WRITE_GOLDEN=1` to record files for new scenarios.
 

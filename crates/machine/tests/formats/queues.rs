@@ -187,3 +187,15 @@ fn imported_definitions_are_compatible() {
     let applied = machine.apply(&mut store, START_MS + 3, again).unwrap();
     assert_eq!(applied.replies, [Reply::QueueDeclared { created: false }]);
 }
+
+#[test]
+fn eviction_under_a_byte_limit_is_compatible() {
+    let settings = QueueSettings { bytes_max: 30, overflow: Overflow::DropHead.into(), ..QueueSettings::default() };
+    let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..DeclareQueue::default() });
+    let delayed = PublishMessage { delay_ms: 1000, ..message("delayed") };
+    let messages = vec![delayed, message("a"), message("b"), message("does not fit"), message("fits")];
+    let publish = Command::Publish(Publish { messages, producer: None });
+    check_log("v0.2/eviction", vec![(START_MS, vec![declare, publish])]);
+    let totals = Machine::open(&golden::rows("v0.2/eviction")).unwrap().queue("orders").unwrap().totals;
+    assert_eq!((totals.refused, totals.overflowed), (1, 1));
+}

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dwell_machine::*;
-use dwell_test_support::golden;
+use dwell_test_support::golden::{self, format_rows, hex, read_or_record};
 
 pub const START_MS: u64 = 1_800_000_000_000;
 
@@ -21,17 +21,8 @@ pub fn check_log(scenario: &str, mut log: Vec<(u64, Vec<Command>)>) {
         assert_eq!(Batch::decode(entry.clone()).unwrap(), (at_ms.into(), commands));
     }
     let store = apply_all(&entries);
-    assert_eq!(rows_of(&store), read_or_record(&format!("{scenario}.rows"), || rows_of(&store)));
+    assert_eq!(format_rows(&store), read_or_record(&format!("{scenario}.rows"), || format_rows(&store)));
     assert_eq!(Machine::open(&store).unwrap().command_format_applied(), format);
-}
-
-/// Reads a golden file. If the file does not exist and `WRITE_GOLDEN` is set, creates it from `current` first.
-pub fn read_or_record(name: &str, current: impl FnOnce() -> String) -> String {
-    let path = golden::path(name);
-    if std::env::var_os("WRITE_GOLDEN").is_some() && !std::fs::exists(&path).unwrap() {
-        std::fs::write(&path, current()).unwrap();
-    }
-    std::fs::read_to_string(&path).unwrap()
 }
 
 pub fn apply_all(entries: &[Bytes]) -> MemoryStore {
@@ -42,10 +33,6 @@ pub fn apply_all(entries: &[Bytes]) -> MemoryStore {
         machine.apply(&mut store, at_ms, commands).unwrap();
     }
     store
-}
-
-pub fn rows_of(store: &MemoryStore) -> String {
-    store.rows().map(|(table, key, value)| format!("{} {} {}\n", table as u8, hex(key), hex(&value))).collect()
 }
 
 pub fn tables_of(store: &MemoryStore) -> Vec<Table> {
@@ -77,8 +64,4 @@ pub fn message(body: &'static str) -> PublishMessage {
 
 pub fn orders() -> String {
     "orders".to_owned()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -90,6 +90,11 @@ fn lead(steps: &[Step]) -> Result<Leader, TestCaseError> {
     Ok(leader)
 }
 
+/// Runs a workload and returns its log entries.
+pub fn log_of(steps: &[Step]) -> Result<Vec<Bytes>, TestCaseError> {
+    Ok(lead(steps)?.log.into_iter().map(|(entry, _)| entry).collect())
+}
+
 /// Replays a leader's log on a follower, occasionally restarting the follower between entries.
 fn replay(steps: &[Step], restarts: &[bool]) -> Result<(), TestCaseError> {
     let leader = lead(steps)?;

@@ -9,6 +9,7 @@ mod conflicts;
 mod consumers;
 mod dead_letters;
 mod determinism;
+mod golden;
 mod history;
 mod job_invariants;
 mod lifecycle;
