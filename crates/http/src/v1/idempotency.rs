@@ -56,14 +56,16 @@ impl IdempotencyKey {
         let producer_id = format!("http:{key}");
         let lookup = v1::GetProducerRequest { producer_id: producer_id.clone(), ..Default::default() };
         let next = caller.read(lookup).await?.next_sequence;
-        let attempt = |sequence| v1::ProducerSequence { producer_id, sequence, close_on_error: false };
+        let attempt =
+            |sequence| Some(v1::ProducerSequence { producer_id: producer_id.clone(), sequence, close_on_error: false });
         if next > 1 {
-            match caller.write_idempotent(build.clone()(Some(attempt.clone()(next - 1)))).await {
+            let replay = build.clone();
+            match caller.write_idempotent(replay(attempt(next - 1))).await {
                 Ok(response) if is_rejected(&response) => {}
                 Err(problem) if problem.code == ErrorCode::NotFound => {}
                 replayed => return replayed,
             }
         }
-        caller.write_idempotent(build(Some(attempt(next)))).await
+        caller.write_idempotent(build(attempt(next))).await
     }
 }
