@@ -5,9 +5,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, get, import, mutate, namespace,
-    permission, pod, policy, publish, queue, receive, schedule, server, test_server, time_zones, timeline, user,
-    version,
+    amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, get, import, man, mutate,
+    namespace, permission, pod, policy, publish, queue, receive, schedule, server, test_server, time_zones, timeline,
+    user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -128,10 +128,12 @@ pub enum Command {
     ///
     /// To enable completion in Bash, add `source <(dwell completion bash)` to `~/.bashrc`. Zsh works the same way.
     Completion(completion::CompletionArguments),
+    /// Generate manual pages
+    Man(man::ManArguments),
 }
 
-/// Runs the command.
-pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
+/// Runs the command. `command_line` builds the command tree with its complete help text.
+pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> anyhow::Result<()> {
     let (global, without_namespace) = (&arguments.global, &arguments.global.without_namespace());
     if !matches!(arguments.command, Command::Server(_) | Command::Pod(_)) {
         logging::start(LogFormat::Text, "warn");
@@ -163,6 +165,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Schedule(command) => Box::pin(schedule::run(global, command)),
         Command::Version => return version::run(global.output),
         Command::Completion(arguments) => return completion::run(&arguments),
+        Command::Man(arguments) => return man::run(&arguments, &command_line()),
         Command::Status => Box::pin(cluster::run(global, cluster::ClusterCommand::Status)),
         Command::Cluster(command) => Box::pin(cluster::run(global, command)),
         Command::User(command) => Box::pin(user::run(global, command)),

@@ -12,6 +12,7 @@ pub mod dev;
 pub mod exchange;
 pub mod get;
 pub mod import;
+pub mod man;
 pub mod mutate;
 pub mod namespace;
 pub mod permission;

@@ -57,7 +57,7 @@ async fn run() -> ExitCode {
         Err(error) => return ExitCode::from(report::print_usage_error(&error)),
     };
     let global = arguments.global.clone();
-    match cli::run(arguments).await {
+    match cli::run(arguments, help::command_line).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if output::is_closed(&error) => ExitCode::SUCCESS,
         Err(error) => {

@@ -10,3 +10,13 @@ fn the_binary_reports_its_version() {
     let output = Command::new(env!("CARGO_BIN_EXE_dwell")).arg("--version").output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains(env!("CARGO_PKG_VERSION")), "{output:?}");
 }
+
+#[test]
+fn every_command_has_a_manual_page() {
+    let directory = tempfile::tempdir().unwrap();
+    assert!(Command::new(env!("CARGO_BIN_EXE_dwell")).arg("man").arg(directory.path()).status().unwrap().success());
+    let page = |name: &str| std::fs::read_to_string(directory.path().join(name));
+    assert!(page("dwell.1").unwrap().contains("DWELL_SERVER"));
+    assert!(page("dwell-queue-declare.1").unwrap().contains(".SH EXAMPLES"));
+    assert!(page("dwell-help.1").is_err());
+}

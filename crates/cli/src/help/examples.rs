@@ -188,5 +188,6 @@ pub const EXAMPLES: &[Example] = &[
     ("Print the version as JSON", "dwell version --output json"),
     ("Install completion for Bash", "dwell completion bash > ~/.local/share/bash-completion/completions/dwell"),
     ("Enable completion in the current fish session", "dwell completion fish | source"),
+    ("Install the manual pages for this user", "dwell man ~/.local/share/man/man1"),
     ("Start a test server at a fixed time", "dwell test-server --start-at 2030-01-01T00:00:00Z"),
 ];

@@ -1,0 +1,56 @@
+//! `dwell man`: writes a manual page for each command.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::{Args, Command};
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, roman};
+
+/// Options for `dwell man`.
+#[derive(Debug, Args)]
+pub struct ManArguments {
+    /// Directory for the pages, which is created if necessary
+    directory: PathBuf,
+}
+
+/// Writes the pages for `command_line`, which must have been built.
+pub fn run(arguments: &ManArguments, command_line: &Command) -> anyhow::Result<()> {
+    let directory = &arguments.directory;
+    std::fs::create_dir_all(directory)
+        .and_then(|()| write_pages(command_line, directory))
+        .with_context(|| format!("cannot write manual pages to {}", directory.display()))
+}
+
+fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
+    let command = command.clone().mut_subcommands(|it| if it.get_name() == "help" { it.hide(true) } else { it });
+    let man = Man::new(command.clone()).source(concat!("Dwell ", env!("CARGO_PKG_VERSION"))).manual("Dwell Manual");
+    let mut page = Vec::new();
+    man.render_title(&mut page)?;
+    man.render_name_section(&mut page)?;
+    man.render_synopsis_section(&mut page)?;
+    man.render_description_section(&mut page)?;
+    man.render_options_section(&mut page)?;
+    if command.has_subcommands() {
+        man.render_subcommands_section(&mut page)?;
+    }
+    if let Some(notes) = command.get_after_long_help() {
+        note_sections(&notes.to_string()).to_writer(&mut page)?;
+    }
+    std::fs::write(directory.join(man.get_filename()), page)?;
+    command.get_subcommands().filter(|it| !it.is_hide_set()).try_for_each(|it| write_pages(it, directory))
+}
+
+/// Converts the text that follows the options in `--help`. clap_mangen would fill it into one section.
+fn note_sections(notes: &str) -> Roff {
+    let mut roff = Roff::new();
+    for line in notes.lines() {
+        match line.strip_suffix(':') {
+            Some(heading) if !line.starts_with(' ') => roff.control("SH", [heading.to_uppercase().as_str()]),
+            _ if line.is_empty() => roff.control("PP", []),
+            _ => roff.text([roman(line.strip_prefix("  ").unwrap_or(line))]).control("br", []),
+        };
+    }
+    roff
+}
