@@ -7,7 +7,7 @@
 name: dwell
 
 x-node: &node
-  image: dwell:0.1.0
+  image: dwell:0.2.0
   build:
     context: ..
     dockerfile: deploy/container/Containerfile

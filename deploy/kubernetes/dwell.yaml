@@ -18,7 +18,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   podSelector:
     matchLabels:
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   maxUnavailable: 1
   # Otherwise, two unready pods would block each other's eviction.
@@ -96,7 +96,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -107,7 +107,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   # A terminating pod reads the replica count to distinguish a scale-down from a restart.
   - apiGroups: [apps]
@@ -135,7 +135,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -153,7 +153,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -182,7 +182,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/component: clients
 spec:
   type: ClusterIP
@@ -203,7 +203,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   replicas: 3
   serviceName: dwell-peers
@@ -278,7 +278,7 @@ spec:
               app.kubernetes.io/component: server
       containers:
         - name: dwell
-          image: "dwell:0.1.0"
+          image: "dwell:0.2.0"
           imagePullPolicy: IfNotPresent
           # A command that fails prints the reason at the end of its log.
           terminationMessagePolicy: FallbackToLogsOnError
