@@ -122,9 +122,9 @@ func TestInvalidConfig(t *testing.T) {
 	for text, config := range map[string]dwell.Config{
 		"host:port":   {Servers: []string{"localhost"}},
 		"credentials": {Servers: []string{"ada:hunter2@localhost:7600"}},
-		"plain text":  {Servers: []string{"localhost:7600", "dwell.example:7600"}, Token: "hunter2"},
+		"plain text":  {Servers: []string{"localhost:7600", "dwell.example:7600"}, Token: dwell.NewSecret("hunter2")},
 		"no password": {User: "ada"},
-		"only one":    {User: "ada", Token: "hunter2"},
+		"only one":    {User: "ada", Token: dwell.NewSecret("hunter2")},
 		"Namespace":   {Namespace: "a b"},
 		"TokenFile":   {TokenFile: filepath.Join(t.TempDir(), "missing")},
 	} {
@@ -136,8 +136,12 @@ func TestInvalidConfig(t *testing.T) {
 }
 
 func TestSecretsAreRedacted(t *testing.T) {
-	config := dwell.Config{Servers: []string{"dwell.example:7600"}, User: "ada", Password: "hunter2", LoginWithoutTLS: true}
+	config := dwell.Config{Servers: []string{"dwell.example:7600"}, User: "ada", LoginWithoutTLS: true}
+	check(t, json.Unmarshal([]byte(`"hunter2"`), &config.Password))
 	text := fmt.Sprintf("%v %+[1]v %#[1]v %#v %s", config, connect(t, config), must(json.Marshal(config.Password)))
+	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
+		text += fmt.Sprintf(verb, struct{ unexported dwell.Config }{config})
+	}
 	equal(t, strings.Contains(text, "hunter2"), false)
 }
 

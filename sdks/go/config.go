@@ -52,17 +52,30 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Secret is a string that is redacted when it is formatted, logged or marshaled. Package fmt cannot call its methods
-// through an unexported field, so do not print a struct that holds a Secret or a [Config] in one.
-type Secret string
+// Secret holds a password or token, and is redacted when it is formatted, logged or marshaled. The zero value is empty.
+type Secret struct {
+	// Package fmt cannot call Format through an unexported field. It then prints only the address of this pointer.
+	value *string
+}
 
 const redacted = "[redacted]"
+
+// NewSecret returns a Secret that holds value.
+func NewSecret(value string) Secret { return Secret{&value} }
+
+func (s Secret) reveal() string { return *cmp.Or(s.value, new(string)) }
 
 // Format writes a placeholder for every verb.
 func (Secret) Format(state fmt.State, _ rune) { _, _ = io.WriteString(state, redacted) }
 
 // MarshalText returns a placeholder.
 func (Secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
+
+// UnmarshalText sets the value, so that a Secret can be read from a configuration file.
+func (s *Secret) UnmarshalText(text []byte) error {
+	*s = NewSecret(string(text))
+	return nil
+}
 
 const defaultNamespace = "default"
 
@@ -171,22 +184,23 @@ func (c Config) resolveTLS(required bool) (*tls.Config, error) {
 }
 
 func (c Config) resolveLogin() (func() string, error) {
-	if c.User == "" && c.Token == "" && c.TokenFile == "" {
+	token := c.Token.reveal()
+	if c.User == "" && token == "" && c.TokenFile == "" {
 		c.User, c.TokenFile = c.getenv("DWELL_USER"), c.getenv("DWELL_TOKEN_FILE")
 	}
 	switch {
-	case c.User != "" && (c.Token != "" || c.TokenFile != ""), c.Token != "" && c.TokenFile != "":
+	case c.User != "" && (token != "" || c.TokenFile != ""), token != "" && c.TokenFile != "":
 		return nil, newError(ErrInvalidArgument, "set only one of User, Token and TokenFile")
-	case c.User == "" && c.Password != "":
+	case c.User == "" && c.Password.reveal() != "":
 		return nil, newError(ErrInvalidArgument, "Password requires User or DWELL_USER")
-	case c.Token != "":
-		return func() string { return "Bearer " + strings.TrimSpace(string(c.Token)) }, nil
+	case token != "":
+		return func() string { return "Bearer " + strings.TrimSpace(token) }, nil
 	case c.TokenFile != "":
 		return tokenFile(c.TokenFile)
 	case c.User == "":
 		return nil, nil
 	}
-	password := cmp.Or(string(c.Password), c.getenv("DWELL_PASSWORD"))
+	password := cmp.Or(c.Password.reveal(), c.getenv("DWELL_PASSWORD"))
 	if path := c.getenv("DWELL_PASSWORD_FILE"); password == "" && path != "" {
 		text, err := readFile("DWELL_PASSWORD_FILE", path)
 		if err != nil {

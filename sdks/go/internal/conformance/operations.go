@@ -40,7 +40,7 @@ func (r *runner) do(a arguments) (any, error) {
 	case "connect":
 		follow := take[*bool](a, "follow_leader")
 		client, err := dwell.Connect(dwell.Config{
-			Servers: take[[]string](a, "servers"), User: a.text("user"), Password: dwell.Secret(a.text("password")),
+			Servers: take[[]string](a, "servers"), User: a.text("user"), Password: dwell.NewSecret(a.text("password")),
 			TokenFile: a.text("token_file"), Timeout: a.duration("timeout"), DisableFollowLeader: follow != nil && !*follow,
 			// Scenarios cause failures on purpose, so warnings are expected.
 			Logger: slog.New(slog.DiscardHandler),
