@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { pipeline } from "node:stream";
 import { type TestContext, test } from "node:test";
-import { connect, Unauthenticated, Unavailable } from "dwell-client";
+import { type ConnectOptions, connect, Unauthenticated, Unavailable } from "dwell-client";
 
 /** Starts a node with TLS and authentication, and returns the variables that it prints. */
 async function startSecureNode(t: TestContext): Promise<Record<string, string>> {
@@ -36,9 +36,24 @@ async function startSecureNode(t: TestContext): Promise<Record<string, string>> 
   throw new Error("`dwell dev` did not start");
 }
 
+/** Returns the message of the `Unavailable` error that a call throws once the handshake has failed. */
+async function connectionFailure(options: ConnectOptions): Promise<string> {
+  const client = connect({ ...options, timeout: 1, logger: { warn() {}, error() {} } });
+  const queue = client.queue("jobs");
+  try {
+    for (;;) {
+      const error = await queue.describe().catch((error: unknown) => error);
+      assert.ok(error instanceof Unavailable);
+      // On a slow machine, a call can time out before the handshake ends.
+      if (!/no response|Deadline exceeded/.test(error.message)) return error.message;
+    }
+  } finally {
+    await client.close();
+  }
+}
+
 test("a client uses TLS and a password from the environment", async (t) => {
   Object.assign(process.env, await startSecureNode(t));
-  const logger = { warn() {}, error() {} };
   const client = connect();
   const queue = await client.queue("jobs").declare();
   await queue.publish("a");
@@ -50,24 +65,14 @@ test("a client uses TLS and a password from the environment", async (t) => {
   await wrong.close();
 
   const servers = `https://${process.env.DWELL_SERVER?.replace("https://", "")}`;
-  const untrusting = connect({ servers, tlsCa: "", timeout: "3s", logger });
-  const untrusted = (error: Error) => error instanceof Unavailable && error.message.includes("check `tlsCa`");
-  await assert.rejects(untrusting.queue("jobs").describe(), untrusted);
-  await untrusting.close();
-
-  const plain = connect({ servers: new URL(servers).host, tlsCa: "", timeout: "3s", logger });
-  await assert.rejects(plain.queue("jobs").describe(), { name: "Unavailable", message: /the node requires TLS/ });
-  await plain.close();
+  assert.match(await connectionFailure({ servers, tlsCa: "" }), /check `tlsCa`/);
+  assert.match(await connectionFailure({ servers: new URL(servers).host, tlsCa: "" }), /the node requires TLS/);
 
   // The certificate is trusted, but does not cover the proxy's address.
   const proxy = createServer((socket) => {
     pipeline(socket, createConnection(Number(new URL(servers).port), "127.0.0.1"), socket, () => {});
   });
   await once(proxy.listen(0, "127.0.0.2").unref(), "listening");
-  const misled = connect({ servers: `127.0.0.2:${(proxy.address() as AddressInfo).port}`, timeout: "3s", logger });
-  await assert.rejects(misled.queue("jobs").describe(), {
-    name: "Unavailable",
-    message: /127.0.0.2 is not in the cert/,
-  });
-  await misled.close();
+  const uncovered = `127.0.0.2:${(proxy.address() as AddressInfo).port}`;
+  assert.match(await connectionFailure({ servers: uncovered }), /127.0.0.2 is not in the cert/);
 });
