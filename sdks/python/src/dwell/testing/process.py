@@ -6,6 +6,7 @@ import os
 import shlex
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -76,11 +77,13 @@ def _is_setting(name: str) -> bool:
 
 def _binary() -> str:
     named = os.environ.get("DWELL_BINARY")
-    if found := shutil.which(named or "dwell"):
+    # The `dwell-server` wheel installs the binary among the scripts, which are on the PATH only in an activated environment.
+    search_path = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
+    if found := shutil.which(named or "dwell", path=search_path):
         return found
     if named:
         raise DwellError(f"DWELL_BINARY must name the `dwell` binary, but {named!r} is not an executable file")
-    raise DwellError("cannot find the `dwell` binary; add it to the PATH or set DWELL_BINARY")
+    raise DwellError("cannot find the `dwell` binary; install the dwell-server wheel, add it to the PATH, or set DWELL_BINARY")
 
 
 def _stop(server: subprocess.Popen[str]) -> None:
