@@ -18,10 +18,10 @@ def free_ports(count):
 
 
 def data_directory():
-    """Returns a temporary directory, in memory if there is room, because slow syncs cause unconfirmed differences."""
+    """Returns a temporary directory. Unless TMPDIR is set, prefers memory, because slow syncs cause unconfirmed differences."""
     with suppress(OSError):
         memory = os.statvfs("/dev/shm")
-        if memory.f_bavail * memory.f_frsize > 4 << 30:
+        if "TMPDIR" not in os.environ and memory.f_bavail * memory.f_frsize > 4 << 30:
             return tempfile.TemporaryDirectory(prefix="amqp-diff-", dir="/dev/shm")
     return tempfile.TemporaryDirectory(prefix="amqp-diff-")
 
