@@ -1,7 +1,7 @@
 # `make help` lists the targets. Each installs what it needs through tools/setup.
 #
 # Tests use cargo's test profile, which has debug assertions. Measurements and long fault runs use release. `make dist` builds the
-# binary to ship.
+# packages to ship.
 
 CARGO ?= cargo
 PREFIX ?= /usr/local
@@ -40,17 +40,23 @@ setup-%:
 build: setup ## build target/release/dwell, for use on this machine
 	$(BUILD) --release --bin dwell
 
-dist: setup ## build target/dist/dwell, with LTO and a statically linked RocksDB, for use on any machine
-	MAKEFLAGS= ROCKSDB_COMPILE=1 $(CARGO) build --locked --profile dist --package dwell-cli
+# cargo-auditable records the dependencies in the binary, for the SBOM and for vulnerability scanners. Backtraces find the line
+# tables through the debug link, and can read zlib only.
+dist-binary: setup setup-dist-binary ## build target/dist/bin/dwell, with LTO and a statically linked RocksDB, for use on other machines
+	MAKEFLAGS= ROCKSDB_COMPILE=1 $(CARGO) auditable build --locked --profile dist --package dwell-cli
+	mkdir -p $(TARGET)/dist/bin
+	cd $(TARGET)/dist/bin && objcopy --only-keep-debug --compress-debug-sections=zlib ../dwell dwell.debug
+	cd $(TARGET)/dist/bin && objcopy --strip-all --add-gnu-debuglink=dwell.debug ../dwell dwell
+
+dist: export PATH := $(TOOLS_DIR)/node/bin:$(PATH)
+dist: dist-binary setup-dist ## build the archive, Debian package, image, chart, wheels, npm package and SBOM in target/packages
+	SUDO=$(SUDO) deploy/packages/build $(TARGET)/dist/bin $(TARGET)/packages
 
 INSTALL = $(shell mkdir -p $(PREFIX)/bin 2>/dev/null && [ -w $(PREFIX)/bin ] || echo $(SUDO)) install -D
 
-# Backtraces find the line tables through the debug link, and can read zlib only.
-install: dist ## install the binary and its line tables into PREFIX/bin (/usr/local)
-	cd $(TARGET)/dist && objcopy --only-keep-debug --compress-debug-sections=zlib dwell dwell.debug
-	cd $(TARGET)/dist && objcopy --strip-all --add-gnu-debuglink=dwell.debug dwell dwell.stripped
-	$(INSTALL) --mode=0755 $(TARGET)/dist/dwell.stripped $(PREFIX)/bin/dwell
-	$(INSTALL) --mode=0644 $(TARGET)/dist/dwell.debug $(PREFIX)/bin/dwell.debug
+install: dist-binary ## install the binary and its line tables into PREFIX/bin (/usr/local)
+	$(INSTALL) --mode=0755 $(TARGET)/dist/bin/dwell $(PREFIX)/bin/dwell
+	$(INSTALL) --mode=0644 $(TARGET)/dist/bin/dwell.debug $(PREFIX)/bin/dwell.debug
 
 ##@ Lint
 
@@ -152,7 +158,7 @@ amqp-clients: test-build setup-amqp-clients ## test failover and retries with Ra
 	tests/amqp-clients/run $(TARGET)/debug/dwell $(CLIENTS)
 
 amqp-diff: test-build setup-amqp-diff ## compare random AMQP scenarios with RabbitMQ: SCENARIOS (2000) from FIRST (1); ARGS=--help
-	$(TOOLS_DIR)/amqp-diff/bin/python -B tests/amqp-diff --rabbitmq $(TOOLS_DIR)/rabbitmq --dwell $(TARGET)/debug/dwell \
+	$(TOOLS_DIR)/amqp-diff/bin/python -B tests/amqp-diff --rabbitmq $(TOOLS_DIR)/rabbitmq --dwell $(or $(DWELL),$(TARGET)/debug/dwell) \
 		--scenarios $(or $(SCENARIOS),2000) --first $(or $(FIRST),1) $(ARGS)
 
 celery-suites: test-build setup-celery-suites ## run the test suites of kombu and Celery with dwell://: SUITES (all)
@@ -227,6 +233,13 @@ bench-peers: bench-build setup-bench-peers ## compare with RabbitMQ and NATS (ho
 	$(SUDO) $(BENCH) run --systems dwell,rabbitmq,nats --rounds $(or $(ROUNDS),5) $(ARGS)
 	$(RESTORE_OWNER)
 
+bench-clients: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
+bench-clients: $(if $(DWELL),,bench-build) setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5), DWELL
+	cd sdks/typescript && npm ci && npm run build && cd bench && npm ci
+	mkdir -p target/bench
+	GOTOOLCHAIN=auto PYTHONPATH=tests/amqp-diff TMPDIR=$(CURDIR)/target/bench python3 -B bench/sdk_clients.py \
+		$(or $(DWELL),$(TARGET)/release/dwell) $(TOOLS_DIR)/rabbitmq $(or $(ROUNDS),5)
+
 bench-console: bench-build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)
 	$(BENCH) console --rounds $(or $(ROUNDS),12) $(ARGS)
 
@@ -266,6 +279,9 @@ kube-test: $(or $(BEFORE),$(RELEASE_BINARY)) setup-kube-test $(if $(KUBE_CONTEXT
 		KUBE_CONTEXT='$(KUBE_CONTEXT)' KUBE_LOAD='$(KUBE_LOAD)' CLUSTER_DIR=$(abspath $(CLUSTER_DIR)) OLD_SDK=$(OLD_SDK) \
 		DWELL=$(abspath $(DWELL)) BEFORE=$(abspath $<) LAST_RELEASE=$(LAST_RELEASE) \
 		$(TOOLS_DIR)/kube-test/bin/python -B -m pytest $(ARGS)
+
+dist-test: dist setup-dist-test ## install the packages in a clean Debian system without a compiler, and follow the tutorial there
+	$(SUDO) tests/packages/run $(TARGET)/packages
 
 kube-manifests: setup-chart ## regenerate deploy/kubernetes from the chart
 	$(CHART) manifests
