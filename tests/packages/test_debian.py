@@ -1,0 +1,89 @@
+"""The Debian package: its service, its documentation, and the tutorial."""
+
+import doctest
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from conftest import shell
+
+pytestmark = pytest.mark.usefixtures("debian_package")
+
+WAIT_READY = "curl --silent --fail --retry 60 --retry-delay 1 --retry-all-errors localhost:7602/readyz"
+
+
+def service(name):
+    return shell(f"systemctl show dwell --value --property {name}").strip()
+
+
+def test_the_system_has_no_compiler():
+    assert not any(shutil.which(compiler) for compiler in ["cc", "c++", "gcc", "clang", "rustc", "cargo"])
+
+
+def test_the_service_waits_for_the_administrator():
+    assert (service("ActiveState"), service("UnitFileState")) == ("inactive", "disabled")
+
+
+def test_the_service_keeps_messages_through_a_crash_an_upgrade_and_removal():
+    shell(f"systemctl enable --now dwell && {WAIT_READY}")
+    shell("dwell queue declare kept && dwell publish kept --body hello --delay 1d --message-id a")
+    crashed = service("MainPID")
+    assert Path("/proc", crashed).owner() == "dwell"
+
+    os.kill(int(crashed), signal.SIGKILL)
+    shell(WAIT_READY)
+    restarted = service("MainPID")
+    assert restarted != crashed
+
+    shell("dpkg --install /packages/dwell_*.deb")
+    assert service("MainPID") == restarted
+
+    shell("dpkg --purge dwell && dpkg --install /packages/dwell_*.deb")
+    assert service("ActiveState") == "inactive"
+    shell(f"systemctl start dwell && {WAIT_READY}")
+    assert "hello" in shell("dwell get kept --message-id a")
+    shell("systemctl stop dwell")
+    assert service("Result") == "success"
+
+
+def test_manual_pages_and_completion_work():
+    assert "--delay" in shell("man dwell-publish")
+    completion = ". /usr/share/bash-completion/completions/dwell && complete -p dwell"
+    assert "dwell" in shell(completion)
+
+
+def test_the_tutorial(tmp_path):
+    tutorial = Path("getting-started.md").read_text()
+    with subprocess.Popen(["dwell", "dev"], cwd=tmp_path, stdout=subprocess.PIPE, text=True) as cluster:
+
+        def printed(pattern):
+            return next(found[0] for line in cluster.stdout if (found := re.search(pattern, line)))
+
+        try:
+            export = printed("export DWELL_SERVER=.*")
+            assert export in tutorial
+            for section in tutorial.split("\n## "):
+                if section.startswith("Crash the leader"):
+                    shell(printed(r"kill -9 \d+"))
+                follow(section, export)
+        finally:
+            cluster.terminate()
+
+
+def follow(section, export):
+    """Runs a section's `console` and `python` blocks, and its `curl` command."""
+    for language, code in re.findall(r"```(\w+)\n(.*?)```", section, flags=re.S):
+        if language == "console":
+            for command, expected in re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", code, flags=re.M):
+                actual = shell(f"{export}; {command}")
+                flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
+                assert doctest.OutputChecker().check_output(expected, actual, flags), f"{command}: {actual}"
+        elif language == "python":
+            assert "Cleo" in shell(f"{export}; /venv/bin/python", input=code)
+        elif code.startswith("curl"):
+            assert "call Ben" in shell(code)
