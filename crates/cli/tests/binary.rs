@@ -17,6 +17,7 @@ fn every_command_has_a_manual_page() {
     assert!(Command::new(env!("CARGO_BIN_EXE_dwell")).arg("man").arg(directory.path()).status().unwrap().success());
     let page = |name: &str| std::fs::read_to_string(directory.path().join(name));
     assert!(page("dwell.1").unwrap().contains("DWELL_SERVER"));
-    assert!(page("dwell-queue-declare.1").unwrap().contains(".SH EXAMPLES"));
+    assert!(page("dwell-queue-declare.1").unwrap().contains(".SH EXAMPLES\n.nf\n"));
+    assert!(page("dwell-publish.1").unwrap().contains("dwell publish [OPTIONS]"));
     assert!(page("dwell-help.1").is_err());
 }

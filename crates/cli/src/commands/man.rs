@@ -24,12 +24,15 @@ pub fn run(arguments: &ManArguments, command_line: &Command) -> anyhow::Result<(
 }
 
 fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
-    let command = command.clone().mut_subcommands(|it| if it.get_name() == "help" { it.hide(true) } else { it });
+    let mut command = command.clone().mut_subcommands(|it| if it.get_name() == "help" { it.hide(true) } else { it });
     let man = Man::new(command.clone()).source(concat!("Dwell ", env!("CARGO_PKG_VERSION"))).manual("Dwell Manual");
     let mut page = Vec::new();
     man.render_title(&mut page)?;
     man.render_name_section(&mut page)?;
-    man.render_synopsis_section(&mut page)?;
+    // clap_mangen's synopsis omits the values of options, so that they look like flags.
+    let usage = command.render_usage().to_string();
+    let usage = usage.trim_start_matches("Usage:").lines().map(str::trim);
+    preformatted(Roff::new().control("SH", ["SYNOPSIS"]), usage).to_writer(&mut page)?;
     man.render_description_section(&mut page)?;
     man.render_options_section(&mut page)?;
     if command.has_subcommands() {
@@ -45,12 +48,28 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
 /// Converts the text that follows the options in `--help`. clap_mangen would fill it into one section.
 fn note_sections(notes: &str) -> Roff {
     let mut roff = Roff::new();
-    for line in notes.lines() {
-        match line.strip_suffix(':') {
-            Some(heading) if !line.starts_with(' ') => roff.control("SH", [heading.to_uppercase().as_str()]),
-            _ if line.is_empty() => roff.control("PP", []),
-            _ => roff.text([roman(line.strip_prefix("  ").unwrap_or(line))]).control("br", []),
+    for paragraph in notes.split("\n\n") {
+        let mut lines = paragraph.lines().peekable();
+        match lines.next_if(|line| !line.starts_with(' ') && line.ends_with(':')) {
+            Some(heading) => roff.control("SH", [heading.trim_end_matches(':').to_uppercase().as_str()]),
+            None => roff.control("PP", []),
         };
+        if lines.peek().is_some_and(|line| line.starts_with(' ')) {
+            preformatted(&mut roff, lines.map(|line| line.strip_prefix("  ").unwrap_or(line)));
+        } else {
+            for line in lines {
+                roff.text([roman(line)]);
+            }
+        }
     }
     roff
+}
+
+/// Appends lines that must not be wrapped or hyphenated, because readers copy them.
+fn preformatted<'roff, 'text>(roff: &'roff mut Roff, lines: impl Iterator<Item = &'text str>) -> &'roff mut Roff {
+    roff.control("nf", []);
+    for line in lines {
+        roff.text([roman(line)]);
+    }
+    roff.control("fi", [])
 }
