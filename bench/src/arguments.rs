@@ -185,13 +185,8 @@ impl Paths {
 pub fn dwell(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     match named {
         Some(path) => existing(path),
-        None => existing(&beside("dwell")?),
+        None => existing(&std::env::current_exe()?.with_file_name("dwell")),
     }
-}
-
-/// Returns the path of the program `name` in this executable's directory.
-pub fn beside(name: &str) -> anyhow::Result<PathBuf> {
-    Ok(std::env::current_exe()?.with_file_name(name))
 }
 
 /// Returns the absolute path of the binary. A relative path would break for servers that run in a different working

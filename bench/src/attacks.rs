@@ -29,6 +29,9 @@ const ATTACK_DURATION: Duration = Duration::from_secs(8);
 /// Arguments for the `attacks` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct AttackArguments {
+    /// Path to the `dwell` binary [default: next to this program]
+    #[arg(long, env = "DWELL_BINARY")]
+    pub dwell: Option<PathBuf>,
     /// Attacks to run [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Kind>,
@@ -40,24 +43,26 @@ pub struct AttackArguments {
     times: usize,
 }
 
-/// Runs the attacks, and prints a table row for each attack and build.
+/// Runs the attacks, and prints a table row for each attack and build. Fails afterwards if any attack could not be
+/// measured or stopped a node.
 pub async fn run(arguments: &AttackArguments, dwell: &Path) -> anyhow::Result<()> {
-    println!(
-        "| attack | build | confirm p99 before | p99 during | max | failed | new client served | memory | nodes up |"
-    );
-    println!("|---|---|---|---|---|---|---|---|---|");
+    println!("| attack | build | confirm p99 before | p99 during | max | failed | new client served | memory |");
+    println!("|---|---|---|---|---|---|---|---|");
     let kinds = if arguments.only.is_empty() { Kind::value_variants() } else { &arguments.only };
     let builds = arguments.before.iter().map(|before| ("before", before.as_path())).chain([("now", dwell)]);
     // Run the well-behaved publisher on its own runtime, so that the attacker's tasks do not add to its latency.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let mut failures = 0;
     for kind in kinds {
         for (label, binary) in builds.clone() {
             let line = attack(*kind, binary, arguments.times, runtime.handle()).await;
+            failures += usize::from(line.is_err());
             let line = line.unwrap_or_else(|error| format!("failed: {error:#}"));
             println!("| {kind} x{} | {label} | {line} |", arguments.times);
         }
     }
     runtime.shutdown_background();
+    anyhow::ensure!(failures == 0, "{failures} of the attacks failed; the table has the reasons");
     Ok(())
 }
 
@@ -78,11 +83,12 @@ async fn attack(kind: Kind, binary: &Path, times: usize, runtime: &Handle) -> an
     drop(tasks);
     let Waits { p99, longest, failed, reason, all } = meanwhile;
     let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-    let running = fixture.cluster.nodes().iter().filter(|node| node.is_running()).count();
+    let stopped = fixture.cluster.nodes().iter().filter(|node| !node.is_running()).count();
+    anyhow::ensure!(stopped == 0, "the attack stopped {stopped} of the nodes");
     let memory = fixture.memory() >> 20;
     let receives = if matches!(received, Ok(Ok(_))) { "yes" } else { "no" };
     Ok(format!(
-        "{:.1?} | {p99:.1?} | {longest:.1?} | {failed} of {all}{reason} | {receives} | {memory} MiB | {running} of 3",
+        "{:.1?} | {p99:.1?} | {longest:.1?} | {failed} of {all}{reason} | {receives} | {memory} MiB",
         before.p99
     ))
 }

@@ -58,7 +58,7 @@ async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Run(arguments) => runner::run(&arguments).await,
         Command::Quick(arguments) => runner::quick(&arguments).await,
-        Command::Attacks(arguments) => attacks::run(&arguments, &arguments::beside("dwell")?).await,
+        Command::Attacks(arguments) => attacks::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await,
         Command::Namespaces(arguments) => {
             namespaces::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await
         }
