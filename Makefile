@@ -49,7 +49,7 @@ dist-binary: setup setup-dist-binary ## build target/dist/bin/dwell, with LTO an
 	cd $(TARGET)/dist/bin && objcopy --strip-all --add-gnu-debuglink=dwell.debug ../dwell dwell
 
 dist: export PATH := $(TOOLS_DIR)/node/bin:$(PATH)
-dist: dist-binary setup-dist ## build the archive, Debian package, image, chart, wheels, npm package and SBOM in target/packages
+dist: dist-binary setup-dist ## build the archive, Debian package, image, chart, wheels, npm package and SBOM in target/packages: SKIP=image
 	SUDO=$(SUDO) deploy/packages/build $(TARGET)/dist/bin $(TARGET)/packages
 
 INSTALL = $(shell mkdir -p $(PREFIX)/bin 2>/dev/null && [ -w $(PREFIX)/bin ] || echo $(SUDO)) install -D

@@ -31,11 +31,14 @@ def test_the_archive_unpacks_into_a_prefix(tmp_path):
     shell(f"tar --extract --strip-components=1 --directory {tmp_path} --file /packages/dwell-*-$(uname -m).tar.gz")
     assert shell(f"{tmp_path}/bin/dwell --version").startswith("dwell ")
     assert "--delay" in shell(f"MANPATH={tmp_path}/share/man man dwell-publish")
-    assert "rocksdb/LICENSE.Apache" in (tmp_path / "share/doc/dwell/THIRD-PARTY-LICENSES").read_text()
+    licenses = (tmp_path / "share/doc/dwell/THIRD-PARTY-LICENSES").read_text()
+    assert "rocksdb/LICENSE.Apache" in licenses and "preact" in licenses
 
 
 def test_the_sbom_lists_the_crates_in_the_binary():
     [sbom] = Path("/packages").glob("*.cdx.json")
-    crates = {component["name"] for component in json.loads(sbom.read_text())["components"]}
+    components = json.loads(sbom.read_text())["components"]
+    assert len({component["purl"] for component in components}) == len(components)
+    crates = {component["name"] for component in components}
     assert {"librocksdb-sys", "openraft", "rustls"} <= crates
     assert not {"proptest", "turmoil"} & crates

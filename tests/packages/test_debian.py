@@ -51,10 +51,21 @@ def test_the_service_keeps_messages_through_a_crash_an_upgrade_and_removal():
     assert service("Result") == "success"
 
 
+def test_a_backup_can_be_restored_before_the_first_start():
+    shell(f"systemctl start dwell && {WAIT_READY}")
+    shell("dwell queue declare restored && dwell publish restored --body hello --delay 1d --message-id a")
+    shell("dwell backup create --to /srv/backup && chown --recursive dwell /srv/backup")
+    shell("dpkg --purge dwell && rm --recursive /var/lib/dwell && dpkg --install /packages/dwell_*.deb")
+
+    shell("dwell backup restore /srv/backup --config /etc/dwell/dwell.toml", user="dwell")
+    shell(f"systemctl start dwell && {WAIT_READY}")
+    assert "hello" in shell("dwell get restored --message-id a")
+
+
 def test_manual_pages_and_completion_work():
     assert "--delay" in shell("man dwell-publish")
-    completion = ". /usr/share/bash-completion/completions/dwell && complete -p dwell"
-    assert "dwell" in shell(completion)
+    script = ". /usr/share/bash-completion/completions/dwell; COMP_WORDS=(dwell publ) COMP_CWORD=1 COMP_TYPE=9"
+    assert shell(f"{script}; _clap_complete_dwell dwell publ; echo $COMPREPLY") == "publish\n"
 
 
 def test_the_tutorial(tmp_path):
