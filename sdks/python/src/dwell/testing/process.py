@@ -83,7 +83,9 @@ def _binary() -> str:
         return found
     if named:
         raise DwellError(f"DWELL_BINARY must name the `dwell` binary, but {named!r} is not an executable file")
-    raise DwellError("cannot find the `dwell` binary; install the dwell-server wheel, add it to the PATH, or set DWELL_BINARY")
+    raise DwellError(
+        "cannot find the `dwell` binary; install the dwell-server wheel, add it to the PATH, or set DWELL_BINARY"
+    )
 
 
 def _stop(server: subprocess.Popen[str]) -> None:
