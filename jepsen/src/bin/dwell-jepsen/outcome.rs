@@ -21,8 +21,10 @@ pub struct RunOutcome {
     pub report: Report,
     pub faults: Outcome,
     pub scenarios: ScenarioResults,
-    /// Requested faults that were not injected, each with the reason.
+    /// Requested faults that the host or the server binary does not support, each with the reason.
     pub not_run: Vec<(Fault, String)>,
+    /// Planned faults that had not started when the time limit was reached.
+    pub remaining: Vec<Fault>,
     /// Descriptions of the recovery checks that were still failing at the end of the run.
     pub not_back: Vec<String>,
     /// Whether all queues became empty at the end.
@@ -52,6 +54,7 @@ impl RunOutcome {
         for (fault, reason) in &self.not_run {
             lines.push(format!("NOT RUN: {}: {reason}", fault.name()));
         }
+        lines.extend(self.remaining.iter().map(|fault| format!("OUT OF TIME: {} was not injected", fault.name())));
         lines.extend(self.scenarios.skipped.iter().map(|(scenario, reason)| format!("NOT RUN: {scenario}: {reason}")));
         for (fault, _) in self.faults.injected.iter().filter(|(_, seen)| !seen) {
             lines.push(format!("NOT SEEN: {} was injected but had no observable effect", fault.name()));

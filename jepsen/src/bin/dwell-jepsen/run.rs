@@ -202,7 +202,7 @@ impl Act {
     ) -> anyhow::Result<RunOutcome> {
         let PlannedRun { name, seed, time_limit, directory, .. } = planned;
         let (seed, time_limit) = (*seed, *time_limit);
-        let Act { selection, mut not_run, plan } = self;
+        let Act { selection, not_run, plan } = self;
         let workload =
             Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterGateways(cluster.clone())));
         let mut neighbours = None;
@@ -243,11 +243,8 @@ impl Act {
             report.unchecked.append(&mut not_compared);
             write_all(directory, &history, &report).map(|()| report)
         })?;
-        if let Selection::Alone(planned) = &selection {
-            let injected: Vec<Fault> = outcome.injected.iter().map(|(fault, _)| *fault).collect();
-            let omitted = planned.iter().filter(|fault| !injected.contains(fault));
-            not_run.extend(omitted.map(|fault| (*fault, "the time limit was reached".to_owned())));
-        }
+        let mut remaining = if let Selection::Alone(planned) = selection { planned } else { Vec::new() };
+        remaining.retain(|fault| outcome.injected.iter().all(|(injected, _)| injected != fault));
         let gone = last.gone.iter().map(|node| format!("node {node} did not recover: {}", cluster.exit_message(*node)));
         let outcome = RunOutcome {
             name: name.clone(),
@@ -256,6 +253,7 @@ impl Act {
             faults: outcome,
             scenarios,
             not_run,
+            remaining,
             not_back: last.missing.into_iter().chain(gone).collect(),
             emptied,
             exits: cluster.exits(),

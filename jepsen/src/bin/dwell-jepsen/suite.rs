@@ -1,5 +1,6 @@
 //! The `suite` subcommand, which tests each fault on its own and then several at a time.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use dwell_jepsen::harness::{Fault, Pace, Sandbox, Selection};
@@ -68,7 +69,8 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
         let all_in_namespace = arguments.namespaces || round % 2 == 1;
         let usual = round_of_runs(arguments.short, all_in_namespace).into_iter().map(|run| (run, all_in_namespace));
         let besides = namespace_runs(arguments.short).map(|run| (run, true));
-        for ((name, selection, time_limit), in_namespace) in usual.chain(besides) {
+        let mut runs: VecDeque<_> = usual.chain(besides).collect();
+        while let Some(((name, selection, time_limit), in_namespace)) = runs.pop_front() {
             if arguments.only.as_ref().is_some_and(|only| *only != name) {
                 continue;
             }
@@ -83,6 +85,15 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             let planned = PlannedRun { name, selection, scenarios, pace, in_namespace, seed, time_limit, directory };
             let outcome = once(&arguments.common, &planned, sandbox).await?;
             print!("{}", outcome.text());
+            // On a slow machine, the last faults of a group would otherwise never be tested.
+            if !outcome.remaining.is_empty() {
+                anyhow::ensure!(
+                    !outcome.faults.injected.is_empty(),
+                    "run {} injected no fault in {time_limit:?}; use a less loaded machine",
+                    planned.name
+                );
+                runs.push_front((in_turn(planned.name, &outcome.remaining, arguments.short), in_namespace));
+            }
             outcomes.push(outcome);
         }
         if start.elapsed() + MIXED + OVERHEAD > budget {
