@@ -30,6 +30,11 @@ const LONG_STOP_US: i64 = 3_600_000_000;
 /// the leader takes to correct a small clock error.
 const LEADER_SAMPLE_AGE_US: i64 = 1_000_000;
 
+/// The largest margin of error with which a peer's sample initializes cluster time immediately, in microseconds.
+const PRECISE_US: i64 = 10_000;
+/// How long a starting node waits for a precise sample, in microseconds. A follower polls twice in this time.
+const PRECISE_WAIT_US: i64 = 1_000_000;
+
 const _: () = assert!(FOLLOWED_US < TOLERANCE_US);
 
 /// The voters and the leader of the system group.
@@ -92,6 +97,8 @@ pub(super) struct State {
     pub agreed_offset_us: Option<i64>,
     /// The monotonic time since which the nodes' clocks have agreed without interruption.
     agreed_since_us: Option<i64>,
+    /// The monotonic time at which this node first declined an imprecise sample of cluster time.
+    declined_at_us: Option<i64>,
     /// Whether a majority of the voters has responded recently, even if their clocks disagree.
     reaches_majority: bool,
     logged: Logged,
@@ -167,7 +174,11 @@ impl State {
     /// advances cluster time on its own. The node still needs to timestamp log entries for the namespaces that it
     /// leads.
     pub fn update_time(&mut self, now_us: i64, now: &GroupView) {
-        let reported = now.leader.and_then(|leader| self.reported.get(&leader));
+        let reported = now.leader.and_then(|leader| self.reported.get(&leader)).copied();
+        let source = if now.leads { self.best_report(now_us) } else { reported };
+        if self.model.is_none() && source.is_some_and(|source| self.declines(now_us, &source.sample)) {
+            return;
+        }
         let is_led = reported.is_some_and(|reported| now_us - reported.sample.at_us < LEADER_SAMPLE_AGE_US);
         if now.leads || self.model.is_some() && !is_led {
             self.adopt_time(now_us);
@@ -182,15 +193,29 @@ impl State {
         }
     }
 
+    /// Returns whether a starting node should wait for a better sample instead of initializing cluster time.
+    ///
+    /// A slow response leaves the time uncertain by one round trip. If the node adopted it and then became the leader,
+    /// the whole cluster would inherit the error, and could correct it only by slewing.
+    fn declines(&mut self, now_us: i64, sample: &Sample) -> bool {
+        sample.uncertainty_us(now_us) > PRECISE_US
+            && now_us - *self.declined_at_us.get_or_insert(now_us) < PRECISE_WAIT_US
+    }
+
+    /// Returns the most precise cluster time that a peer has reported, preferring confirmed times to provisional ones.
+    fn best_report(&self, now_us: i64) -> Option<PeerTime> {
+        self.reported
+            .values()
+            .filter(|reported| reported.sample.is_current(now_us) && self.is_current_epoch(reported))
+            .min_by_key(|reported| (reported.is_provisional, reported.sample.uncertainty_us(now_us)))
+            .copied()
+    }
+
     /// Initializes cluster time from a peer's report. If no peer has reported, uses the time shown by a majority of the
     /// nodes' clocks. A provisional cluster time is replaced as soon as a peer reports a confirmed one.
     pub fn adopt_time(&mut self, now_us: i64) {
         // Prefer a peer's cluster time, so that time continues from where the previous leader left off.
-        let reported = self
-            .reported
-            .values()
-            .filter(|reported| reported.sample.is_current(now_us) && self.is_current_epoch(reported));
-        let reported = reported.max_by_key(|reported| (!reported.is_provisional, reported.sample.at_us)).copied();
+        let reported = self.best_report(now_us);
         let knows_better = self.is_provisional && reported.is_some_and(|reported| !reported.is_provisional);
         if self.model.is_some() && !knows_better {
             return;

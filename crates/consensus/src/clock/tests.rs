@@ -379,6 +379,65 @@ fn a_leader_with_a_wrong_clock_does_not_start_from_imprecise_samples() {
     assert!(cluster.error().abs() < 5 * MS, "{}", cluster.error());
 }
 
+/// Makes `node` poll `peer`. The request takes `outbound` to arrive, and the response takes `inbound`.
+fn poll(cluster: &mut Cluster, node: NodeId, peer: NodeId, (outbound, inbound): (i64, i64)) {
+    let asked_us = cluster.nodes[&node].monotonic_us();
+    cluster.pass(outbound);
+    let reading = cluster.nodes[&peer].reading();
+    cluster.pass(inbound);
+    cluster.nodes[&node].record(peer, Some(reading), asked_us, cluster.nodes[&node].monotonic_us());
+    cluster.conclude_in(node, Round::InFlight);
+}
+
+#[test]
+fn slow_first_responses_do_not_offset_the_time_of_a_restarted_node() {
+    for (count, leader) in [(3, 1), (3, 2), (5, 1), (5, 2)] {
+        for wall_error in [0, -200 * MS, 200 * MS, DAY] {
+            for latency in [(0, 150 * MS), (150 * MS, 0)] {
+                let mut cluster = Cluster::started(count);
+                cluster.sources[&2].set_wall(wall_error);
+                cluster.restart(2, BEGIN);
+                cluster.leader = leader;
+                poll(&mut cluster, 2, 1, latency);
+                poll(&mut cluster, 2, 3, latency);
+                poll(&mut cluster, 2, 1, (MS, MS));
+                let error = error_of(&cluster, 2);
+                assert!(error.abs() < 5 * MS, "{count} nodes, leader {leader}, {wall_error}, {latency:?}: {error}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_starts_from_the_most_precise_sample() {
+    let mut cluster = Cluster::started(5);
+    cluster.sources[&2].set_wall(DAY);
+    cluster.restart(2, BEGIN);
+    poll(&mut cluster, 2, 3, (MS, MS));
+    poll(&mut cluster, 2, 4, (0, 150 * MS));
+    cluster.lead(2);
+    assert!(cluster.error().abs() < 5 * MS, "{}", cluster.error());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_on_a_slow_network_starts_after_a_bounded_wait() {
+    for (wall_error, expected) in [(0, 0), (DAY, -150 * MS)] {
+        for needs_a_timestamp in [false, true] {
+            let mut cluster = Cluster::started(3);
+            cluster.sources[&2].set_wall(wall_error);
+            cluster.restart(2, BEGIN);
+            poll(&mut cluster, 2, 1, (0, 150 * MS));
+            if needs_a_timestamp {
+                cluster.nodes[&2].stamp().await.unwrap();
+            } else {
+                cluster.pass(SECOND);
+                poll(&mut cluster, 2, 1, (0, 150 * MS));
+            }
+            assert_eq!(error_of(&cluster, 2), expected, "{wall_error}, {needs_a_timestamp}");
+        }
+    }
+}
+
 /// Returns a cluster that has restarted after an eight-hour power outage, during which all clocks stopped.
 fn after_a_power_cut(count: u64) -> Cluster {
     let mut cluster = Cluster::started(count);
