@@ -62,6 +62,13 @@ def test_a_backup_can_be_restored_before_the_first_start():
     assert "hello" in shell("dwell get restored --message-id a")
 
 
+def test_root_cannot_restore_or_salvage_the_data_directory_of_the_service():
+    shell(f"systemctl start dwell && {WAIT_READY} && systemctl stop dwell")
+    for command in ["backup restore /srv/backup", "cluster salvage"]:
+        assert "sudo --user" in shell(f"! dwell {command} --config /etc/dwell/dwell.toml 2>&1")
+    assert shell("find /var/lib/dwell -user root") == ""
+
+
 def test_manual_pages_and_completion_work():
     assert "--delay" in shell("man dwell-publish")
     script = ". /usr/share/bash-completion/completions/dwell; COMP_WORDS=(dwell publ) COMP_CWORD=1 COMP_TYPE=9"

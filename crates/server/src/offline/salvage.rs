@@ -48,12 +48,14 @@ pub struct SurvivingNamespace {
 /// node can still rejoin its cluster afterward.
 ///
 /// # Errors
-/// Fails if the node is running, has no data, is not a member of its cluster, or has corrupt files.
+/// Fails if the node is running, has no data, is not a member of its cluster, or has corrupt files. Also fails if
+/// this process runs as root and another user owns the data directory.
 pub async fn inspect(config: &Config) -> Result<Survivor, ServerError> {
     let (node_id, directory) = (config.node_id, DataDirectory::new(&config.data_dir));
     if !directory.log().exists() {
         return Err(SalvageError::Empty.into());
     }
+    directory.check_owner().map_err(StoresError::from)?;
     let options = StoresOptions { logs: None, state_compacts: true, has_peers: false };
     let stores = Stores::open(config, options, &Registry::new())?;
     // Do not check the cluster ID, because an earlier, interrupted salvage attempt may already have changed it.

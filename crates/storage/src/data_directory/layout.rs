@@ -1,5 +1,6 @@
 //! The layout of a data directory, including its small metadata files.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -24,6 +25,7 @@ const QUARANTINE_PREFIX: &str = "damaged-";
 const LOG: &str = "log";
 pub(super) const GROUPS: &str = "groups";
 const VOTES: &str = "votes";
+const ROOT_UID: u32 = 0;
 
 /// The directory that holds a node's persistent data.
 #[derive(Debug, Clone)]
@@ -116,6 +118,13 @@ impl DataDirectory {
         lock().at(&self.root)
     }
 
+    /// Fails if this process runs as root and another user owns the directory, or the nearest ancestor that exists. A
+    /// server that runs as that user could not open the files that this process creates.
+    pub fn check_owner(&self) -> Result<(), FileError> {
+        let Some(metadata) = self.root.ancestors().find_map(|path| fs::metadata(path).ok()) else { return Ok(()) };
+        check_user(rustix::process::geteuid().as_raw(), metadata.uid()).at(&self.root)
+    }
+
     /// Returns whether the log directory exists and is not empty.
     pub fn has_log(&self) -> Result<bool, FileError> {
         Ok(!file_names(&self.log()).at(&self.log())?.is_empty())
@@ -193,6 +202,17 @@ impl DataDirectory {
     }
 }
 
+fn check_user(uid: u32, owner_uid: u32) -> io::Result<()> {
+    if uid != ROOT_UID || owner_uid == ROOT_UID {
+        return Ok(());
+    }
+    let message = format!(
+        "this location belongs to user {owner_uid}, who cannot open files that root creates; run this command \
+         with `sudo --user '#{owner_uid}'`, or make root the owner of the data directory if the server runs as root"
+    );
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,6 +259,16 @@ mod tests {
         });
         assert_eq!(targets.map(|target| fs::read_to_string(target.join("log/file")).unwrap()), ["first", "second"]);
         assert_eq!((directory.has_log().unwrap(), directory.corruption().unwrap()), (false, None));
+    }
+
+    #[test]
+    fn root_cannot_use_the_directory_of_another_user() {
+        let refused = check_user(0, 999).unwrap_err().to_string();
+        assert!(refused.contains("sudo --user '#999'"), "{refused}");
+        // Root owns a Kubernetes volume, and the server writes to it through its group.
+        for (uid, owner_uid) in [(0, 0), (999, 999), (65532, 0)] {
+            check_user(uid, owner_uid).unwrap();
+        }
     }
 
     #[test]

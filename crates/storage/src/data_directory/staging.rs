@@ -38,8 +38,9 @@ pub struct StagedStores {
 
 impl DataDirectory {
     /// Creates the staging directory for a restore. If the data directory exists, it must be empty except for files
-    /// left by an earlier attempt.
+    /// left by an earlier attempt, and pass [`DataDirectory::check_owner`].
     pub fn stage(&self) -> Result<StagedStores, StageError> {
+        self.check_owner()?;
         let names = file_names(&self.root).at(&self.root)?;
         if let Some(found) = names.into_iter().find(|name| ![RESTORING, LOCK, LOST_AND_FOUND].contains(&name.as_str()))
         {
