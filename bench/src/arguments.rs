@@ -24,6 +24,9 @@ pub struct Arguments {
     /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
+    /// Path to the `dwell` binary [default: next to this program]
+    #[arg(long, global = true, env = "DWELL_BINARY")]
+    pub dwell: Option<PathBuf>,
 }
 
 /// The subcommands of `dwell-bench`.
@@ -51,12 +54,9 @@ pub enum Command {
     Load,
 }
 
-/// The paths of the broker programs and the output directory.
+/// The paths of the other brokers and the output directory.
 #[derive(Debug, Clone, Args)]
 pub struct Paths {
-    /// Path to the `dwell` binary [default: next to this program]
-    #[arg(long, env = "DWELL_BINARY")]
-    pub dwell: Option<PathBuf>,
     /// Directory that contains RabbitMQ's scripts
     #[arg(long, default_value = "/usr/lib/rabbitmq/bin")]
     pub rabbitmq: PathBuf,
@@ -76,7 +76,7 @@ pub struct Paths {
 pub struct RunArguments {
     /// Program and output paths
     #[command(flatten)]
-    pub places: Paths,
+    pub paths: Paths,
     /// Systems to benchmark
     #[arg(long, value_delimiter = ',', default_value = "dwell,rabbitmq,nats")]
     pub systems: Vec<Kind>,
@@ -130,7 +130,7 @@ pub struct RunArguments {
 pub struct QuickArguments {
     /// Program and output paths
     #[command(flatten)]
-    pub places: Paths,
+    pub paths: Paths,
 }
 
 /// The arguments for the `report` subcommand.
@@ -143,14 +143,14 @@ pub struct ReportArguments {
 
 impl RunArguments {
     /// Returns the systems to benchmark, including the `--before` build.
-    pub fn contestants(&self) -> anyhow::Result<Vec<Contestant>> {
+    pub fn contestants(&self, dwell: &Path) -> anyhow::Result<Vec<Contestant>> {
         let nodes = self.nodes;
         anyhow::ensure!(nodes == NODES || self.systems == [Kind::Dwell], "`--nodes {nodes}` needs `--systems dwell`");
-        let mut contestants = self.places.contestants(&self.systems, nodes)?;
+        let mut contestants = self.paths.contestants(dwell, &self.systems, nodes);
         if let Some(before) = &self.before {
             for (label, kind) in [("before", Kind::Dwell), ("before-amqp", Kind::DwellAmqp)] {
                 if self.systems.contains(&kind) {
-                    let programs = Programs { dwell: existing(before)?, ..self.places.programs()? };
+                    let programs = self.paths.programs(&existing(before)?);
                     contestants.push(Contestant { label: label.to_owned(), kind, programs, nodes });
                 }
             }
@@ -161,13 +161,13 @@ impl RunArguments {
 
 impl Paths {
     /// Returns the paths of the broker programs.
-    pub fn programs(&self) -> anyhow::Result<Programs> {
-        Ok(Programs { dwell: dwell(self.dwell.as_deref())?, rabbitmq: self.rabbitmq.clone(), nats: self.nats.clone() })
+    fn programs(&self, dwell: &Path) -> Programs {
+        Programs { dwell: dwell.to_owned(), rabbitmq: self.rabbitmq.clone(), nats: self.nats.clone() }
     }
 
     /// Returns the systems to benchmark for `kinds`. If `kinds` includes NATS, the `--nats-synced` server is added too.
-    pub fn contestants(&self, kinds: &[Kind], nodes: usize) -> anyhow::Result<Vec<Contestant>> {
-        let programs = self.programs()?;
+    pub fn contestants(&self, dwell: &Path, kinds: &[Kind], nodes: usize) -> Vec<Contestant> {
+        let programs = self.programs(dwell);
         let mut contestants = Vec::new();
         for kind in kinds {
             let label = kind.name().to_owned();
@@ -177,7 +177,7 @@ impl Paths {
                 contestants.push(Contestant { label: "nats-synced".to_owned(), kind: *kind, programs, nodes });
             }
         }
-        Ok(contestants)
+        contestants
     }
 }
 

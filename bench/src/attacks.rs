@@ -29,9 +29,6 @@ const ATTACK_DURATION: Duration = Duration::from_secs(8);
 /// Arguments for the `attacks` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct AttackArguments {
-    /// Path to the `dwell` binary [default: next to this program]
-    #[arg(long, env = "DWELL_BINARY")]
-    pub dwell: Option<PathBuf>,
     /// Attacks to run [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Kind>,

@@ -5,7 +5,7 @@ mod backlog;
 mod latency;
 mod throughput;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
@@ -15,9 +15,6 @@ use crate::workloads::parse_count;
 /// Arguments for the `console` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct ConsoleArguments {
-    /// Path to the `dwell` binary [default: next to this program]
-    #[arg(long, env = "DWELL_BINARY")]
-    pub dwell: Option<PathBuf>,
     /// Benchmarks to run [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Part>,

@@ -17,6 +17,7 @@ mod instructions;
 mod arguments;
 mod runner;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser as _;
@@ -32,10 +33,11 @@ fn main() -> ExitCode {
     // Silence lapin, which would log an error for each of thousands of connections when a server stops.
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
-    let outcome = match Arguments::parse().command {
+    let Arguments { command, dwell } = Arguments::parse();
+    let outcome = match command {
         // Do not start the Tokio runtime here, because its threads would add to the instruction count.
         Command::Instructed(arguments) => instructions::instructed(&arguments),
-        command => run_until_stopped(command),
+        command => run_until_stopped(command, dwell.as_deref()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -47,22 +49,22 @@ fn main() -> ExitCode {
 }
 
 #[tokio::main]
-async fn run_until_stopped(command: Command) -> anyhow::Result<()> {
+async fn run_until_stopped(command: Command, dwell: Option<&Path>) -> anyhow::Result<()> {
     tokio::select! {
-        outcome = run(command) => outcome,
+        outcome = run(command, dwell) => outcome,
         stopped = stopped() => stopped,
     }
 }
 
-async fn run(command: Command) -> anyhow::Result<()> {
+async fn run(command: Command, dwell: Option<&Path>) -> anyhow::Result<()> {
+    // Only the subcommands that start a server require the binary to exist.
+    let dwell = || arguments::dwell(dwell);
     match command {
-        Command::Run(arguments) => runner::run(&arguments).await,
-        Command::Quick(arguments) => runner::quick(&arguments).await,
-        Command::Attacks(arguments) => attacks::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await,
-        Command::Namespaces(arguments) => {
-            namespaces::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await
-        }
-        Command::Console(arguments) => console::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await,
+        Command::Run(arguments) => runner::run(&arguments, &dwell()?).await,
+        Command::Quick(arguments) => runner::quick(&arguments, &dwell()?).await,
+        Command::Attacks(arguments) => attacks::run(&arguments, &dwell()?).await,
+        Command::Namespaces(arguments) => namespaces::run(&arguments, &dwell()?).await,
+        Command::Console(arguments) => console::run(&arguments, &dwell()?).await,
         Command::Report(arguments) => report::write(&arguments.output),
         Command::Instructions(arguments) => instructions::run(&arguments).await,
         Command::Instructed(arguments) => instructions::instructed(&arguments),

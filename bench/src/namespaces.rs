@@ -8,7 +8,7 @@ pub mod fixture;
 pub mod table;
 mod throughput;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
@@ -19,9 +19,6 @@ use crate::workloads::parse_count;
 /// Arguments for the `namespaces` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct NamespaceArguments {
-    /// Path to the `dwell` binary [default: next to this program]
-    #[arg(long, env = "DWELL_BINARY")]
-    pub dwell: Option<PathBuf>,
     /// Benchmarks to run [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Part>,

@@ -1,6 +1,6 @@
 //! Runs workloads in turn and records their results.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tempfile::TempDir;
@@ -21,8 +21,8 @@ const QUICK_MESSAGES: u64 = 200_000;
 const QUICK_FAULTS: usize = 3;
 
 /// Runs `dwell-bench run`.
-pub async fn run(arguments: &RunArguments) -> anyhow::Result<()> {
-    let contestants = arguments.contestants()?;
+pub async fn run(arguments: &RunArguments, dwell: &Path) -> anyhow::Result<()> {
+    let contestants = arguments.contestants(dwell)?;
     let mut workloads = Vec::new();
     for group in &arguments.workloads {
         workloads.extend(group_workloads(*group, arguments));
@@ -31,14 +31,14 @@ pub async fn run(arguments: &RunArguments) -> anyhow::Result<()> {
         workloads.retain(|workload| arguments.only.iter().any(|text| workload.name().contains(text)));
     }
     anyhow::ensure!(!workloads.is_empty(), "no workload name matches `--only`");
-    let plan = Plan { contestants, workloads, rounds: arguments.rounds, output: arguments.places.output.clone() };
+    let plan = Plan { contestants, workloads, rounds: arguments.rounds, output: arguments.paths.output.clone() };
     plan.run().await
 }
 
 /// Runs `dwell-bench quick`.
-pub async fn quick(arguments: &QuickArguments) -> anyhow::Result<()> {
-    let contestants = arguments.places.contestants(&[Kind::Dwell], NODES)?;
-    let plan = Plan { contestants, workloads: quick_workloads(), rounds: 1, output: arguments.places.output.clone() };
+pub async fn quick(arguments: &QuickArguments, dwell: &Path) -> anyhow::Result<()> {
+    let contestants = arguments.paths.contestants(dwell, &[Kind::Dwell], NODES);
+    let plan = Plan { contestants, workloads: quick_workloads(), rounds: 1, output: arguments.paths.output.clone() };
     plan.run().await
 }
 
