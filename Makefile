@@ -98,7 +98,7 @@ test: check setup-faults test-build ## check, then test all crates, the SDKs, th
 	$(TEST) --no-fail-fast --doc -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS) --ignored $(PROVIDED)
-	$(MAKE) sdks http-test console-test amqp-suites SUITES="amqp kombu"
+	$(MAKE) sdks java-example http-test console-test amqp-suites SUITES="amqp kombu"
 
 test-deep: faults fuzz instructions deploy-check ## the slower tests: fault injection, fuzzing, instruction counts, deploy/
 
@@ -117,29 +117,39 @@ $(RELEASE_BINARY): | setup
 upgrade-test: $(or $(BEFORE),$(RELEASE_BINARY)) test-build ## rolling upgrade from the last release under load; BEFORE names its binary
 	DWELL_OLD_BINARY=$(abspath $<) $(E2E) upgrade:: --ignored --nocapture
 
-sdks: sdk-python sdk-go sdk-typescript java-example ## build, lint and test the SDKs against real servers; sdk-go etc. run one
+SDKS ?= python go typescript
+# The conformance scenarios mostly wait for timers and failovers, so the clients run them concurrently.
+sdks: $(SDKS:%=sdk-%) ## build, lint and test the SDKs against real servers: SDKS (python go typescript)
+	$(MAKE) --jobs --output-sync $(SDKS:%=conformance-%)
 
-sdk-python sdk-go sdk-typescript java-example: export DWELL_BINARY = $(TARGET)/debug/dwell
+sdks sdk-python sdk-go sdk-typescript java-example: export DWELL_BINARY = $(TARGET)/debug/dwell
 # tools/setup installs these toolchains only if the system's are missing or too old, so its copies take precedence.
-sdk-go sdk-typescript: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
+sdk-go sdk-typescript conformance-typescript: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
 # These two clients leave the following operations to their generated stubs.
-sdk-go sdk-typescript: export DWELL_CONFORMANCE_UNSUPPORTED = exchange.bind exchange.declare exchange.publish message.reply \
-	queue.browse queue.call queue.expire queue.get queue.recall_matching queue.redrive transaction
+conformance-go conformance-typescript: export DWELL_CONFORMANCE_UNSUPPORTED = exchange.bind exchange.declare exchange.publish \
+	message.reply queue.browse queue.call queue.expire queue.get queue.recall_matching queue.redrive transaction
 
 sdk-python: test-build setup-sdks
 	sdks/python/check $(TOOLS_DIR)/sdks/bin
 	sdks/celery/check $(TOOLS_DIR)/sdks/bin
-	DWELL_CONFORMANCE_PROGRAM="'$(TOOLS_DIR)/sdks/bin/python' '$(CURDIR)/sdks/python/tests/conformance.py'" $(E2E) conformance::
 
 sdk-go: test-build setup-sdk-go
 	GOTOOLCHAIN=auto sdks/go/check
-	DWELL_CONFORMANCE_PROGRAM="'$(CURDIR)/sdks/go/bin/conformance'" $(E2E) conformance::
 
 sdk-typescript: test-build setup-sdk-typescript
 	sdks/typescript/check
+
+# `sdks` runs these three after it has built the server and the clients.
+conformance-python:
+	DWELL_CONFORMANCE_PROGRAM="'$(TOOLS_DIR)/sdks/bin/python' '$(CURDIR)/sdks/python/tests/conformance.py'" $(E2E) conformance::
+
+conformance-go:
+	DWELL_CONFORMANCE_PROGRAM="'$(CURDIR)/sdks/go/bin/conformance'" $(E2E) conformance::
+
+conformance-typescript:
 	DWELL_CONFORMANCE_PROGRAM="node '$(CURDIR)/sdks/typescript/build/conformance.js'" $(E2E) conformance::
 
-java-example: test-build setup-java
+java-example: test-build setup-java ## test the Java example against a real server
 	examples/java/check
 
 http-test: export DWELL_BINARY = $(TARGET)/debug/dwell
