@@ -11,9 +11,10 @@ export class Inbox {
   /** The token of the newest delivery that the application has taken. */
   started = 0n;
   closed = false;
-  // Sets keep insertion order, and allow removing a revoked delivery or a cancelled caller in constant time.
-  readonly #leases = new Set<Lease>();
-  readonly #waiters = new Set<Waiter>();
+  // These are arrays, because a long-lived `Set` with constant turnover moves its short-lived entries into V8's old
+  // generation. Removal from the middle takes linear time, but is rare and bounded by the prefetch limit.
+  readonly #leases: Lease[] = [];
+  readonly #waiters: Waiter[] = [];
   #validUntil = 0;
   #error: Error | undefined;
 
@@ -21,7 +22,7 @@ export class Inbox {
 
   /** The number of waiting callers, minus the number of buffered deliveries. */
   get shortfall(): number {
-    return this.#waiters.size - this.#leases.size;
+    return this.#waiters.length - this.#leases.length;
   }
 
   /** Returns the next delivery, or undefined after `timeoutMs` or once the inbox is closed. */
@@ -32,7 +33,6 @@ export class Inbox {
       const finish = () => {
         clearTimeout(timer);
         unregister();
-        this.#waiters.delete(waiter);
         this.onChange();
       };
       const waiter: Waiter = {
@@ -45,9 +45,17 @@ export class Inbox {
           reject(error);
         },
       };
-      const timer = timeoutMs === undefined ? undefined : setTimeout(waiter.resolve, timeoutMs, undefined);
-      const unregister = onAbort(signal, () => waiter.reject(signal?.reason));
-      this.#waiters.add(waiter);
+      const withdraw = () => remove(this.#waiters, waiter);
+      const expire = () => {
+        withdraw();
+        waiter.resolve(undefined);
+      };
+      const timer = timeoutMs === undefined ? undefined : setTimeout(expire, timeoutMs);
+      const unregister = onAbort(signal, () => {
+        withdraw();
+        waiter.reject(signal?.reason);
+      });
+      this.#waiters.push(waiter);
       this.#dispatch();
       this.onChange();
     });
@@ -55,23 +63,21 @@ export class Inbox {
 
   /** Buffers a delivery. Waiting callers receive it at the next `validate`. */
   add(lease: Lease): void {
-    this.#leases.add(lease);
+    this.#leases.push(lease);
   }
 
   remove(lease: Lease): void {
-    this.#leases.delete(lease);
+    remove(this.#leases, lease);
   }
 
   /** Removes and returns the buffered deliveries, except for the oldest `keep`. */
   drain(keep = 0): Lease[] {
-    const drained = [...this.#leases].slice(keep);
-    for (const lease of drained) this.#leases.delete(lease);
-    return drained;
+    return this.#leases.splice(keep);
   }
 
   /** Removes and returns the deliveries that no caller is waiting for. */
   drainSurplus(): Lease[] {
-    return this.drain(this.#waiters.size);
+    return this.drain(this.#waiters.length);
   }
 
   /** Allows deliveries to be taken until the given `performance.now()` value, when the session may have expired. */
@@ -84,7 +90,7 @@ export class Inbox {
   close(error?: Error): void {
     this.closed = true;
     this.#error ??= error;
-    for (const waiter of this.#waiters) {
+    for (const waiter of this.#waiters.splice(0)) {
       if (error) waiter.reject(error);
       else waiter.resolve(undefined);
     }
@@ -92,12 +98,16 @@ export class Inbox {
 
   #dispatch(): void {
     if (performance.now() >= this.#validUntil) return;
-    for (const waiter of this.#waiters) {
-      const [lease] = this.#leases;
+    while (this.#waiters.length > 0) {
+      const lease = this.#leases.shift();
       if (!lease) return;
-      this.#leases.delete(lease);
       if (lease.token > this.started) this.started = lease.token;
-      waiter.resolve(lease);
+      this.#waiters.shift()?.resolve(lease);
     }
   }
+}
+
+function remove<T>(items: T[], item: T): void {
+  const index = items.indexOf(item);
+  if (index >= 0) items.splice(index, 1);
 }

@@ -60,7 +60,9 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   readonly #queue: string;
   readonly #handler: Handler<T>;
   readonly #subscription: Subscription;
-  readonly #reporting = new Set<Promise<void>>();
+  /** The number of handled messages whose outcome is still being reported. */
+  #reporting = 0;
+  #onReported = () => {};
 
   /** @internal */
   constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions) {
@@ -98,7 +100,11 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   async #run(concurrency: number): Promise<void> {
     // Each idle slot waits in the inbox, which makes the on-demand mode request one message per free handler.
     const slots = await Promise.allSettled(Array.from({ length: concurrency }, () => this.#runSlot()));
-    await Promise.all(this.#reporting);
+    if (this.#reporting > 0) {
+      await new Promise<void>((resolve) => {
+        this.#onReported = resolve;
+      });
+    }
     await this.#subscription.close();
     for (const slot of slots) if (slot.status === "rejected") throw slot.reason;
   }
@@ -115,21 +121,27 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
         failure = { error };
       }
       // The slot does not wait for the server's confirmation. The prefetch limit bounds the number of pending ones.
-      const reporting: Promise<void> = this.#report(lease, message, failure)
-        .catch((error) => this.#log("warn", `could not settle message ${lease.sequence}: ${error}`))
-        .finally(() => this.#reporting.delete(reporting));
-      this.#reporting.add(reporting);
+      void this.#report(lease, message, failure);
     }
   }
 
   async #report(lease: Lease, message: Message<T>, failure: { error: unknown } | undefined): Promise<void> {
-    if (!failure) {
-      if (lease.settling) return;
-      await message.ack();
-      this.#notify(() => this.emit("completed", message));
-      return;
+    this.#reporting++;
+    try {
+      if (failure) {
+        await this.#reportFailure(lease, message, failure.error);
+      } else if (!lease.settling) {
+        await message.ack();
+        this.#notify(() => this.emit("completed", message));
+      }
+    } catch (error) {
+      this.#log("warn", `could not settle message ${lease.sequence}: ${error}`);
+    } finally {
+      if (--this.#reporting === 0) this.#onReported();
     }
-    const { error } = failure;
+  }
+
+  async #reportFailure(lease: Lease, message: Message<T>, error: unknown): Promise<void> {
     const expected = error instanceof Reject || error instanceof Retry || lease.lost;
     if (!(error instanceof Snooze)) {
       if (!expected && this.listenerCount("failed") === 0) {
