@@ -37,6 +37,13 @@ func TestNamespacesAreIsolated(t *testing.T) {
 	check(t, m.Requeue(ctx))
 }
 
+func TestUnknownCallNamesTheRemedy(t *testing.T) {
+	ctx, server, _ := setup(t)
+	method := "/dwell.v1.Queues/FromANewerVersion"
+	err := server.Client.Conn().Invoke(ctx, method, &pb.DescribeQueueRequest{}, &pb.DescribeQueueResponse{})
+	wantError(t, err, dwell.ErrServer, "upgrade all nodes")
+}
+
 func TestGeneratedStubs(t *testing.T) {
 	ctx, server, _ := setup(t)
 	client := server.Namespace(t).Client

@@ -124,6 +124,8 @@ func rejection(s *status.Status) *Error {
 	switch {
 	case isUnsendable(s):
 		err.Kind = ErrInvalidArgument
+	case s.Code() == codes.Unimplemented && (err.Message == "" || err.Message == "unknown method"):
+		err.Kind, err.Message = ErrServer, "the server does not support this call; upgrade all nodes"
 	case err.Kind == nil:
 		err.Kind = ErrServer
 	case err.Kind == ErrInvalidArgument:

@@ -53,6 +53,10 @@ def test_known_field_paths_are_replaced_with_parameter_names(field: str, expecte
     assert str(error) == f"`{expected}` is invalid"
 
 
+def test_unknown_call_names_the_remedy() -> None:
+    assert "upgrade all nodes" in str(from_status(grpc.StatusCode.UNIMPLEMENTED.value[0], ""))
+
+
 def test_server_error_names_parameter(queue: dwell.Queue) -> None:
     with pytest.raises(dwell.InvalidArgument, match=r"^`at` "):
         queue.publish(b"", at=datetime(2999, 1, 1, tzinfo=timezone.utc))

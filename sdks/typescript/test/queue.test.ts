@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { InvalidArgument, NotFound, PublishAllError, QueueFull, ResourceExhausted, Unavailable } from "dwell-client";
+import { DescribeQueueRequest, QueuesService } from "dwell-client/api";
 import { START, until, useServer } from "./support.js";
 
 const namespace = useServer();
@@ -13,6 +14,12 @@ test("data keeps its type", async () => {
     await queue.publish(data);
     assert.deepEqual((await queue.receive())?.data, data);
   }
+});
+
+test("a call that the server does not know names the remedy", async () => {
+  const { client } = await namespace();
+  const method = { ...QueuesService.describeQueue, path: "/dwell.v1.Queues/FromANewerVersion" };
+  await assert.rejects(client.call(method, DescribeQueueRequest.create()), /ServerError: .*upgrade all nodes/);
 });
 
 test("namespaces have separate queues, handles and clocks", async () => {

@@ -151,6 +151,8 @@ def from_status(code: int, text: str) -> DwellError:
     """Converts the status of a failed call to an exception."""
     if is_too_large(text):
         return InvalidArgument(text)
+    if code == grpc.StatusCode.UNIMPLEMENTED.value[0] and text in ("", "unknown method"):
+        return ServerError("the server does not support this call; upgrade all nodes")
     kind = _BY_CODE.get(code, ServerError)
     if kind is InvalidArgument and (path := _FIELD_PATH.match(text)) and path[1] in _PARAMETERS:
         text = f"`{_PARAMETERS[path[1]]}`{text[path.end() :]}"

@@ -35,6 +35,9 @@ export function rejection(code: number, details: string): errors.DwellError | un
     return new errors.InvalidArgument(details);
   }
   if (/^Received message |^Bandwidth exhausted|^Protocol not secure enough/.test(details)) return undefined;
+  if (code === status.UNIMPLEMENTED && ["", "unknown method"].includes(details)) {
+    return new errors.ServerError("the server does not support this call; upgrade all nodes");
+  }
   const Rejection = REJECTIONS[code];
   if (Rejection === errors.InvalidArgument) return new Rejection(details.replace(/`([\w.[\]]+)`/, parameterName));
   return Rejection && new Rejection(details);
