@@ -38,7 +38,8 @@ impl Sample {
         self.lower_us + (self.upper_us - self.lower_us) / 2
     }
 
-    fn age_us(&self, now_us: i64) -> i64 {
+    /// Returns the sample's age, capped at the age at which it expires.
+    pub fn age_us(&self, now_us: i64) -> i64 {
         (now_us - self.at_us).clamp(0, AGE_US_MAX)
     }
 

@@ -62,6 +62,13 @@ pub(super) struct PeerTime {
     pub settings: u64,
 }
 
+impl PeerTime {
+    /// Returns the margin of error in microseconds, including how far the peer has slewed since it was sampled.
+    fn uncertainty_us(&self, now_us: i64) -> i64 {
+        self.sample.uncertainty_us(now_us) + self.sample.age_us(now_us) * self.slew_ppm.abs() / 1_000_000
+    }
+}
+
 /// A node's clock synchronization state.
 #[derive(Default)]
 pub(super) struct State {
@@ -175,8 +182,9 @@ impl State {
     /// leads.
     pub fn update_time(&mut self, now_us: i64, now: &GroupView) {
         let reported = now.leader.and_then(|leader| self.reported.get(&leader)).copied();
-        let source = if now.leads { self.best_report(now_us) } else { reported };
-        if self.model.is_none() && source.is_some_and(|source| self.declines(now_us, &source.sample)) {
+        let source =
+            if now.leads { self.best_report(now_us) } else { reported.filter(|time| self.is_current_epoch(time)) };
+        if self.model.is_none() && source.is_some_and(|source| self.declines(now_us, &source)) {
             return;
         }
         let is_led = reported.is_some_and(|reported| now_us - reported.sample.at_us < LEADER_SAMPLE_AGE_US);
@@ -197,8 +205,8 @@ impl State {
     ///
     /// A slow response leaves the time uncertain by one round trip. If the node adopted it and then became the leader,
     /// the whole cluster would inherit the error, and could correct it only by slewing.
-    fn declines(&mut self, now_us: i64, sample: &Sample) -> bool {
-        sample.uncertainty_us(now_us) > PRECISE_US
+    fn declines(&mut self, now_us: i64, reported: &PeerTime) -> bool {
+        reported.uncertainty_us(now_us) > PRECISE_US
             && now_us - *self.declined_at_us.get_or_insert(now_us) < PRECISE_WAIT_US
     }
 
@@ -207,7 +215,7 @@ impl State {
         self.reported
             .values()
             .filter(|reported| reported.sample.is_current(now_us) && self.is_current_epoch(reported))
-            .min_by_key(|reported| (reported.is_provisional, reported.sample.uncertainty_us(now_us)))
+            .min_by_key(|reported| (reported.is_provisional, reported.uncertainty_us(now_us)))
             .copied()
     }
 

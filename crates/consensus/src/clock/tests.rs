@@ -419,6 +419,24 @@ fn a_new_leader_starts_from_the_most_precise_sample() {
     assert!(cluster.error().abs() < 5 * MS, "{}", cluster.error());
 }
 
+#[test]
+fn a_new_leader_does_not_start_from_an_old_sample_of_a_slewing_clock() {
+    let mut cluster = Cluster::started(3);
+    cluster.sources.values().for_each(|source| source.set_wall(-60 * SECOND));
+    cluster.run(20 * SECOND);
+    cluster.restart(2, BEGIN);
+    poll(&mut cluster, 2, 3, (MS, MS));
+    cluster.pass(5 * SECOND);
+    // Node 2 has no sample from this leader, so it stays uninitialized.
+    cluster.leader = 4;
+    poll(&mut cluster, 2, 1, (0, 150 * MS));
+    cluster.lead(2);
+    cluster.pass(SECOND);
+    cluster.conclude(2);
+    let ahead = error_of(&cluster, 2) - error_of(&cluster, 1);
+    assert!(ahead <= 0, "delays would end {ahead} µs early");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_on_a_slow_network_starts_after_a_bounded_wait() {
     for (wall_error, expected) in [(0, 0), (DAY, -150 * MS)] {
