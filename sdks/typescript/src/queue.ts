@@ -5,14 +5,14 @@ import { type ReceiveOptions, receive } from "./consume/receive.js";
 import { type Handler, Worker, type WorkerOptions } from "./consume/worker.js";
 import type { Context } from "./context.js";
 import { record, rejectUnknown } from "./convert.js";
-import { InvalidArgument } from "./errors.js";
+import { InvalidArgument, OutcomeUnknown, PermissionDenied, ServerError } from "./errors.js";
 import { Due, InventoryService } from "./generated/dwell/v1/inventory.js";
 import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
 import { Queue as ProtoQueue, QueuesService, QueueTotals } from "./generated/dwell/v1/queues.js";
 import { type History, history, type MessageRef, type Mutation, mutate } from "./inventory.js";
 import { publishAll } from "./publish/bulk.js";
 import { decodeResult, encodeMessage, type MessageOptions, type Published } from "./publish/outgoing.js";
-import { encodeSettings, type QueueSettings } from "./settings.js";
+import { encodeSettings, type QueueSettings, recentSetting } from "./settings.js";
 import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds } from "./time.js";
 import { injectContext } from "./tracing.js";
 import type { CallOptions } from "./transport/transport.js";
@@ -68,11 +68,35 @@ export class Queue<T = unknown> {
     this.name = name;
   }
 
-  /** Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ. */
+  /**
+   * Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ, and
+   * `ServerError` if the server is too old to support a setting.
+   */
   async declare({ signal, ...options }: QueueSettings & CallOptions = {}): Promise<this> {
-    const request = { namespace: "", queue: this.name, settings: encodeSettings(options).settings, declaredWith: "" };
+    const { settings } = encodeSettings(options);
+    const request = { namespace: "", queue: this.name, settings, declaredWith: "" };
     this.#warn(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
+    const setting = recentSetting(settings);
+    if (setting) await this.#verifySetting(setting, signal);
     return this;
+  }
+
+  /** Reads the settings back, because an older server drops those that it does not know. */
+  async #verifySetting(setting: string, signal?: AbortSignal): Promise<void> {
+    const queue = await this.#fetch(signal).catch((cause) => {
+      // A user may be allowed to declare a queue but not to describe it.
+      if (cause instanceof PermissionDenied) return undefined;
+      throw new OutcomeUnknown(`cannot verify the settings of queue \`${this.name}\`: ${cause}`, { cause });
+    });
+    if (queue?.settings && !recentSetting(queue.settings)) {
+      throw new ServerError(`the server ignored \`${setting}\` and declared the queue without it; upgrade all nodes`);
+    }
+  }
+
+  async #fetch(signal?: AbortSignal): Promise<ProtoQueue> {
+    const request = { namespace: "", queue: this.name, renew: false };
+    const response = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
+    return response.queue ?? ProtoQueue.create();
   }
 
   /** Changes the given settings and keeps the others. Throws `FailedPrecondition` for an immutable setting. */
@@ -91,9 +115,7 @@ export class Queue<T = unknown> {
 
   /** Returns the queue's message counts. */
   async describe({ signal }: CallOptions = {}): Promise<QueueInfo> {
-    const request = { namespace: "", queue: this.name, renew: false };
-    const response = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
-    const { counts, totals, consumers, problems, settings } = response.queue ?? ProtoQueue.create();
+    const { counts, totals, consumers, problems, settings } = await this.#fetch(signal);
     return {
       ...toNumbers(QueueCounts.create(counts)),
       totals: toNumbers(QueueTotals.create(totals)),
