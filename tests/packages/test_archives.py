@@ -1,7 +1,8 @@
-"""The wheels, the binary archive and the SBOM, on a system where the Debian package is not installed."""
+"""The wheels, the npm package, the binary archive and the SBOM, on a system where the Debian package is not installed."""
 
 import json
 import shutil
+import tarfile
 from pathlib import Path
 
 from celery import Celery
@@ -42,3 +43,11 @@ def test_the_sbom_lists_the_crates_in_the_binary():
     crates = {component["name"] for component in components}
     assert {"librocksdb-sys", "openraft", "rustls"} <= crates
     assert not {"proptest", "turmoil"} & crates
+
+
+def test_the_npm_package_contains_its_entry_points():
+    [package] = Path("/packages").glob("dwell-client-*.tgz")
+    with tarfile.open(package) as archive:
+        exports = json.load(archive.extractfile("package/package.json"))["exports"]
+        entry_points = {path.replace("./", "package/", 1) for export in exports.values() for path in export.values()}
+        assert entry_points and entry_points <= set(archive.getnames())
