@@ -28,7 +28,7 @@ help: ## list the targets
 ##@ Build
 
 run: setup ## demo: start three servers, publish delayed messages, kill the leader, and report what arrived
-	@[ -e $(TARGET)/debug/dwell ] || echo "On two cores, the first build takes about 5 minutes with a prebuilt RocksDB, and roughly 10 without."
+	@[ -e $(TARGET)/debug/dwell ] || echo "On two cores, the first build takes about 5 minutes with a prebuilt RocksDB, and 10 to 15 without."
 	$(BUILD) --bin dwell --bin failover-demo
 	$(TARGET)/debug/failover-demo
 
