@@ -18,7 +18,7 @@ pub(crate) mod time_zones;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_broker::{Broker, Operation};
+use dwell_api::{Broker, Operation};
 use dwell_proto::{metadata, v1};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataValue;

@@ -1,6 +1,6 @@
 //! Exchange types and their arguments: `alternate-exchange`, `x-delayed-type`, `hash-header` and `hash-property`.
 
-use dwell_broker::reserved_names::standard_exchange;
+use dwell_api::reserved_names::standard_exchange;
 use dwell_client::{ExchangeKind, ExchangeSettings, HashProperty};
 
 use super::reader::{Arguments, text_argument};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_broker::reserved_names::reply_queue;
+use dwell_api::reserved_names::reply_queue;
 use dwell_client::{Error, ExclusiveOwner, Filter, MessageState, Queue, QueueSettings, Selection};
 use tokio::time::{Instant, sleep};
 

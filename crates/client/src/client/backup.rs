@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::create_backup_response::Part;
 use futures::future::join_all;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_broker::Operation;
+use dwell_api::Operation;
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
 use tokio::time::Instant;

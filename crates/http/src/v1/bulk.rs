@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use dwell_broker::{MessageStream, Operation};
+use dwell_api::{MessageStream, Operation};
 use dwell_proto::v1;
 use futures::stream;
 use http::HeaderMap;

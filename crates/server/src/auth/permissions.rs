@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use dwell_broker::reserved_names::{REPLY_QUEUE_PREFIX, is_reply_queue_of};
+use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_reply_queue_of};
 use dwell_machine::{DEFAULT_EXCHANGE_ALIAS, Permission, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::LazyLock;
 
-use dwell_broker::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
+use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
 use dwell_machine::DEFAULT_EXCHANGE_ALIAS;
 use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1::binding::Destination;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_broker::{MessageStream, Operation};
+use dwell_api::{MessageStream, Operation};
 use dwell_proto::v1;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;

@@ -1,7 +1,7 @@
 //! Response streams for calls that deliver messages. Buffered responses count against the node's delivery memory limit.
 
 use bytes::Bytes;
-use dwell_broker::{MessageStream, Payload};
+use dwell_api::{MessageStream, Payload};
 use dwell_consensus::raft::leader_lease::LeaderLease;
 use dwell_machine::Delivery;
 use dwell_pools::{Admission, Flow, Reservation, TransferError};

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use dwell_broker::{MessageStream, Payload};
+use dwell_api::{MessageStream, Payload};
 use dwell_proto::metadata;
 use dwell_proto::request::RequestCodec;
 use futures::{StreamExt as _, stream};

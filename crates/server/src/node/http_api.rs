@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use dwell_broker::Broker;
+use dwell_api::Broker;
 use dwell_consensus::group::Group;
 use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Reservation, Server};
 use dwell_machine::FORMAT_V0_2;

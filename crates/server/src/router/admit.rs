@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::cluster::catalog_lease::LeaseHolder;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_pools::Share;

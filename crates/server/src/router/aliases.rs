@@ -1,6 +1,6 @@
 //! The v0.1.0 paths of renamed RPCs. Remove them in the release after 0.2.0.
 
-use dwell_broker::Operation as _;
+use dwell_api::Operation as _;
 use dwell_proto::v1;
 use http::Uri;
 

@@ -1,6 +1,6 @@
 //! The properties of an RPC that are known before its body is read: the method, the metadata and the client.
 
-use dwell_broker::Operation as _;
+use dwell_api::Operation as _;
 use dwell_machine::limits::HEADERS_BYTES_MAX;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
 use http::{HeaderMap, HeaderValue, Method, Request, header};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::cluster::catalog_lease::LeaseGuard;
 use dwell_consensus::types::GroupId;
 use futures::future::OptionFuture;

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use dwell_broker::{MessageStream, Operation};
+use dwell_api::{MessageStream, Operation};
 use dwell_proto::v1;
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::maintenance::backup::{BackupError, SnapshotCoverage, covered};

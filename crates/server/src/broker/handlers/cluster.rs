@@ -4,7 +4,7 @@ mod scrub;
 
 use std::time::Duration;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::clock::{ClockMode, ClockStatus, ClusterClock};
 use dwell_consensus::group::Consistency;
 use dwell_consensus::identity::ClusterId;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;

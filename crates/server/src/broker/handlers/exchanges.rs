@@ -1,6 +1,6 @@
 //! Exchange and binding operations.
 
-use dwell_broker::reserved_names::{is_standard_declaration, standard_exchange};
+use dwell_api::reserved_names::{is_standard_declaration, standard_exchange};
 use dwell_machine::{
     Binding, Command, DeleteExchange, DestinationKind, ExchangeKind, ExchangeView, Inspector, Machine, Refusal, Reply,
     Unbind, holding_queue,

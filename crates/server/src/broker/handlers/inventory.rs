@@ -3,7 +3,7 @@
 mod history;
 mod timeline;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_machine::{ExpireNow, Mutation, Recall, Refusal};
 use dwell_proto::v1;

@@ -2,7 +2,7 @@
 //! Messages selected by a filter are processed in batches.
 
 use bytes::Bytes;
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::cluster::catalog_lease::CatalogLease;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};

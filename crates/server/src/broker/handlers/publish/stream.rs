@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use dwell_broker::MessageStream;
+use dwell_api::MessageStream;
 use dwell_consensus::proposer::{Batching, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::Reply;
