@@ -184,11 +184,11 @@ fuzz: setup ## fuzz the parsers of untrusted input: SECONDS (60) for each of TAR
 ##@ Web console (DWELL_BINARY names another server binary)
 
 # tools/setup installs Node.js only if the system's is missing or too old, so that copy takes precedence.
-CONSOLE = cd crates/http/console && PATH="$(TOOLS_DIR)/node/bin:$$PATH" \
+CONSOLE = cd console && PATH="$(TOOLS_DIR)/node/bin:$$PATH" \
 	DWELL_BINARY=$(abspath $(or $(DWELL_BINARY),$(TARGET)/debug/dwell)) npm run
 CONSOLE_TEST_TOOLS = $(if $(DWELL_BINARY),,test-build) setup-console setup-chromium
 
-console: setup-console ## rebuild crates/http/assets, which the server embeds, from crates/http/console
+console: setup-console ## rebuild crates/http/assets, which the server embeds, from console
 	$(CONSOLE) build
 
 console-test: $(CONSOLE_TEST_TOOLS) ## lint the console, check that its assets are current, and test it in Chromium: ARGS

@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-const BINARY = process.env.DWELL_BINARY ?? join(import.meta.dirname, "../../../../../target/debug/dwell");
+const BINARY = process.env.DWELL_BINARY ?? join(import.meta.dirname, "../../../target/debug/dwell");
 const START_ATTEMPTS = 5;
 /** The server would read the user's `DWELL_` variables as settings. */
 const ENVIRONMENT = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DWELL_")));

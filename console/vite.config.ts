@@ -19,7 +19,7 @@ const embedLicenses: Plugin = {
 export default defineConfig({
   plugins: [embedLicenses],
   build: {
-    outDir: "../assets",
+    outDir: "../crates/http/assets",
     emptyOutDir: false,
     // The content security policy forbids data: URLs.
     assetsInlineLimit: 0,

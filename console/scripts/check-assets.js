@@ -8,6 +8,7 @@ import { gzipSync } from "node:zlib";
 import { build } from "vite";
 
 const EMBEDDED = ["console.css", "console.js", "favicon.svg", "index.html"];
+const ASSETS = "../crates/http/assets";
 const GZIPPED_KIB_MAX = 200;
 
 const outDir = mkdtempSync(join(tmpdir(), "dwell-console-"));
@@ -17,7 +18,7 @@ try {
   let kib = 0;
   for (const name of EMBEDDED) {
     const built = readFileSync(join(outDir, name));
-    assert(built.equals(readFileSync(join("../assets", name))), `${name} is out of date; run \`make console\``);
+    assert(built.equals(readFileSync(join(ASSETS, name))), `${name} is out of date; run \`make console\``);
     kib += gzipSync(built).length / 1024;
   }
   console.log(`The console is ${kib.toFixed(1)} KiB gzipped.`);

@@ -9,5 +9,5 @@ test("take the screenshot for the documentation", async ({ page, ui }) => {
   await ui.expectText("Healthy");
   await page.setViewportSize({ width: 1440, height: await page.evaluate(() => document.body.scrollHeight) });
   await ui.chart.hover();
-  await page.screenshot({ path: join(import.meta.dirname, "../../../../docs/images/console.png") });
+  await page.screenshot({ path: join(import.meta.dirname, "../../docs/images/console.png") });
 });
