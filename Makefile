@@ -162,13 +162,13 @@ rabbitmqadmin-test: setup-rabbitmqadmin ## test the management API with rabbitmq
 	RABBITMQADMIN_V2=$(TOOLS_DIR)/rabbitmqadmin/bin/rabbitmqadmin $(MAKE) http-test ARGS=test_management_tools.py
 
 amqp-suites: test-build setup-python $(if $(filter amqp091-go,$(or $(SUITES),amqp091-go)),setup-go) ## run the test suites of RabbitMQ clients against a node: SUITES (all)
-	tests/amqp-suites/run $(TARGET)/debug/dwell $(SUITES)
+	tests/amqp/suites/run $(TARGET)/debug/dwell $(SUITES)
 
 amqp-clients: test-build setup-amqp-clients ## test failover and retries with RabbitMQ clients in four languages: CLIENTS (all)
-	tests/amqp-clients/run $(TARGET)/debug/dwell $(CLIENTS)
+	tests/amqp/clients/run $(TARGET)/debug/dwell $(CLIENTS)
 
 amqp-diff: test-build setup-amqp-diff ## compare random AMQP scenarios with RabbitMQ: SCENARIOS (2000) from FIRST (1); ARGS=--help
-	$(TOOLS_DIR)/amqp-diff/bin/python -B tests/amqp-diff --rabbitmq $(TOOLS_DIR)/rabbitmq --dwell $(or $(DWELL),$(TARGET)/debug/dwell) \
+	$(TOOLS_DIR)/amqp-diff/bin/python -B tests/amqp/diff --rabbitmq $(TOOLS_DIR)/rabbitmq --dwell $(or $(DWELL),$(TARGET)/debug/dwell) \
 		--scenarios $(or $(SCENARIOS),2000) --first $(or $(FIRST),1) $(ARGS)
 
 celery-suites: test-build setup-celery-suites ## run the test suites of kombu and Celery with dwell://: SUITES (all)
@@ -247,7 +247,7 @@ bench-clients: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
 bench-clients: $(if $(DWELL),,bench-build) setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5), DWELL
 	cd sdks/typescript && npm ci && npm run build && cd bench && npm ci
 	mkdir -p target/bench
-	GOTOOLCHAIN=auto PYTHONPATH=tests/amqp-diff TMPDIR=$(CURDIR)/target/bench python3 -B bench/sdk_clients.py \
+	GOTOOLCHAIN=auto PYTHONPATH=tests/amqp/diff TMPDIR=$(CURDIR)/target/bench python3 -B bench/sdk_clients.py \
 		$(or $(DWELL),$(TARGET)/release/dwell) $(TOOLS_DIR)/rabbitmq $(or $(ROUNDS),5)
 
 bench-console: bench-build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)

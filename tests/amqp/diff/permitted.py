@@ -10,7 +10,7 @@ from pathlib import Path
 
 from scenario import LONG_TTL_MS
 
-DOCUMENT = Path(__file__).resolve().parents[2] / "docs/reference/amqp.md"
+DOCUMENT = Path(__file__).resolve().parents[3] / "docs/reference/amqp.md"
 
 
 def exact_ttl(state, operation, moves):
