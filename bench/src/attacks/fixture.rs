@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions, Permission, QueueSettings};
+use dwell_e2e::certificates::{Authority, environment};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
-use dwell_tests::certificates::{Authority, environment};
 use dwell_transport::{Tcp, Tls, Transport};
 
 pub(super) const PASSWORD: &str = "a password of everybody";

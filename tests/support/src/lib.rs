@@ -5,6 +5,8 @@
 //! - [`machine`] exercises a state machine that was given malformed input.
 //! - [`stores`] dumps and copies stored state.
 //!
+//! The `cluster` feature adds the helpers for tests that start servers, beginning with `environment::TestCluster`.
+//!
 //! This crate installs a global allocator that counts allocations. A binary can have only one global allocator, so this
 //! crate cannot be linked together with the allocator of the `dwell` binary.
 
@@ -13,3 +15,16 @@ pub mod docs;
 pub mod golden;
 pub mod machine;
 pub mod stores;
+
+#[cfg(feature = "cluster")]
+pub mod environment;
+#[cfg(feature = "cluster")]
+pub mod collector;
+#[cfg(feature = "cluster")]
+pub mod login;
+#[cfg(feature = "cluster")]
+pub mod raw;
+#[cfg(feature = "cluster")]
+pub mod small_disk;
+#[cfg(feature = "cluster")]
+pub mod wall_clocks;

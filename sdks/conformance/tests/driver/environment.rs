@@ -1,0 +1,198 @@
+//! The cluster shared by all conformance scenarios, and the faults that a scenario can inject.
+
+use std::time::{Duration, Instant};
+
+use dwell_client::{Client, ClientOptions, ClusterStatus, Consistency, Error};
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, until};
+use dwell_test_support::login::{Issuer, known};
+use serde_json::{Map, Value, json};
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+
+use super::proxy::Proxy;
+
+const ADMINISTRATOR: &str = "admin";
+const PASSWORD: &str = "the first password";
+/// Grace period during which nodes still accept an expired token, to allow for clock skew.
+const TOKEN_LEEWAY_S: i64 = 30;
+/// The timeout for a scenario's `until` step, which waits for a condition. In a passing test, the condition is usually
+/// met immediately.
+const UNTIL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The three-node cluster that the scenarios run on, one at a time.
+pub struct Environment {
+    /// A proxy to the cluster that can drop responses.
+    pub proxy: Proxy,
+    cluster: TestCluster,
+    /// An administrator's client, separate from the client under test.
+    client: Client,
+    issuer: Issuer,
+    files: TempDir,
+    /// A socket that is bound but never listens. It reserves a port on which all connections are refused.
+    nobody: TcpSocket,
+    clock_was_moved: bool,
+}
+
+impl Environment {
+    /// Starts the cluster.
+    pub async fn start() -> Environment {
+        let files = tempfile::tempdir().unwrap();
+        let issuer = Issuer::generate();
+        std::fs::write(files.path().join("password"), PASSWORD).unwrap();
+        std::fs::write(files.path().join("jwks.json"), issuer.jwks()).unwrap();
+        let place = |name: &str| files.path().join(name).to_str().unwrap().to_owned();
+        let environment = [
+            ("DWELL_AUTHENTICATION", "true"),
+            ("DWELL_INITIAL_PASSWORD_FILE", &place("password")),
+            ("DWELL_JWKS_FILE", &place("jwks.json")),
+            ("DWELL_JWT_ISSUER", Issuer::NAME),
+            ("DWELL_JWT_AUDIENCE", Issuer::AUDIENCE),
+        ];
+        let cluster = TestCluster::start(&environment).await.unwrap();
+        let options = ClientOptions::default().login(ADMINISTRATOR, PASSWORD);
+        let client = Client::connect_with(cluster.client_addresses(), options).unwrap();
+        known(&client).await;
+        let proxy = Proxy::to(cluster.node(1).unwrap().client_address()).await;
+        let nobody = TcpSocket::new_v4().unwrap();
+        nobody.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        Environment { proxy, cluster, client, issuer, files, nobody, clock_was_moved: false }
+    }
+
+    /// Returns the default connection settings, which a scenario can override.
+    pub fn connection(&self) -> Map<String, Value> {
+        let servers = self.cluster.client_addresses();
+        let connection = json!({ "servers": servers, "user": ADMINISTRATOR, "password": PASSWORD });
+        connection.as_object().cloned().unwrap()
+    }
+
+    /// Returns the value of the scenario placeholder `$name`.
+    pub fn meaning(&self, name: &str) -> Option<Value> {
+        match name {
+            "gateway" => Some(json!([self.proxy.address])),
+            "nobody" => Some(json!([self.nobody.local_addr().unwrap().to_string()])),
+            "token file" => Some(json!(self.files.path().join("token"))),
+            _ => None,
+        }
+    }
+
+    /// Injects the named fault into the cluster.
+    pub async fn inject(&mut self, what: &str) -> Result<(), String> {
+        let cluster = &self.cluster;
+        let leader = async || cluster.node(self.leader_status().await.node_id).unwrap();
+        match what {
+            "kill leader" => leader().await.kill().await.unwrap(),
+            "stop leader" => leader().await.stop().await.unwrap(),
+            "freeze leader" => leader().await.pause().unwrap(),
+            "freeze followers" => {
+                let leader = leader().await.id();
+                cluster.nodes().iter().filter(|node| node.id() != leader).for_each(|node| node.pause().unwrap());
+            }
+            "kill all" => cluster.kill_all().await.unwrap(),
+            "restore" => self.restore().await,
+            _ => return Err(format!("unknown cluster event `{what}`")),
+        }
+        Ok(())
+    }
+
+    /// Closes all proxy connections, resumes or restarts the nodes and waits until they are ready.
+    pub async fn restore(&self) {
+        self.proxy.cut();
+        for node in self.cluster.nodes().iter().filter(|node| node.is_paused()) {
+            node.resume().unwrap();
+        }
+        self.cluster.start_all().unwrap();
+        self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+
+    /// Waits until a queue matches `wanted`. The conditions can specify whether the queue `exists`, the number of
+    /// messages in each state, and a minimum total (`messages_min`).
+    pub async fn until(&self, mut wanted: Map<String, Value>) -> Result<(), String> {
+        let queue = wanted.remove("queue").ok_or("`queue` is missing")?;
+        let messages_min = wanted.remove("messages_min").and_then(|least| least.as_u64()).unwrap_or_default();
+        let started = Instant::now();
+        loop {
+            let (found, messages) = match self.client.queue_counts(queue.as_str().unwrap_or_default()).await {
+                Ok(now) => {
+                    let found =
+                        json!({ "exists": true, "scheduled": now.scheduled, "ready": now.ready, "leased": now.leased });
+                    (found, now.scheduled + now.ready + now.leased)
+                }
+                Err(Error::NotFound(_)) => (json!({ "exists": false }), 0),
+                Err(error) => return Err(error.to_string()),
+            };
+            if messages >= messages_min && wanted.iter().all(|(name, wanted)| found[name] == *wanted) {
+                return Ok(());
+            }
+            if started.elapsed() > UNTIL_TIMEOUT {
+                return Err(format!("timed out after {UNTIL_TIMEOUT:?}; the queue's state is {found}"));
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Waits until `user` is replicated to every node, because a lagging node would reject the login.
+    pub async fn known(&self, user: &str) {
+        for address in self.cluster.client_addresses() {
+            let options = ClientOptions::default().login(ADMINISTRATOR, PASSWORD).follow_leader(false);
+            let node = Client::connect_with([address], options).unwrap().with_consistency(Consistency::Stale);
+            let knows = async || node.list_users().await.unwrap().iter().any(|known| known.name == user);
+            until("the user exists on every node", knows).await;
+        }
+    }
+
+    /// Advances cluster time without affecting the client's clock.
+    pub async fn pass(&mut self, seconds: i64) {
+        self.clock_was_moved = true;
+        self.set_clock(|now_ms| Some(now_ms + seconds * 1000)).await;
+    }
+
+    async fn set_clock(&self, to_ms: impl Fn(i64) -> Option<i64>) {
+        let clock = async || self.leader_status().await.clock.unwrap();
+        let to_ms = to_ms(clock().await.cluster_time_us() / 1000);
+        // Retry, because the previous scenario may have triggered an election and the client does not retry this
+        // request automatically. The request is idempotent.
+        until("the time is set", async || match self.client.set_cluster_time(to_ms, &clock().await).await {
+            Err(Error::Unknown(_)) => false,
+            outcome => outcome.map(|_| true).unwrap(),
+        })
+        .await;
+    }
+
+    /// Writes a token for `user` that nodes accept for the next `valid_s` seconds.
+    pub fn write_token(&self, user: &str, valid_s: i64) {
+        let new = self.files.path().join("new");
+        std::fs::write(&new, self.issuer.token(user, valid_s - TOKEN_LEEWAY_S)).unwrap();
+        std::fs::rename(new, self.files.path().join("token")).unwrap();
+    }
+
+    /// Waits for a leader and returns its status.
+    async fn leader_status(&self) -> ClusterStatus {
+        let mut status = None;
+        let answers = async || {
+            status = self.client.leader_status().await.ok();
+            status.is_some()
+        };
+        until("there is a leader", answers).await;
+        status.unwrap()
+    }
+
+    /// Deletes everything that a scenario created and resets cluster time.
+    pub async fn clear(&mut self) {
+        let client = &self.client;
+        for schedule in client.list_schedules("").await.unwrap() {
+            client.delete_schedule(schedule.name).await.unwrap();
+        }
+        for queue in client.list_queues("").await.unwrap() {
+            client.delete_queue(queue.name, false, false).await.unwrap();
+        }
+        for exchange in client.list_exchanges("").await.unwrap() {
+            client.delete_exchange(exchange.name, false).await.unwrap();
+        }
+        for user in client.list_users().await.unwrap().into_iter().filter(|user| user.name != ADMINISTRATOR) {
+            client.remove_user(user.name).await.unwrap();
+        }
+        if std::mem::take(&mut self.clock_was_moved) {
+            self.set_clock(|_| None).await;
+        }
+    }
+}

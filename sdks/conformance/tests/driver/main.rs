@@ -1,0 +1,55 @@
+//! Runs the language-independent client conformance suite in `scenarios/` against real servers.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod proxy;
+mod program;
+mod scenario;
+mod environment;
+
+use std::time::Instant;
+
+use self::environment::Environment;
+use self::program::Program;
+use self::scenario::scenarios;
+
+/// The environment variable that holds the shell command for starting a client's conformance runner. If it is unset,
+/// the Rust runner is used.
+const PROGRAM_VARIABLE: &str = "DWELL_CONFORMANCE_PROGRAM";
+/// The environment variable that selects which scenarios run. Its value must be a substring of the scenario's name or
+/// file name.
+const ONLY_VARIABLE: &str = "DWELL_CONFORMANCE_ONLY";
+/// The environment variable that lists the operations that the client does not offer, separated by spaces. Scenarios
+/// that use one of them are skipped.
+const UNSUPPORTED_VARIABLE: &str = "DWELL_CONFORMANCE_UNSUPPORTED";
+const UNSUPPORTED_IN_RUST: &str = "message.reply queue.call worker.run";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_client_passes_all_scenarios() {
+    let mut scenarios = scenarios();
+    let (command, unsupported) = match std::env::var(PROGRAM_VARIABLE) {
+        Ok(command) => (command, std::env::var(UNSUPPORTED_VARIABLE).unwrap_or_default()),
+        Err(_) => (format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner")), UNSUPPORTED_IN_RUST.to_owned()),
+    };
+    scenarios.retain(|(_, scenario)| !unsupported.split_whitespace().any(|operation| scenario.uses(operation)));
+    let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();
+    scenarios.retain(|(subject, scenario)| subject.contains(&only) || scenario.name.contains(&only));
+    assert!(!scenarios.is_empty(), "no scenario has {only:?} in its name");
+    let mut environment = Environment::start().await;
+    let mut program = Program::start(&command);
+    let mut failures = Vec::new();
+    for (subject, scenario) in &scenarios {
+        let started = Instant::now();
+        let result = scenario.run(&mut environment, &mut program).await;
+        let seconds = started.elapsed().as_secs_f64();
+        println!("{} {seconds:5.1} s  {}", if result.is_ok() { "      " } else { "FAILED" }, scenario.name);
+        environment.restore().await;
+        let result = if result.is_ok() { program.reset().await } else { result };
+        if let Err(problem) = result {
+            failures.push(format!("{subject}: {}\n{problem}", scenario.name));
+            program = Program::start(&command);
+        }
+        environment.clear().await;
+    }
+    println!("{} scenarios with {command}", scenarios.len());
+    assert!(failures.is_empty(), "{} of {} failed:\n\n{}", failures.len(), scenarios.len(), failures.join("\n\n"));
+}

@@ -1,0 +1,193 @@
+//! RabbitMQ's permission rules.
+
+use dwell_client::{Client, ClientOptions, Error, ExchangeSettings, NamespaceSettings, Permission, QueueSettings};
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, leader_status, until};
+use dwell_test_support::login::known;
+use futures::StreamExt as _;
+use lapin::options::{BasicConsumeOptions, ExchangeDeclareOptions, QueueDeclareOptions};
+use lapin::types::AMQPValue;
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
+
+use super::{bind, consume, declare, publish, publish_to, ready, table, take, text};
+
+const PASSWORD: &str = "a-shared-password";
+
+/// A node with authentication enabled.
+struct Fixture {
+    cluster: TestCluster,
+    admin: Client,
+    namespace: &'static str,
+    _secret: tempfile::TempDir,
+}
+
+struct User {
+    connection: Connection,
+    channel: Channel,
+    client: Client,
+}
+
+impl Fixture {
+    async fn start(namespace: &'static str) -> Fixture {
+        let secret = tempfile::tempdir().unwrap();
+        let file = secret.path().join("password");
+        std::fs::write(&file, PASSWORD).unwrap();
+        let environment = [("DWELL_AUTHENTICATION", "true"), ("DWELL_INITIAL_PASSWORD_FILE", file.to_str().unwrap())];
+        let cluster = TestCluster::start_nodes(1, &environment).await.unwrap();
+        let admin = log_in(&cluster, "admin");
+        known(&admin).await;
+        if namespace != "default" {
+            admin.create_namespace(namespace, NamespaceSettings::default()).await.unwrap();
+        }
+        Fixture { cluster, admin: admin.with_namespace(namespace), namespace, _secret: secret }
+    }
+
+    /// Adds a user with configure, write and read patterns, and connects over AMQP and gRPC.
+    async fn user(&self, name: &str, patterns: [&str; 3]) -> User {
+        self.admin.add_user(name, Some(PASSWORD.into()), false, permission(patterns), None).await.unwrap();
+        let vhost = if self.namespace == "default" { "%2f" } else { self.namespace };
+        let uri = format!("amqp://{name}:{PASSWORD}@{}/{vhost}", self.cluster.nodes()[0].amqp_address());
+        let connection = Connection::connect(&uri, ConnectionProperties::default()).await.unwrap();
+        let channel = connection.create_channel().await.unwrap();
+        channel.confirm_select(Default::default()).await.unwrap();
+        User { connection, channel, client: log_in(&self.cluster, name).with_namespace(self.namespace) }
+    }
+}
+
+fn log_in(cluster: &TestCluster, user: &str) -> Client {
+    Client::connect_with(cluster.client_addresses(), ClientOptions::default().login(user, PASSWORD)).unwrap()
+}
+
+fn permission(patterns: [&str; 3]) -> Permission {
+    let [configure, write, read] = patterns.map(str::to_owned);
+    Permission { configure, write, read, recall: Some(String::new()) }
+}
+
+#[track_caller]
+fn assert_denied<T>(outcome: Result<T, Error>) {
+    let error = outcome.err();
+    assert!(matches!(error, Some(Error::PermissionDenied(_))), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn standard_exchanges_need_no_configure_permission_and_cannot_be_redefined() {
+    let fixture = Fixture::start("default").await;
+    let app = fixture.user("app", [r"^(?!amq\.).*", r"work|amq\.topic", r"work|amq\.topic"]).await;
+    assert_denied(app.client.declare_exchange("amq.topic", ExchangeSettings::topic().auto_delete(true)).await);
+    let redefined = fixture.admin.declare_exchange("amq.direct", ExchangeSettings::fanout()).await;
+    assert!(matches!(redefined, Err(Error::AlreadyExists(_))));
+
+    declare(&app.channel, "work", &[]).await;
+    bind(&app.channel, "work", "amq.topic", "#", &[]).await;
+    assert!(publish_to(&app.channel, "amq.topic", "key", "one", BasicProperties::default()).await);
+    assert_eq!(app.channel.queue_purge("work".into(), Default::default()).await.unwrap(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn direct_replies_need_only_the_default_exchange_and_are_private() {
+    const REPLIES: &str = "amq.rabbitmq.reply-to";
+    let fixture = Fixture::start("default").await;
+    let requester = fixture.user("requester", ["", r"amq\.default", ""]).await;
+    let responder = fixture.user("responder", ["requests", r"amq\.default", "requests"]).await;
+    declare(&responder.channel, "requests", &[]).await;
+    let no_ack = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
+    let mut replies = consume(&requester.channel, REPLIES, no_ack).await;
+    let properties = BasicProperties::default().with_reply_to(REPLIES.into());
+    assert!(publish(&requester.channel, "requests", "?", properties).await);
+    let requests = take(&responder.channel, "requests", 1).await;
+    let queue = requests[0].properties.reply_to().as_ref().unwrap().as_str();
+
+    let eve = fixture.user("eve", [".*"; 3]).await;
+    assert_denied(eve.client.receive(queue, 1, std::time::Duration::ZERO).await);
+    assert_denied(eve.client.delete_queue(queue, false, false).await);
+    assert_denied(eve.client.declare_queue(queue, QueueSettings::default()).await);
+    let listed: Vec<_> = eve.client.list_queues("").await.unwrap().into_iter().map(|queue| queue.name).collect();
+    assert_eq!(listed, ["requests"]);
+
+    assert_eq!(ready(&responder.channel, queue).await.unwrap(), 0);
+    assert!(publish(&responder.channel, queue, "!", BasicProperties::default()).await);
+    assert_eq!(tokio::time::timeout(READY_TIMEOUT, replies.next()).await.unwrap().unwrap().unwrap().data, b"!");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_passive_declaration_needs_no_read_permission_and_commits_a_renewal() {
+    let fixture = Fixture::start("default").await;
+    let (owner, writer) =
+        (fixture.user("owner", [".*"; 3]).await, fixture.user("writer", ["", "wait|missing|private", ""]).await);
+    declare(&owner.channel, "wait", &[("x-expires", AMQPValue::LongInt(3_600_000))]).await;
+    let exclusive = QueueDeclareOptions { exclusive: true, ..QueueDeclareOptions::default() };
+    owner.channel.queue_declare("private".into(), exclusive, table(&[])).await.unwrap();
+    assert!(publish(&writer.channel, "wait", "one", BasicProperties::default()).await);
+
+    let before = leader_status(&fixture.admin).await.applied_index;
+    for _ in 0..20 {
+        assert_eq!(ready(&writer.channel, "wait").await.unwrap(), 1);
+    }
+    until("each renewal is applied", async || leader_status(&fixture.admin).await.applied_index >= before + 20).await;
+    for (queue, reason) in [("missing", "NOT_FOUND"), ("private", "RESOURCE_LOCKED")] {
+        let error = ready(&writer.connection.create_channel().await.unwrap(), queue).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+/// RabbitMQ also requires a permission on the name, since rabbitmq-server#16272.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_without_a_permission_does_not_reveal_whether_the_name_exists() {
+    let fixture = Fixture::start("default").await;
+    let (owner, limited) = (fixture.user("owner", [".*"; 3]).await, fixture.user("limited", ["own"; 3]).await);
+    declare(&owner.channel, "secret", &[]).await;
+    owner.client.declare_exchange("secret", ExchangeSettings::fanout()).await.unwrap();
+    let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
+    for name in ["secret", "missing"] {
+        let channel = async || limited.connection.create_channel().await.unwrap();
+        let queue = ready(&channel().await, name).await.unwrap_err();
+        let exchange = channel().await.exchange_declare(name.into(), ExchangeKind::Fanout, passive, table(&[])).await;
+        for error in [queue.to_string(), exchange.unwrap_err().to_string()] {
+            assert!(error.contains("ACCESS_REFUSED"), "{error}");
+        }
+        assert_denied(limited.client.renew_queue(name).await);
+        assert_denied(limited.client.find_exchange(name).await);
+        assert_eq!(limited.client.list_queues(name).await.unwrap(), []);
+        assert_eq!(limited.client.list_exchanges(name).await.unwrap(), []);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn setting_a_dead_letter_target_needs_write_permission_but_redeclaring_does_not() {
+    let fixture = Fixture::start("default").await;
+    let (owner, worker) = (fixture.user("owner", [".*"; 3]).await, fixture.user("worker", ["work.*"; 3]).await);
+    for user in [&owner, &worker] {
+        declare(&user.channel, "work", &[("x-dead-letter-exchange", text("dead"))]).await;
+    }
+    let to = |exchange: &str| QueueSettings::default().dead_letter_exchange(exchange);
+    assert_denied(worker.client.declare_queue("work-2", to("dead")).await);
+    // Dead letters would be routed by their own keys, with the owner's permissions.
+    assert_denied(worker.client.update_queue("work", to("")).await);
+    owner.client.update_queue("work", to("")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_denied_dead_letter_is_retained_until_permission_is_granted() {
+    for namespace in ["default", "shop"] {
+        let fixture = Fixture::start(namespace).await;
+        let other = fixture.user("other", [".*"; 3]).await;
+        let app = fixture.user("app", ["wait", "wait", ""]).await;
+        declare(&other.channel, "work", &[]).await;
+        let arguments = [("x-message-ttl", AMQPValue::LongInt(1)), ("x-dead-letter-exchange", text(""))];
+        declare(&app.channel, "wait", &arguments).await;
+        bind(&other.channel, "wait", "amq.fanout", "", &[]).await;
+        let counts = async |queue: &str| other.client.queue_counts(queue).await.unwrap();
+        let send = async || publish_to(&other.channel, "amq.fanout", "work", "job", BasicProperties::default()).await;
+
+        assert!(send().await);
+        until("the dead letter is retained", async || counts("wait").await.retained == 1).await;
+        assert_eq!(counts("work").await.ready, 0);
+
+        fixture.admin.set_permission("app", permission(["wait", "wait|work", ""])).await.unwrap();
+        until("the dead letter is routed", async || counts("work").await.ready == 1).await;
+        assert_eq!(counts("wait").await.retained, 0);
+
+        fixture.admin.remove_user("app").await.unwrap();
+        assert!(send().await);
+        until("a removed user's dead letter is retained", async || counts("wait").await.retained == 1).await;
+    }
+}

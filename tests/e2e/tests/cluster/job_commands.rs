@@ -1,0 +1,76 @@
+//! The CLI's options for jobs: replacing by ID, delivery limits, history, snoozing and revocation.
+
+use dwell_test_support::environment::TestCluster;
+use serde_json::json;
+
+use crate::command_line::Shell;
+
+async fn start(settings: &str) -> (TestCluster, Shell) {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let shell = Shell { servers: cluster.client_addresses() };
+    shell.run_ok(&format!("queue declare jobs {settings}")).await;
+    (cluster, shell)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn publish_reports_the_due_time_and_the_conflict_outcome() {
+    let (_cluster, shell) = start("--default-delay 1h").await;
+    let publish = "publish jobs --body x --message-id a";
+    let due = shell.query(publish).await[0]["due_at_ms"].clone();
+    assert_eq!(shell.query("get jobs --message-id a").await[0]["ready_at_ms"], due);
+    for (action, outcome) in [("keep", "kept"), ("replace-body", "replaced")] {
+        let published = shell.query(&format!("{publish} --delay 2h --on-conflict {action}")).await.remove(0);
+        assert_eq!((&published["conflict"]["outcome"], &published["due_at_ms"]), (&json!(outcome), &due));
+    }
+    let printed = shell.run_ok(&format!("{publish} --delay 2h --on-conflict replace-due-time --max-wait 1d")).await;
+    assert!(printed.starts_with("rescheduled") && printed.contains(", due "), "{printed}");
+    let printed = shell.run_ok(&format!("{publish} --on-conflict keep --count 3")).await;
+    assert!(printed.contains("3 kept"), "{printed}");
+    shell.run_failing(&format!("{publish} --on-conflict keep --max-wait 1d"), "--max-wait").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn get_shows_errors_snoozes_and_endings_of_a_reused_id() {
+    let (_cluster, shell) = start("--attempts-max 2").await;
+    shell.run_failing("get jobs --message-id a", "no record; history covers the time since").await;
+    shell.run_ok("publish jobs --body old --message-id a").await;
+    shell.run_ok("recall jobs --message-id a").await;
+    let sequence = shell.query("publish jobs --body new --message-id a").await[0]["sequence"].clone();
+    for settlement in ["--nack=1h --reason smtp-550", "--snooze 1h"] {
+        shell.run_ok(&format!("receive jobs --wait 30s {settlement}")).await;
+        let message = shell.query(&format!("get default/jobs/{sequence}")).await.remove(0);
+        assert_eq!((&message["state"], &message["last_error"]), (&json!("scheduled"), &json!("smtp-550")));
+        shell.run_ok("reschedule jobs --message-id a --delay 0").await;
+    }
+    shell.run_ok("receive jobs --wait 30s").await;
+    let messages = shell.query("get jobs --message-id a").await;
+    let states: Vec<_> = messages.iter().map(|message| message["state"].as_str().unwrap()).collect();
+    assert_eq!(states, ["recalled", "acknowledged"]);
+    shell.run_failing("recall jobs --message-id a", "already acknowledged").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoking_a_lease_has_its_own_exit_status() {
+    let (_cluster, shell) = start("--lease-timeout 1h").await;
+    for line in ["recall jobs --message-id a --revoke", "queue purge jobs --revoke"] {
+        shell.run_ok("publish jobs --body x --message-id a").await;
+        shell.run_ok("receive jobs --wait 30s --no-ack").await;
+        let (code, printed, error) = shell.run(line).await;
+        assert!(code == Some(3) && printed.contains("revoked"), "{line}: {code:?} {printed}{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_update_keeps_the_rest_of_a_limit_and_can_clear_it() {
+    let (_cluster, shell) = start("--rate-limit 100/s --rate-burst 5 --history-bytes-max 10MB").await;
+    shell.run_ok("queue update jobs --rate-limit 10/5m --history all").await;
+    let queue = shell.query("queue describe jobs").await.remove(0);
+    assert_eq!(queue["rate_limit"], json!({ "count": 10, "interval_ms": 300_000, "burst": 5 }));
+    assert_eq!(queue["history"]["bytes_max"], 10_000_000);
+    assert!(shell.run_ok("queue describe jobs").await.contains("10/5m, burst 5"));
+
+    shell.run_failing("queue update jobs --rate-burst 2000000", "--rate-burst").await;
+    shell.run_ok("queue update jobs --rate-limit none --history none").await;
+    assert!(shell.query("queue describe jobs").await[0]["rate_limit"].is_null());
+    shell.run_failing("get jobs --message-id a", "history is disabled").await;
+}

@@ -1,0 +1,140 @@
+//! Authentication with a node's certificate, alongside users with passwords and optional client certificates.
+
+use std::time::Duration;
+
+use dwell_client::{
+    Client, ClientOptions, ConsumeOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings,
+    ScheduleDefinition, TlsFiles,
+};
+use dwell_e2e::certificates::{Authority, environment};
+use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, leader_status, patient, until};
+use dwell_test_support::login::known;
+use tempfile::TempDir;
+
+use crate::command_line::Shell;
+
+const PASSWORD: &str = "the first password";
+const NODE_USER: &str = "(node)";
+
+/// A cluster in which nodes and clients share one CA.
+struct Fixture {
+    cluster: TestCluster,
+    authority: Authority,
+    node_files: TlsFiles,
+    directory: TempDir,
+}
+
+impl Fixture {
+    async fn start(nodes: usize) -> Fixture {
+        let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+        let password_file = directory.path().join("password");
+        std::fs::write(&password_file, PASSWORD).unwrap();
+        let node_files = authority.sign(&[&authority], 2090, directory.path()).unwrap();
+        let tls = environment(&node_files, &["CLIENT", "PEER"]);
+        let mut variables: Vec<_> = tls.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        variables.extend([
+            STEADY[0],
+            STEADY[1],
+            ("DWELL_AUTHENTICATION", "true"),
+            ("DWELL_NODE_AUTHENTICATION", "true"),
+            ("DWELL_CLIENT_TLS_CERTIFICATE_REQUIRED", "false"),
+            ("DWELL_INITIAL_PASSWORD_FILE", password_file.to_str().unwrap()),
+        ]);
+        let cluster = TestCluster::start_nodes(nodes, &variables).await.unwrap();
+        let fixture = Fixture { cluster, authority, node_files, directory };
+        known(&fixture.client(fixture.without_certificate().login("admin", PASSWORD))).await;
+        fixture
+    }
+
+    fn client(&self, options: ClientOptions) -> Client {
+        Client::connect_with(self.cluster.client_addresses(), options).unwrap()
+    }
+
+    fn with_node_certificate(&self) -> ClientOptions {
+        patient().tls(self.node_files.clone()).unwrap()
+    }
+
+    fn with_certificate(&self, name: &str) -> ClientOptions {
+        let directory = self.directory.path().join(name);
+        patient().tls(self.authority.sign_for(name, &[], &[&self.authority], 2090, &directory).unwrap()).unwrap()
+    }
+
+    fn without_certificate(&self) -> ClientOptions {
+        patient().tls(TlsFiles { identity: None, ..self.node_files.clone() }).unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_certificate_has_full_access_through_a_follower_and_reads_status_without_a_leader() {
+    let fixture = Fixture::start(3).await;
+    let leader = leader_status(&fixture.client(fixture.with_node_certificate())).await.node_id;
+    let follower = fixture.cluster.node(leader % 3 + 1).unwrap();
+    let address = follower.client_address();
+    let node = Client::connect_with([address.clone()], fixture.with_node_certificate().follow_leader(false)).unwrap();
+    node.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
+    for client in [node.clone(), node.with_namespace("shop")] {
+        client.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+        client.publish_one(PublishMessage::new("jobs", "first")).await.unwrap();
+        let mut consumer = client.consume("jobs", ConsumeOptions::default()).await.unwrap();
+        let delivery = tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap();
+        delivery.ack().await.unwrap();
+    }
+
+    fixture.cluster.kill_all().await.unwrap();
+    follower.start().unwrap();
+    let is_reported = async || node.cluster_status(&address).await.is_ok_and(|status| status.user == NODE_USER);
+    until("the node reports its status", is_reported).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_certificate_resets_a_password_creates_a_backup_and_is_audited() {
+    let fixture = Fixture::start(1).await;
+    std::fs::write(fixture.directory.path().join("new"), "the second password").unwrap();
+    let path = fixture.directory.path().display();
+    let tls = format!("--tls-ca {path}/ca.pem --tls-certificate {path}/cert.pem --tls-key {path}/key.pem");
+    let shell = Shell { servers: fixture.cluster.client_addresses() };
+    shell.run_ok(&format!("user set-password admin --new-password-file {path}/new {tls}")).await;
+    shell.run_ok(&format!("backup create --to {path}/backup {tls}")).await;
+
+    let admin = fixture.client(fixture.without_certificate().login("admin", "the second password"));
+    assert_eq!(admin.list_users().await.unwrap().len(), 1, "the node identity should not be listed");
+    let record = r#""method":"/dwell.v1.Users/SetPassword","on":["admin"],"outcome":"Ok","user":"(node)""#;
+    let log = fixture.cluster.node(1).unwrap().log_path();
+    until("the reset is audited", async || std::fs::read_to_string(&log).unwrap().contains(record)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schedule_declared_with_a_node_certificate_fires() {
+    let fixture = Fixture::start(1).await;
+    let node = fixture.client(fixture.with_node_certificate());
+    node.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    let schedule = ScheduleDefinition::every(Duration::from_secs(1)).message(PublishMessage::new("jobs", "tick"));
+    node.declare_schedule("tick", schedule).await.unwrap();
+    until("the schedule fires", async || node.queue_counts("jobs").await.unwrap().ready > 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_credentials_never_authenticate_as_a_node() {
+    let fixture = Fixture::start(1).await;
+    let node = fixture.client(fixture.with_node_certificate());
+    node.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    let read = Permission { read: "jobs".into(), ..Permission::default() };
+    node.add_user("keda", Some(PASSWORD.into()), false, read, None).await.unwrap();
+    for options in [fixture.with_certificate("keda"), fixture.with_node_certificate().login("keda", PASSWORD)] {
+        let keda = fixture.client(options);
+        keda.queue_counts("jobs").await.unwrap();
+        assert!(matches!(keda.list_users().await, Err(Error::PermissionDenied(_))));
+    }
+
+    assert!(node.add_user(NODE_USER, Some(PASSWORD.into()), false, Permission::default(), None).await.is_err());
+    for options in [
+        fixture.without_certificate(),
+        fixture.without_certificate().login(NODE_USER, PASSWORD),
+        fixture.with_certificate(NODE_USER),
+        fixture.with_certificate("127.0.0.1"),
+        fixture.with_node_certificate().login("admin", "a wrong password"),
+    ] {
+        let error = fixture.client(options).list_queues("").await.unwrap_err();
+        assert!(matches!(error, Error::Unauthenticated(_)), "{error}");
+    }
+}
