@@ -82,7 +82,6 @@ mod tests {
             "dwell zones load tzdata.zi --edition 2026a",
             "dwell user add ada --proofs token",
             "dwell user set-proofs ada token",
-            "dwell pod run --pod-name dwell-0 --host dwell-{ordinal} --founders 3",
             "dwell bench --patience 1s",
         ] {
             command_line().try_get_matches_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));

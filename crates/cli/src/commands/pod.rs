@@ -66,7 +66,7 @@ pub struct RunArguments {
     #[arg(long, value_name = "NAME")]
     pod_name: String,
     /// Number of pods that bootstrap the cluster, starting at ordinal 0; do not change it when scaling
-    #[arg(long, alias = "founders", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=16))]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=16))]
     bootstrap_nodes: u32,
     /// Template for pod host names, with {ordinal} as a placeholder
     #[arg(long, value_name = "HOST")]

@@ -81,13 +81,7 @@ pub async fn prune(
 /// Drains the given nodes and waits for their replicas to move. If any drain fails to start, cancels the drains started
 /// so far.
 async fn drain(client: &Client, node_ids: &[u64], global: &GlobalArguments) -> anyhow::Result<()> {
-    let nodes = match client.placement().await {
-        Ok(placement) => placement.nodes,
-        Err(error) if error.is_unimplemented() => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
-    // Some members may run a version that does not support draining, so skip the drain if there are no replicas to
-    // move.
+    let nodes = client.placement().await?.nodes;
     if nodes.iter().all(|node| node.replicas == 0) {
         return Ok(());
     }

@@ -35,10 +35,7 @@ pub(super) struct Layout {
 impl Layout {
     /// Reads the layout. Fails if the cluster has no leader.
     pub async fn read(client: &Client) -> Result<Layout, Error> {
-        let mut namespaces = match client.list_namespaces().await {
-            Err(error) if error.is_unimplemented() => Vec::new(),
-            listed => listed?,
-        };
+        let mut namespaces = client.list_namespaces().await?;
         // The entry for `default` does not distinguish voters from learners.
         namespaces.retain(|namespace| namespace.name != DEFAULT_NAMESPACE);
         Ok(Layout { members: client.leader_status().await?.members, namespaces })

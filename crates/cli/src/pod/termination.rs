@@ -54,7 +54,7 @@ enum Cause {
 enum NoState {
     /// The StatefulSet or the service account was deleted.
     Uninstalled,
-    /// The pod has lost access to the API, as in a rollback to v0.1.0, whose chart has no Role.
+    /// The API does not respond, or the pod's Role was deleted.
     NoAccess,
 }
 
@@ -179,8 +179,6 @@ impl Termination<'_> {
         }
         let layout = match layout {
             Ok(layout) => layout,
-            // A v0.1.0 leader does not accept the node identity.
-            Err(dwell_client::Error::Unauthenticated(_)) if ready.len() >= state.replicas as usize => return Ok(()),
             Err(_) if has_failed && history.leader_at.elapsed() >= OUTAGE_TIMEOUT => return Ok(()),
             Err(error) => return Err(error).context("cannot read the cluster's membership"),
         };

@@ -58,11 +58,6 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # The pods of v0.1.0 need their ConfigMap until they are replaced.
-  - apiGroups: [""]
-    resources: [configmaps]
-    resourceNames: [{{ $name }}]
-    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

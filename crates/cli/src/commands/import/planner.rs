@@ -16,7 +16,6 @@ use super::state::{ClusterState, NamespaceState, grants_anything};
 
 /// The name under which write permission covers all queues.
 const DEFAULT_EXCHANGE: &str = "amq.default";
-const UPGRADE_FIRST: &str = "this requires Dwell 0.2.0; upgrade all nodes first";
 
 /// Plans the import of virtual hosts. Each planned object is added to the state, so that later decisions account for it.
 #[derive(Default)]
@@ -73,7 +72,7 @@ impl Planner {
     fn add(&mut self, mut object: Object) {
         let action = match &mut object {
             Object::Namespace(_) => Ok(Action::Create),
-            Object::DefaultQueueType(queue_type) => self.default_queue_type(*queue_type),
+            Object::DefaultQueueType(queue_type) => Ok(self.default_queue_type(*queue_type)),
             Object::Policy(policy) => self.policy(policy),
             Object::Exchange(name, settings) => self.exchange(name, settings),
             Object::Queue(queue) => self.queue(queue),
@@ -138,20 +137,18 @@ impl Planner {
         Ok(())
     }
 
-    fn default_queue_type(&mut self, queue_type: QueueType) -> Result<Action> {
-        ensure!(!self.state.predates_policies, UPGRADE_FIRST);
+    fn default_queue_type(&mut self, queue_type: QueueType) -> Action {
         match self.state.policies.default_queue_type() {
-            QueueType::Unspecified => return Ok(Action::Create),
+            QueueType::Unspecified => return Action::Create,
             current if current != queue_type => {
                 self.warn("the namespace keeps its different default queue type".into())
             }
             _ => {}
         }
-        Ok(Action::Keep)
+        Action::Keep
     }
 
     fn policy(&mut self, policy: &Policy) -> Result<Action> {
-        ensure!(!self.state.predates_policies, UPGRADE_FIRST);
         let policies = &self.state.policies.policies;
         if let Some(existing) = policies.iter().find(|it| it.name == policy.name && it.operator == policy.operator) {
             if existing != policy {

@@ -38,8 +38,6 @@ pub fn grants_anything(Permission { configure, write, read, recall }: &Permissio
 #[derive(Debug, Default)]
 pub struct NamespaceState {
     pub exists: bool,
-    /// Whether the leader is too old to support policies.
-    pub predates_policies: bool,
     /// The queue quota, or 0 if there is none.
     pub queues_max: u64,
     pub policies: PolicyList,
@@ -55,17 +53,11 @@ impl NamespaceState {
         if namespace != DEFAULT_NAMESPACE {
             state.queues_max = match cluster.describe_namespace(namespace).await {
                 Err(Error::NotFound(_)) => return Ok(NamespaceState::default()),
-                Err(error) if error.is_unimplemented() => {
-                    anyhow::bail!("namespaces require Dwell 0.2.0; upgrade all nodes first")
-                }
                 described => described?.quotas.unwrap_or_default().queues,
             };
         }
         let client = cluster.with_namespace(namespace);
-        match client.list_policies().await {
-            Err(error) if error.is_unimplemented() => state.predates_policies = true,
-            listed => state.policies = listed?,
-        }
+        state.policies = client.list_policies().await?;
         state.exchanges = client.list_exchanges("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();
         state.queues = client.list_queues("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();
         for binding in client.list_bindings("").await? {

@@ -15,8 +15,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use dwell_server::{Config, ConfigOverrides, MemoryBudget};
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
-use kube::api::{Api, Patch, PatchParams};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::json;
 
 use self::installation::{Installation, Security};
@@ -96,9 +95,6 @@ pub async fn run(global: &GlobalArguments, arguments: PrepareArguments) -> anyho
         change.apply(&client).await?;
         report(format!("changed the claim template of StatefulSet {name}"))?;
     }
-    if installed.legacy_config.is_some() {
-        keep_config_map(client, name).await.with_context(|| format!("cannot annotate ConfigMap {name}"))?;
-    }
     report(format!("StatefulSet {name} is ready to be applied"))
 }
 
@@ -106,10 +102,4 @@ fn load_config(arguments: &PrepareArguments) -> anyhow::Result<Config> {
     let config = Config::load(Some(arguments.config.as_path()), ConfigOverrides::default())?;
     MemoryBudget::check_limit(&config, arguments.memory_limit.as_ref().map(|limit| limit.bytes))?;
     Ok(config)
-}
-
-/// Prevents Helm from deleting the ConfigMap that v0.1.0 pods need if they restart during the upgrade.
-async fn keep_config_map(client: kube::Client, name: &str) -> kube::Result<()> {
-    let patch = Patch::Merge(json!({ "metadata": { "annotations": { "helm.sh/resource-policy": "keep" } } }));
-    Api::<ConfigMap>::default_namespaced(client).patch(name, &PatchParams::default(), &patch).await.map(drop)
 }

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use dwell_server::Config;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 
@@ -46,8 +46,6 @@ pub struct Installation {
     pub pods: Vec<Pod>,
     /// The claims for data volumes, including those that remain after a scale-down or an uninstall.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// The configuration file in the ConfigMap of v0.1.0.
-    pub legacy_config: Option<String>,
 }
 
 impl Installation {
@@ -59,16 +57,14 @@ impl Installation {
         pods.retain(|pod| is_numbered(&pod.name_any(), name));
         let mut claims = Api::<PersistentVolumeClaim>::default_namespaced(client.clone()).list(&all).await?.items;
         claims.retain(|claim| is_numbered(&claim.name_any(), &format!("data-{name}")));
-        let config_map = Api::<ConfigMap>::default_namespaced(client.clone()).get_opt(name).await?;
-        let legacy_config = config_map.and_then(|config_map| config_map.data?.remove("dwell.toml"));
-        Ok(Installation { name: name.to_owned(), stateful_set, pods, claims, legacy_config })
+        Ok(Installation { name: name.to_owned(), stateful_set, pods, claims })
     }
 
     /// Checks that TLS and authentication are not switched while pods run. If the pods already disagree, either side's
     /// settings are accepted, so that the change can be rolled back.
     pub fn check_security(&self, wanted: Security) -> anyhow::Result<()> {
         let of_running = |pod: &Pod| {
-            let file = pod.annotations().get(CONFIG_ANNOTATION).or(self.legacy_config.as_ref())?;
+            let file = pod.annotations().get(CONFIG_ANNOTATION)?;
             (pod.status.as_ref()?.phase.as_deref() == Some("Running")).then(|| Security::of_pod(pod, file))
         };
         let running: Vec<Security> = self.pods.iter().filter_map(of_running).collect();
@@ -106,7 +102,7 @@ fn is_numbered(name: &str, prefix: &str) -> bool {
 
 fn bootstrap_nodes_of(pod: &PodSpec) -> Option<u32> {
     let mut arguments = pod.containers.iter().flat_map(|container| container.args.iter().flatten());
-    arguments.find_map(|it| it.strip_prefix("--bootstrap-nodes=").or(it.strip_prefix("--founders="))?.parse().ok())
+    arguments.find_map(|it| it.strip_prefix("--bootstrap-nodes=")?.parse().ok())
 }
 
 #[cfg(test)]
@@ -126,7 +122,8 @@ mod tests {
 
     #[test]
     fn security_settings_change_only_while_no_pod_runs() {
-        let mut installed = Installation { legacy_config: Some("allow_insecure = true".into()), ..running("") };
+        let mut installed = running("");
+        installed.pods[0].annotations_mut().insert(CONFIG_ANNOTATION.into(), "allow_insecure = true".into());
         installed.check_security(INSECURE).unwrap();
         assert!(installed.check_security(SECURE).unwrap_err().to_string().contains("tls.enabled"));
         let file = "peer_tls_ca_file = \"ca.crt\"\nauthentication = true\n";
@@ -142,10 +139,9 @@ mod tests {
     fn bootstrap_nodes_must_all_run_at_first_and_never_change() {
         Installation::default().check_bootstrap(3, 3).unwrap();
         assert!(Installation::default().check_bootstrap(2, 3).is_err());
-        for argument in ["--bootstrap-nodes=5", "--founders=5"] {
-            running(argument).check_bootstrap(3, 5).unwrap();
-            assert!(running(argument).check_bootstrap(3, 3).is_err());
-        }
+        let installed = running("--bootstrap-nodes=5");
+        installed.check_bootstrap(3, 5).unwrap();
+        assert!(installed.check_bootstrap(3, 3).is_err());
     }
 
     #[test]

@@ -143,9 +143,8 @@ impl Plan<'_> {
             }
             ensure!(
                 current.is_signed_by_authority,
-                "cannot add {} to the certificate in Secret {name}, because the key of its CA is not available \
-                 (v0.1.0 did not store it). Remove the names from `tls.extraNames` and unset `api.exposed`, \
-                 or switch to a new CA: delete the \
+                "cannot add {} to the certificate in Secret {name}, because the key of its CA is not available. \
+                 Remove the names from `tls.extraNames` and unset `api.exposed`, or switch to a new CA: delete the \
                  Secret, upgrade again, and give clients the new {AUTHORITY}",
                 missing.join(", ")
             );
@@ -191,8 +190,6 @@ fn empty_secret(name: &str, kind: &str) -> Secret {
     let mut secret = Secret { type_: Some(kind.to_owned()), ..Secret::default() };
     secret.metadata.name = Some(name.to_owned());
     secret.labels_mut().insert(MANAGER_LABEL.to_owned(), MANAGER.to_owned());
-    // An upgrade from v0.1.0 would otherwise delete a Secret that has the name of one in the old release.
-    secret.annotations_mut().insert("helm.sh/resource-policy".to_owned(), "keep".to_owned());
     secret
 }
 
