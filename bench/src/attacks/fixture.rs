@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions, Permission, QueueSettings};
-use dwell_e2e::certificates::{Authority, environment};
+use dwell_credentials::local::Certificates;
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
-use dwell_transport::{Tcp, Tls, Transport};
+use dwell_transport::{Tcp, Tls, TlsFiles, Transport};
 
 pub(super) const PASSWORD: &str = "a password of everybody";
 
@@ -40,11 +40,13 @@ impl Fixture {
         let mut client_options = ClientOptions::default();
         let mut transport: Arc<dyn Transport> = Arc::new(Tcp::default());
         if has_tls {
-            let authority = Authority::new()?;
-            let files = authority.sign(&[&authority], 2090, directory)?;
-            for (name, value) in environment(&files, &["CLIENT", "PEER"]) {
+            let certificates = Certificates::load_or_create(directory)?;
+            for (name, value) in certificates.environment() {
                 options = options.with_environment(name, value);
             }
+            let Certificates { authority, certificate, key } = certificates;
+            options = options.with_environment("DWELL_CLIENT_TLS_CA_FILE", &authority);
+            let files = TlsFiles { authority: Some(authority), identity: Some((certificate, key)) };
             (client_options, transport) = (client_options.tls(files.clone())?, Arc::new(Tls::open(files)?));
         }
         let cluster = LocalCluster::start(options).await?;

@@ -3,7 +3,6 @@
 //! The modules, lowest layer first:
 //!
 //! - `time`, `output`, `process`: formatting, printing and process setup.
-//! - `credentials`: generation of passwords and certificates.
 //! - `arguments`: options that several commands share.
 //! - `errors`, `replica_moves`, `pod`: error reports, waiting for drains, and Kubernetes bootstrap.
 //! - `commands`: the subcommands, each with its own options.
@@ -12,7 +11,6 @@
 mod time;
 mod output;
 mod process;
-mod credentials;
 mod arguments;
 mod errors;
 mod replica_moves;

@@ -1,7 +1,6 @@
 //! `dwell dev`: runs a local cluster with one process per node.
 
 mod demo;
-mod secrets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 use dwell_client::{Client, ClientOptions, TlsFiles};
+use dwell_credentials::local::{self, ADMINISTRATOR, Certificates};
 use dwell_local_cluster::{FirstPort, LocalCluster, LocalClusterOptions, LocalNode};
 use futures::future::join_all;
 
-use self::secrets::{ADMINISTRATOR, Certificates};
 use crate::arguments::password::first_line;
 use crate::output;
 use crate::process::signals::shutdown_signal;
@@ -116,8 +115,8 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
         access.authority = Some(certificates.authority);
     }
     if arguments.users {
-        let file = secrets::password_file(&options.directory)?;
-        options.environment.extend(secrets::users_environment(&file));
+        let file = local::password_file(&options.directory)?;
+        options.environment.extend(local::users_environment(&file));
         access.password_file = Some(file);
     }
     output::line(format!(

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use dwell_credentials::{Authority, Identity, generate_password};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 
 use super::certificate::{Summary, inspect, normalize_host};
-use crate::credentials::{Authority, Identity, generate_password};
 
 const AUTHORITY: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
@@ -121,19 +121,19 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn authority(&mut self, name: &str) -> anyhow::Result<Authority> {
+    fn authority(&mut self, name: &str) -> anyhow::Result<Identity> {
         if let Some(secret) = self.existing.get(name) {
-            return Ok(Authority(Identity { certificate: field(secret, CERTIFICATE)?, key: field(secret, KEY)? }));
+            return Ok(Identity { certificate: field(secret, CERTIFICATE)?, key: field(secret, KEY)? });
         }
-        let authority = Authority::generate(name)?;
-        self.write_identity(name, &authority.0, None);
+        let authority = Authority::generate(name)?.identity().clone();
+        self.write_identity(name, &authority, None);
         Ok(authority)
     }
 
     /// Plans the node certificate, and returns the CA certificates that clients need to verify it.
-    fn node(&mut self, name: &str, hosts: &[String], authority: &Authority) -> anyhow::Result<String> {
+    fn node(&mut self, name: &str, hosts: &[String], authority: &Identity) -> anyhow::Result<String> {
         let mut hosts: BTreeSet<String> = hosts.iter().map(|host| normalize_host(host)).collect();
-        let mut trusted = authority.0.certificate.clone();
+        let mut trusted = authority.certificate.clone();
         if let Some(secret) = self.existing.get(name) {
             trusted = field(secret, AUTHORITY)?;
             let current = summarize(secret, authority)?;
@@ -151,12 +151,12 @@ impl Plan<'_> {
             // Clients may still use the names of an earlier revision.
             hosts.extend(current.hosts);
         }
-        let identity = authority.issue_node(NODE_COMMON_NAME, hosts.into_iter().collect())?;
+        let identity = Authority::load(authority.clone())?.issue_node(NODE_COMMON_NAME, hosts.into_iter().collect())?;
         self.write_identity(name, &identity, Some(&trusted));
         Ok(trusted)
     }
 
-    fn client(&mut self, name: &str, user: &str, authority: &Authority, trusted: &str) -> anyhow::Result<()> {
+    fn client(&mut self, name: &str, user: &str, authority: &Identity, trusted: &str) -> anyhow::Result<()> {
         if let Some(secret) = self.existing.get(name) {
             let current = summarize(secret, authority)?;
             let is_valid = current.is_signed_by_authority && current.common_name.as_deref() == Some(user);
@@ -168,7 +168,7 @@ impl Plan<'_> {
                 "Secret {name} was not created by Dwell; delete it, or remove `{user}` from `tls.clientUsers`"
             );
         }
-        self.write_identity(name, &authority.issue_client(user)?, Some(trusted));
+        self.write_identity(name, &Authority::load(authority.clone())?.issue_client(user)?, Some(trusted));
         Ok(())
     }
 
@@ -199,8 +199,8 @@ fn field(secret: &Secret, key: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&value.0).into_owned())
 }
 
-fn summarize(secret: &Secret, authority: &Authority) -> anyhow::Result<Summary> {
-    inspect(&field(secret, CERTIFICATE)?, &authority.0.certificate).with_context(|| {
+fn summarize(secret: &Secret, authority: &Identity) -> anyhow::Result<Summary> {
+    inspect(&field(secret, CERTIFICATE)?, &authority.certificate).with_context(|| {
         format!("{CERTIFICATE} in Secret {} or in the CA's Secret is not a PEM certificate", secret.name_any())
     })
 }

@@ -1,26 +1,27 @@
-//! Generation of passwords and certificates.
+//! A certificate authority and the certificates that it issues.
 //!
-//! The certificates do not expire in practice, because nothing renews them. They have the key usages and key
-//! identifiers that strict verifiers require, such as Python 3.13 and `openssl verify -x509_strict`.
+//! By default, the certificates do not expire in practice, because nothing renews them. They have the key usages and
+//! key identifiers that strict verifiers require, such as Python 3.13 and `openssl verify -x509_strict`.
 
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 
-/// Generates a password with 128 bits of entropy.
-pub fn generate_password() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
-
 /// A certificate and its private key, in PEM format. It does not implement `Debug`, to keep the key out of logs.
+#[derive(Clone)]
 pub struct Identity {
+    /// The certificate.
     pub certificate: String,
+    /// The private key.
     pub key: String,
 }
 
 /// A certificate authority (CA).
-pub struct Authority(pub Identity);
+pub struct Authority {
+    identity: Identity,
+    issuer: Issuer<'static, KeyPair>,
+}
 
 impl Authority {
     /// Generates a self-signed CA.
@@ -29,12 +30,32 @@ impl Authority {
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
-        Ok(Authority(Identity { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() }))
+        let identity = Identity { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem() };
+        Ok(Authority { identity, issuer: Issuer::new(parameters, key) })
+    }
+
+    /// Loads a CA from its certificate and private key.
+    #[cfg(feature = "load")]
+    pub fn load(identity: Identity) -> Result<Authority, Error> {
+        let issuer = Issuer::from_ca_cert_pem(&identity.certificate, KeyPair::from_pem(&identity.key)?)?;
+        Ok(Authority { identity, issuer })
+    }
+
+    /// Returns the CA's own certificate and private key.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     /// Issues a server and client certificate for `hosts`, which are DNS names or IP addresses.
     pub fn issue_node(&self, common_name: &str, hosts: Vec<String>) -> Result<Identity, Error> {
         self.issue(named(common_name, hosts)?, vec![ServerAuth, ClientAuth])
+    }
+
+    /// Issues a certificate like [`Authority::issue_node`] that expires on the last day of `last_year`.
+    pub fn issue_node_until(&self, common_name: &str, hosts: Vec<String>, last_year: i32) -> Result<Identity, Error> {
+        let mut parameters = named(common_name, hosts)?;
+        parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
+        self.issue(parameters, vec![ServerAuth, ClientAuth])
     }
 
     /// Issues a client certificate for `user`. It names no host, so it cannot identify a node.
@@ -51,9 +72,8 @@ impl Authority {
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = usages;
         parameters.use_authority_key_identifier_extension = true;
-        let issuer = Issuer::from_ca_cert_pem(&self.0.certificate, KeyPair::from_pem(&self.0.key)?)?;
         let key = KeyPair::generate()?;
-        Ok(Identity { certificate: parameters.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
+        Ok(Identity { certificate: parameters.signed_by(&key, &self.issuer)?.pem(), key: key.serialize_pem() })
     }
 }
 

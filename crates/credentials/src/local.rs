@@ -7,25 +7,28 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-use crate::credentials::{Authority, generate_password};
+use crate::authority::Authority;
+use crate::password::generate_password;
 
 /// The host names and addresses that the node certificate is valid for.
 const HOSTS: [&str; 3] = ["127.0.0.1", "::1", "localhost"];
 /// The name of the cluster's initial user.
-pub(super) const ADMINISTRATOR: &str = "admin";
+pub const ADMINISTRATOR: &str = "admin";
 
 /// The paths of the generated TLS files.
 #[derive(Debug, Clone)]
-pub(super) struct Certificates {
+pub struct Certificates {
     /// The CA certificate that clients must trust.
-    pub(super) authority: PathBuf,
-    certificate: PathBuf,
-    key: PathBuf,
+    pub authority: PathBuf,
+    /// The certificate that all nodes share.
+    pub certificate: PathBuf,
+    /// The private key of the nodes.
+    pub key: PathBuf,
 }
 
 impl Certificates {
     /// Returns the certificates in `directory`, generating them if needed. The CA key is discarded after use.
-    pub(super) fn load_or_create(directory: &Path) -> anyhow::Result<Certificates> {
+    pub fn load_or_create(directory: &Path) -> anyhow::Result<Certificates> {
         let directory = directory.join("tls");
         let files = Certificates {
             authority: directory.join("ca.pem"),
@@ -41,12 +44,12 @@ impl Certificates {
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         write_private(&files.key, &node.key)?;
         write_private(&files.certificate, &node.certificate)?;
-        write_private(&files.authority, &authority.0.certificate)?;
+        write_private(&files.authority, &authority.identity().certificate)?;
         Ok(files)
     }
 
     /// Returns the environment variables that configure a node's client and peer TLS.
-    pub(super) fn environment(&self) -> Vec<(OsString, OsString)> {
+    pub fn environment(&self) -> Vec<(OsString, OsString)> {
         let files = [
             ("DWELL_CLIENT_TLS_CERTIFICATE_FILE", &self.certificate),
             ("DWELL_CLIENT_TLS_KEY_FILE", &self.key),
@@ -59,7 +62,7 @@ impl Certificates {
 }
 
 /// Returns the path of the administrator's password file in `directory`. Generates the file if it does not exist.
-pub(super) fn password_file(directory: &Path) -> anyhow::Result<PathBuf> {
+pub fn password_file(directory: &Path) -> anyhow::Result<PathBuf> {
     let file = directory.join("admin-password");
     if !file.exists() {
         write_private(&file, &format!("{}\n", generate_password()))?;
@@ -68,7 +71,7 @@ pub(super) fn password_file(directory: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Returns the environment variables that enable authentication and create the initial user.
-pub(super) fn users_environment(password_file: &Path) -> Vec<(OsString, OsString)> {
+pub fn users_environment(password_file: &Path) -> Vec<(OsString, OsString)> {
     vec![
         ("DWELL_AUTHENTICATION".into(), "true".into()),
         ("DWELL_INITIAL_USER".into(), ADMINISTRATOR.into()),
@@ -95,7 +98,7 @@ fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use dwell_client::{ClientOptions, TlsFiles};
+    use dwell_transport::{Tls, TlsFiles};
 
     use super::*;
 
@@ -112,8 +115,8 @@ mod tests {
         assert_eq!(read(), before);
         let mode = |file: &Path| std::fs::metadata(file).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&made.key), mode(&password)), (0o600, 0o600));
-        // Check that the client can load the generated TLS files.
+        // Check that a client can load the generated TLS files.
         let files = TlsFiles { authority: Some(made.authority), identity: Some((made.certificate, made.key)) };
-        ClientOptions::default().tls(files).unwrap();
+        Tls::open(files).unwrap();
     }
 }
