@@ -19,6 +19,8 @@ pub mod stores;
 #[cfg(feature = "cluster")]
 pub mod environment;
 #[cfg(feature = "cluster")]
+pub mod certificates;
+#[cfg(feature = "cluster")]
 pub mod collector;
 #[cfg(feature = "cluster")]
 pub mod login;

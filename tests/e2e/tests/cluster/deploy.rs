@@ -9,7 +9,7 @@ mod promql;
 use std::collections::BTreeSet;
 
 use dwell_client::QueueSettings;
-use dwell_e2e::certificates::{Authority, environment};
+use dwell_test_support::certificates::{Authority, environment};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster};
 use dwell_test_support::raw::{RawClient, message};
 

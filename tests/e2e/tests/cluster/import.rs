@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings};
-use dwell_e2e::certificates::Authority;
+use dwell_test_support::certificates::Authority;
 use dwell_test_support::environment::{TestCluster, binary, until};
 use lapin::options::{
     BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions,

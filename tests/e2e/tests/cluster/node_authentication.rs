@@ -6,7 +6,7 @@ use dwell_client::{
     Client, ClientOptions, ConsumeOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings,
     ScheduleDefinition, TlsFiles,
 };
-use dwell_e2e::certificates::{Authority, environment};
+use dwell_test_support::certificates::{Authority, environment};
 use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, leader_status, patient, until};
 use dwell_test_support::login::known;
 use tempfile::TempDir;

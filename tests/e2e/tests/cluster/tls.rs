@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings, TlsFiles};
-use dwell_e2e::certificates::{Authority, environment};
+use dwell_test_support::certificates::{Authority, environment};
 use dwell_test_support::environment::{TestCluster, until};
 use dwell_transport::{Tls, Transport};
 use tokio::io::AsyncReadExt as _;

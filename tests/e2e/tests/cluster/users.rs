@@ -6,9 +6,9 @@ use dwell_client::{
     Client, ClientOptions, Consistency, ConsumeOptions, Error, ExchangeSettings, Permission, PublishMessage,
     QueueSettings, ScheduleDefinition,
 };
-use dwell_e2e::certificates::{Authority, environment};
 use dwell_e2e::history::Recorder;
 use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
+use dwell_test_support::certificates::{Authority, environment};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, leader_status, patient, until};
 use dwell_test_support::login::{Issuer, known};
 

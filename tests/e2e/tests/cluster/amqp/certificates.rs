@@ -1,7 +1,7 @@
 //! Client certificate authentication. These tests use the raw client because lapin is built without TLS.
 
 use amq_protocol::protocol::{AMQPClass, queue};
-use dwell_e2e::certificates::{Authority, environment};
+use dwell_test_support::certificates::{Authority, environment};
 use dwell_transport::{Tls, TlsFiles, Transport as _};
 
 use super::raw_client::{RawAmqpClient, SHUT, method};

@@ -3,22 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use dwell_client::TlsFiles;
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
 
 /// A certificate authority (CA).
-pub struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    pem: String,
-}
+pub struct Authority(dwell_credentials::Authority);
 
 impl Authority {
     /// Creates a self-signed CA.
     pub fn new() -> anyhow::Result<Authority> {
-        let mut parameters = CertificateParams::default();
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate()?;
-        let pem = parameters.self_signed(&key)?.pem();
-        Ok(Authority { issuer: Issuer::new(parameters, key), pem })
+        Ok(Authority(dwell_credentials::Authority::generate("dwell test authority")?))
     }
 
     /// Writes three files: a certificate for 127.0.0.1, its private key, and a bundle of the `trusted` CAs. The
@@ -37,19 +29,14 @@ impl Authority {
         last_year: i32,
         directory: &Path,
     ) -> anyhow::Result<TlsFiles> {
-        let mut parameters = CertificateParams::new(hosts.to_vec())?;
-        parameters.distinguished_name = DistinguishedName::new();
-        parameters.distinguished_name.push(DnType::CommonName, name);
-        parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
-        let key = KeyPair::generate()?;
-        let certificate = parameters.signed_by(&key, &self.issuer)?;
+        let issued = self.0.issue_node_until(name, hosts.to_vec(), last_year)?;
         std::fs::create_dir_all(directory)?;
-        let trusted: String = trusted.iter().map(|authority| authority.pem.as_str()).collect();
+        let trusted: String = trusted.iter().map(|authority| authority.0.identity().certificate.as_str()).collect();
         Ok(TlsFiles {
             authority: Some(replace(directory, "ca.pem", &trusted)?),
             identity: Some((
-                replace(directory, "cert.pem", &certificate.pem())?,
-                replace(directory, "key.pem", &key.serialize_pem())?,
+                replace(directory, "cert.pem", &issued.certificate)?,
+                replace(directory, "key.pem", &issued.key)?,
             )),
         })
     }
