@@ -6,6 +6,8 @@ use std::io::{ErrorKind, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
+use dwell_admin::Report;
+pub use dwell_admin::plural;
 use serde_json::{Value, json};
 
 /// The value of `--output`.
@@ -15,6 +17,16 @@ pub enum OutputFormat {
     Table,
     /// One JSON value per line
     Json,
+}
+
+impl Report for OutputFormat {
+    fn result(&self, text: &str, value: Value) -> anyhow::Result<()> {
+        print(*self, text, value)
+    }
+
+    fn notice(&self, text: &str) {
+        notice(*self, text);
+    }
 }
 
 /// Copies the listed struct fields into a JSON object, using the field names as keys.
@@ -99,13 +111,6 @@ pub fn list<const N: usize, T: Listed<N>>(format: OutputFormat, items: &[T]) -> 
     }
 }
 
-/// Formats a count followed by a noun, such as "1 message" or "2 messages". Irregular plurals are not supported.
-pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
-    let count = count.to_string();
-    let suffix = if count == "1" { "" } else { "s" };
-    format!("{count} {noun}{suffix}")
-}
-
 /// Formats bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -162,11 +167,6 @@ mod tests {
     fn bytes_are_shown_in_a_unit_that_fits() {
         let texts = [0, 1023, 1536, 512 << 20, 3 << 40].map(bytes_text);
         assert_eq!(texts, ["0 B", "1023 B", "1.5 KiB", "512.0 MiB", "3.0 TiB"]);
-    }
-
-    #[test]
-    fn only_a_count_of_one_is_singular() {
-        assert_eq!([0, 1, 21].map(|count| plural(count, "message")), ["0 messages", "1 message", "21 messages"]);
     }
 
     #[test]

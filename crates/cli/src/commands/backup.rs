@@ -1,6 +1,5 @@
 //! `dwell backup`: creates, verifies and restores backups.
 
-mod create;
 mod signature;
 
 use std::path::{Path, PathBuf};
@@ -13,7 +12,6 @@ use dwell_server::offline::backup::{self, Restored};
 use dwell_storage::backup::Backup;
 use serde_json::{Value, json};
 
-pub(super) use self::create::create;
 pub(super) use self::signature::Key;
 use crate::arguments::{GlobalArguments, NodeArguments};
 use crate::output::{self, OutputFormat, json_fields};
@@ -75,9 +73,10 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
     let check_signed = |directory: &Path| key.as_ref().map_or(Ok(()), |key| key.verify(directory));
     match arguments.command {
         BackupCommand::Create { to, node } => {
-            let backup = create(global, &to, node)
-                .await
-                .with_context(|| format!("cannot create a backup in {}", to.display()))?;
+            let backup =
+                dwell_admin::backup::create(&global.client()?, global.named_namespace(), &to, node, &global.output)
+                    .await
+                    .with_context(|| format!("cannot create a backup in {}", to.display()))?;
             if let Some(key) = &key {
                 key.sign(&to).with_context(|| format!("cannot sign the backup in {}", to.display()))?;
             }

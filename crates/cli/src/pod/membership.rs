@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use dwell_admin::{MoveTimeout, drain};
 use dwell_client::{Client, Error, Member};
 use futures::future::join_all;
 
 use super::quorum::Layout;
 use super::topology::{HostTemplate, Topology};
 use crate::arguments::GlobalArguments;
-use crate::replica_moves::drain;
-use crate::replica_moves::timeout::MoveTimeout;
 
 /// The maximum time that each join attempt waits for this node to catch up with the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -102,7 +101,7 @@ async fn drain(client: &Client, node_ids: &[u64], global: &GlobalArguments) -> a
     }
     for node_id in node_ids {
         let timeout = MoveTimeout::new(global.timeout.or(Some(BLOCKED_DRAIN_TIMEOUT)));
-        drain::wait(client, *node_id, global.output, timeout).await?;
+        drain::wait(client, *node_id, &global.output, timeout).await?;
     }
     Ok(())
 }

@@ -1,14 +1,13 @@
 //! `dwell cluster drain` and `dwell cluster moves`.
 
 use clap::Args;
+use dwell_admin::{MoveTimeout, drain};
 use dwell_client::{PlacedNode, Placement};
 use serde_json::{Value, json};
 
 use crate::arguments::GlobalArguments;
 use crate::output::render::{amount_text, move_json, nodes_text};
 use crate::output::{self, OutputFormat, bytes_text, json_fields};
-use crate::replica_moves::drain;
-use crate::replica_moves::timeout::MoveTimeout;
 use crate::time::format_time_ms;
 
 #[derive(Debug, Args)]
@@ -40,7 +39,7 @@ pub async fn drain(global: &GlobalArguments, arguments: DrainArguments) -> anyho
         )
     } else {
         client.drain_node(node_id).await?;
-        drain::wait(&client, node_id, global.output, MoveTimeout::new(global.timeout)).await?;
+        drain::wait(&client, node_id, &global.output, MoveTimeout::new(global.timeout)).await?;
         (0, "is drained and can be removed; it now hosts only `default`".to_owned())
     };
     let value = json!({ "node_id": node_id, "draining": !cancel, "replicas": replicas });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use dwell_admin::MoveTimeout;
 use dwell_client::{BackupChunk, Client, DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
 use dwell_storage::backup::Backup;
 use dwell_storage::snapshot::{Snapshot, SnapshotFile};
@@ -13,7 +14,6 @@ use tokio::task::block_in_place;
 
 use crate::commands::backup::Key;
 use crate::output::{self, OutputFormat};
-use crate::replica_moves::timeout::MoveTimeout;
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// The interval between checks of the replica placement.

@@ -14,7 +14,6 @@ use clap::Args;
 use serde_json::json;
 
 use crate::arguments::GlobalArguments;
-use crate::commands::backup::create;
 use crate::output;
 
 const INCOMPLETE_PREFIX: &str = ".dwell-incomplete-";
@@ -37,7 +36,9 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
     let context = || format!("cannot create a backup in {}", arguments.directory.display());
     let archive = Archive::open(&arguments.directory).with_context(context)?;
     let name = humantime::format_rfc3339_millis(SystemTime::now()).to_string().replace(['-', ':'], "");
-    let backup = create(global, &archive.incomplete(&name), None).await.with_context(context)?;
+    let backup = dwell_admin::backup::create(&global.client()?, None, &archive.incomplete(&name), None, &global.output)
+        .await
+        .with_context(context)?;
     let cluster_id = &backup.description().cluster_id;
     archive.commit(&name, cluster_id).with_context(context)?;
     let deleted = archive.expire(&name, cluster_id, arguments.keep as usize);

@@ -5,24 +5,24 @@ use std::time::Duration;
 use anyhow::ensure;
 use dwell_client::{Client, Placement};
 
-use super::timeout::MoveTimeout;
-use crate::output::{self, OutputFormat};
+use crate::move_timeout::MoveTimeout;
+use crate::report::{Report, plural};
 
 /// The interval between checks of the replica placement.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits for a drain to finish, and prints progress updates along the way.
+/// Waits for a drain to finish, and reports its progress.
 ///
 /// # Errors
 /// Fails if the drain is cancelled, the cluster is unavailable, or `timeout` expires.
-pub async fn wait(client: &Client, node_id: u64, format: OutputFormat, mut timeout: MoveTimeout) -> anyhow::Result<()> {
+pub async fn wait(client: &Client, node_id: u64, report: &dyn Report, mut timeout: MoveTimeout) -> anyhow::Result<()> {
     let mut reported = String::new();
     loop {
         let placement = client.placement().await?;
         let Some(progress) = progress(&placement, node_id)? else { return Ok(()) };
         timeout.check(&placement)?;
         if progress != reported {
-            output::notice(format, &progress);
+            report.notice(&progress);
             reported = progress;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -43,7 +43,7 @@ fn progress(placement: &Placement, node_id: u64) -> anyhow::Result<Option<String
     } else {
         "; the node is unreachable, so data stored only there cannot move until it returns"
     };
-    Ok(Some(format!("node {node_id} holds {}{moving}{unreachable}", output::plural(node.replicas.max(1), "replica"))))
+    Ok(Some(format!("node {node_id} holds {}{moving}{unreachable}", plural(node.replicas.max(1), "replica"))))
 }
 
 #[cfg(test)]

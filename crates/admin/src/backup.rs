@@ -16,22 +16,28 @@ use dwell_client::{BackupBegin, Client, DEFAULT_NAMESPACE, Error, Namespace};
 use dwell_storage::backup::{Backup, BackupDescription, BackupFolder, BackupMember, BackupNamespace, BackupWriter};
 use tokio::task::block_in_place;
 
-use crate::arguments::GlobalArguments;
-use crate::output;
+use crate::report::Report;
 
 /// The maximum number of attempts to back up each namespace. An attempt can fail during a replica move or a leader
 /// change.
 const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Backs up all namespaces, or only the one selected with `--namespace`.
-pub async fn create(global: &GlobalArguments, to: &Path, node: Option<u64>) -> anyhow::Result<Backup> {
-    let (client, folder) = (global.client()?, BackupFolder::create(to)?);
-    if let Some(name) = global.named_namespace() {
+/// Backs up the cluster into the directory `to`, copying from `node` where it has a replica. If `only` is set, backs up
+/// only that namespace.
+pub async fn create(
+    cluster: &Client,
+    only: Option<&str>,
+    to: &Path,
+    node: Option<u64>,
+    report: &dyn Report,
+) -> anyhow::Result<Backup> {
+    let (client, folder) = (cluster.with_namespace(only.unwrap_or(DEFAULT_NAMESPACE)), BackupFolder::create(to)?);
+    if let Some(name) = only {
         let writer = receive(&client, &folder, node).await?;
         let backup = block_in_place(|| writer.finish())?;
         // The user may not realize that `DWELL_NAMESPACE` is set.
-        output::notice(global.output, &format!("this backup contains only namespace `{name}`"));
+        report.notice(&format!("this backup contains only namespace `{name}`"));
         return Ok(backup);
     }
     let mut taken = Vec::new();
@@ -51,10 +57,7 @@ pub async fn create(global: &GlobalArguments, to: &Path, node: Option<u64>) -> a
         taken.into_iter().partition(|taken| now.iter().any(|now| now.group_id == taken.group_id));
     deleted.iter().try_for_each(|deleted| block_in_place(|| folder.discard(&deleted.name)))?;
     for new in now.iter().filter(|now| kept.iter().all(|kept| kept.group_id != now.group_id)) {
-        output::notice(
-            global.output,
-            &format!("namespace `{}` was created during the backup and is not included", new.name),
-        );
+        report.notice(&format!("namespace `{}` was created during the backup and is not included", new.name));
     }
     Ok(block_in_place(|| writer.finish_with(kept))?)
 }

@@ -1,4 +1,0 @@
-//! Helpers that wait for replicas to move between nodes.
-
-pub mod timeout;
-pub mod drain;
