@@ -43,7 +43,7 @@ build: setup ## build target/release/dwell, for use on this machine
 # cargo-auditable records the dependencies in the binary, for the SBOM and for vulnerability scanners. Backtraces find the line
 # tables through the debug link, and can read zlib only.
 dist-binary: setup setup-dist-binary ## build target/dist/bin/dwell, with LTO and a statically linked RocksDB, for use on other machines
-	MAKEFLAGS= ROCKSDB_COMPILE=1 $(CARGO) auditable build --locked --profile dist --package dwell-cli
+	MAKEFLAGS= ROCKSDB_COMPILE=1 $(CARGO) auditable build --locked --profile dist --package dwell-cli --features full
 	mkdir -p $(TARGET)/dist/bin
 	cd $(TARGET)/dist/bin && objcopy --only-keep-debug --compress-debug-sections=zlib ../dwell dwell.debug
 	cd $(TARGET)/dist/bin && objcopy --strip-all --add-gnu-debuglink=dwell.debug ../dwell dwell

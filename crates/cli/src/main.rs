@@ -4,7 +4,7 @@
 //!
 //! - `time`, `output`, `process`: formatting, printing and process setup.
 //! - `arguments`: options that several commands share.
-//! - `errors`, `pod`: error reports and Kubernetes bootstrap.
+//! - `errors`: error reports.
 //! - `commands`: the subcommands, each with its own options.
 //! - `cli`, `help`, `shell_completion`: the complete command line.
 
@@ -13,7 +13,6 @@ mod output;
 mod process;
 mod arguments;
 mod errors;
-mod pod;
 mod commands;
 mod cli;
 mod help;

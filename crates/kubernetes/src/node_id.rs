@@ -9,10 +9,10 @@ use dwell_client::{Client, ClientOptions, Error};
 use dwell_storage::data_directory::enrolment::{Enrolment, EnrolmentError, Phase};
 use futures::future::join_all;
 
-use super::bootstrap::{Decision, PeerPhase, backup_of_peers, decide, require_same_backup};
-use super::restore::{Restore, restored_backup};
-use super::status_server::{StatusServer, probe};
-use super::topology::Topology;
+use crate::bootstrap::{Decision, PeerPhase, backup_of_peers, decide, require_same_backup};
+use crate::restore::{Restore, restored_backup};
+use crate::status_server::{StatusServer, probe};
+use crate::topology::Topology;
 
 /// The interval between probes of the other pods.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,13 +1,11 @@
-//! `dwell pod test`: sends a delayed message through a temporary queue.
+//! Checks that a cluster delivers a delayed message.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use dwell_admin::Report;
 use dwell_client::{Client, PublishMessage, QueueSettings};
 use serde_json::json;
-
-use crate::arguments::GlobalArguments;
-use crate::output;
 
 const BODY: &str = "dwell pod test";
 const DELAY: Duration = Duration::from_secs(1);
@@ -15,16 +13,16 @@ const DELAY: Duration = Duration::from_secs(1);
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(100);
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
-    let client = global.streaming_client()?;
+/// Sends a delayed message through a temporary queue, and reports how long it took.
+pub async fn smoke_test(client: &Client, report: &dyn Report) -> anyhow::Result<()> {
     let queue = format!("dwell-test-{:016x}", rand::random::<u64>());
     client.declare_queue(&queue, QueueSettings::default()).await.context("cannot declare the test queue")?;
-    let outcome = round_trip(&client, &queue).await;
+    let outcome = round_trip(client, &queue).await;
     let deleted = client.delete_queue(&queue, false, false).await;
     let (delay_ms, elapsed_ms) = (DELAY.as_millis(), outcome?.as_millis());
     deleted.with_context(|| format!("cannot delete the test queue `{queue}`"))?;
     let text = format!("a message with a delay of {delay_ms} ms was delivered after {elapsed_ms} ms");
-    output::print(global.output, text, json!({ "delay_ms": delay_ms, "elapsed_ms": elapsed_ms }))
+    report.result(&text, json!({ "delay_ms": delay_ms, "elapsed_ms": elapsed_ms }))
 }
 
 /// Publishes, receives and acknowledges one message. Returns the time until its delivery.

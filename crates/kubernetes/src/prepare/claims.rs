@@ -2,6 +2,8 @@
 //!
 //! Helm cannot own a claim, because a rollback would try to shrink it, which Kubernetes refuses.
 
+use std::str::FromStr;
+
 use anyhow::{Context as _, bail, ensure};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
@@ -10,11 +12,18 @@ use serde_json::json;
 
 use super::quantity::Quantity;
 
-/// Parses a claim from JSON. The claim must request a valid size.
-pub fn parse(text: &str) -> anyhow::Result<Box<PersistentVolumeClaim>> {
-    let claim = serde_json::from_str(text)?;
-    ensure!(requested_bytes(&claim).is_some(), "the claim must request a size, such as 20Gi");
-    Ok(Box::new(claim))
+/// A PersistentVolumeClaim that requests a valid size. It is parsed from JSON.
+#[derive(Debug, Clone)]
+pub struct Claim(pub(super) Box<PersistentVolumeClaim>);
+
+impl FromStr for Claim {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Claim> {
+        let claim = serde_json::from_str(text)?;
+        ensure!(requested_bytes(&claim).is_some(), "the claim must request a size, such as 20Gi");
+        Ok(Claim(Box::new(claim)))
+    }
 }
 
 /// Returns the size that a claim requests, or `None` if it is missing or invalid.

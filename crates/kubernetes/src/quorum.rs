@@ -7,11 +7,11 @@ use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Member, Namespace};
 /// The maximum number of namespaces that an error names.
 const NAMES_MAX: usize = 10;
 
-pub(super) type NodeIds = BTreeSet<u64>;
+pub(crate) type NodeIds = BTreeSet<u64>;
 
 /// The reason why nodes must stay.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum QuorumError {
+pub(crate) enum QuorumError {
     #[error("these namespaces would lose their majority: {0}")]
     Critical(String),
     #[error(
@@ -27,7 +27,7 @@ pub(super) enum QuorumError {
 }
 
 /// The members of a cluster, and the nodes that host each namespace other than `default`.
-pub(super) struct Layout {
+pub(crate) struct Layout {
     pub members: Vec<Member>,
     namespaces: Vec<Namespace>,
 }

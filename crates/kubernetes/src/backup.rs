@@ -1,7 +1,7 @@
-//! `dwell pod backup`: creates a timestamped backup and deletes expired ones.
+//! Creates a timestamped backup and deletes expired ones.
 //!
 //! A backup has a hidden name while it is being written or deleted, so every visible one is complete. Retention applies
-//! only to backups that this command took of the same cluster. Otherwise, a new and empty cluster would expire the
+//! only to the scheduled backups of the same cluster. Otherwise, a new and empty cluster would expire the
 //! backups that are needed to recover its predecessor.
 
 use std::fs::{self, File};
@@ -10,42 +10,30 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::Context as _;
-use clap::Args;
+use dwell_admin::{Report, plural};
+use dwell_client::Client;
 use serde_json::json;
-
-use crate::arguments::GlobalArguments;
-use crate::output;
 
 const INCOMPLETE_PREFIX: &str = ".dwell-incomplete-";
 const LOCK: &str = ".dwell-lock";
 /// The file that makes a backup subject to retention. It contains the backup's name, which exempts a renamed backup.
 const MARKER: &str = "SCHEDULED";
 
-/// Options for `dwell pod backup`.
-#[derive(Debug, Args)]
-pub struct BackupArguments {
-    /// Directory that contains the backups
-    #[arg(long, value_name = "DIRECTORY")]
-    directory: PathBuf,
-    /// Number of backups to keep, including the new one
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
-    keep: u32,
-}
-
-pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow::Result<()> {
-    let context = || format!("cannot create a backup in {}", arguments.directory.display());
-    let archive = Archive::open(&arguments.directory).with_context(context)?;
+/// Backs up the cluster to a new subdirectory of `directory`, and then deletes all but the newest `keep` backups.
+pub async fn back_up(client: &Client, directory: &Path, keep: u32, report: &dyn Report) -> anyhow::Result<()> {
+    let context = || format!("cannot create a backup in {}", directory.display());
+    let archive = Archive::open(directory).with_context(context)?;
     let name = humantime::format_rfc3339_millis(SystemTime::now()).to_string().replace(['-', ':'], "");
-    let backup = dwell_admin::backup::create(&global.client()?, None, &archive.incomplete(&name), None, &global.output)
+    let backup = dwell_admin::backup::create(client, None, &archive.incomplete(&name), None, report)
         .await
         .with_context(context)?;
     let cluster_id = &backup.description().cluster_id;
     archive.commit(&name, cluster_id).with_context(context)?;
-    let deleted = archive.expire(&name, cluster_id, arguments.keep as usize);
+    let deleted = archive.expire(&name, cluster_id, keep as usize);
     let deleted = deleted.with_context(|| format!("backup {name} was written, but old backups cannot be deleted"))?;
-    let path = arguments.directory.join(name).display().to_string();
-    let text = format!("wrote {path} and deleted {}", output::plural(deleted.len(), "old backup"));
-    output::print(global.output, text, json!({ "backup": path, "deleted": deleted }))
+    let path = directory.join(name).display().to_string();
+    let text = format!("wrote {path} and deleted {}", plural(deleted.len(), "old backup"));
+    report.result(&text, json!({ "backup": path, "deleted": deleted }))
 }
 
 /// An exclusively locked directory of backups.

@@ -13,17 +13,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use dwell_client::{Client, Member};
+use dwell_admin::Report;
+use dwell_client::{Client, ClientOptions, Member};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::api::{StatefulSetApi, StatefulSetState, ordinal_of};
-use super::quorum::{Layout, NodeIds};
-use super::topology::HostTemplate;
-use super::{addresses, membership, status_server};
-use crate::arguments::GlobalArguments;
+use crate::api::{StatefulSetApi, StatefulSetState, ordinal_of};
+use crate::quorum::{Layout, NodeIds};
+use crate::topology::{HostTemplate, Topology};
+use crate::{addresses, membership, status_server};
 
 /// The resolution of deletion timestamps. After this time, all of a pod's predecessors are visible in the API.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(1);
@@ -70,25 +70,47 @@ struct History {
 
 /// The preStop hook of one pod.
 pub struct Termination<'a> {
-    /// The client for the pod's StatefulSet.
-    pub api: StatefulSetApi,
-    /// The pod's ordinal.
-    pub ordinal: u32,
+    /// The pod's name, which ends in its ordinal.
+    pub pod_name: String,
     /// The template for pod host names.
     pub hosts: HostTemplate,
     /// The client port of every pod.
     pub client_port: u16,
     /// The HTTP port of every pod.
     pub http_port: u16,
-    /// The credentials for the cluster.
-    pub global: &'a GlobalArguments,
+    /// The nodes to ask for the cluster's members while the Kubernetes API is inaccessible.
+    pub servers: &'a [String],
+    /// Loads the credentials for the cluster. It is called for each connection, so that a failure is retried.
+    pub options: &'a dyn Fn() -> Result<ClientOptions, dwell_client::Error>,
+    /// The timeout for a blocked drain, as in [`prune`](membership::prune).
+    pub drain_timeout: Option<Duration>,
+    /// The destination of a drain's progress.
+    pub report: &'a dyn Report,
 }
 
 impl Termination<'_> {
     /// Returns once the node may stop, but not before `withdrawal` has passed.
     ///
-    /// Every error is retried, because Kubernetes stops the node if the hook fails.
-    pub async fn wait(&self, withdrawal: Duration) {
+    /// # Errors
+    /// Fails only if the pod's name is invalid, or the pod has no service account token.
+    pub async fn wait(self, withdrawal: Duration) -> anyhow::Result<()> {
+        let ordinal = Topology::parse_ordinal(&self.pod_name)?;
+        let api = StatefulSetApi::in_cluster(&self.pod_name).context("the pod needs a service account token")?;
+        Hook { api, ordinal, pod: self }.wait(withdrawal).await;
+        Ok(())
+    }
+}
+
+/// A running preStop hook.
+struct Hook<'a> {
+    api: StatefulSetApi,
+    ordinal: u32,
+    pod: Termination<'a>,
+}
+
+impl Hook<'_> {
+    /// Waits until the node may stop. Every error is retried, because Kubernetes stops the node if the hook fails.
+    async fn wait(&self, withdrawal: Duration) {
         sleep(withdrawal.max(TIMESTAMP_RESOLUTION)).await;
         let mut state = timeout(API_TIMEOUT, self.state()).await.unwrap_or(Err(NoState::NoAccess));
         while let Err(NoState::NoAccess) = self.wait_with_api(state).await
@@ -122,7 +144,7 @@ impl Termination<'_> {
     /// Waits until all other pods are ready, or until the release turns out to be uninstalled. Returns the current
     /// state instead if the API becomes accessible.
     async fn wait_without_api(&self) -> Option<StatefulSetState> {
-        addresses::register([], &self.hosts);
+        addresses::register([], &self.pod.hosts);
         while !self.are_others_ready().await.unwrap_or(false) {
             match timeout(REQUEST_TIMEOUT, self.state()).await {
                 Ok(Ok(state)) => return Some(state),
@@ -134,8 +156,8 @@ impl Termination<'_> {
     }
 
     async fn are_others_ready(&self) -> Result<bool, dwell_client::Error> {
-        let members = self.global.client()?.discover().await?.members;
-        let ordinals = members.iter().filter_map(|member| self.hosts.ordinal(&member.peer_address));
+        let members = Client::connect_with(self.pod.servers, self.options()?)?.discover().await?.members;
+        let ordinals = members.iter().filter_map(|member| self.pod.hosts.ordinal(&member.peer_address));
         let others: Vec<u32> = ordinals.filter(|ordinal| *ordinal != self.ordinal).collect();
         Ok(others.len() == self.ready_pods(others).await.len())
     }
@@ -145,7 +167,7 @@ impl Termination<'_> {
         loop {
             match timeout(REQUEST_TIMEOUT, self.api.state()).await {
                 Ok(Ok(state)) => {
-                    addresses::register(&state.pods, &self.hosts);
+                    addresses::register(&state.pods, &self.pod.hosts);
                     return Ok(state);
                 }
                 Ok(Err(kube::Error::Api(status))) if matches!(status.code, 401 | 404) => {
@@ -161,8 +183,12 @@ impl Termination<'_> {
     fn client(&self, state: &StatefulSetState) -> Result<Client, dwell_client::Error> {
         let others = (0..state.replicas).filter(|ordinal| *ordinal != self.ordinal);
         let ordinals = (self.ordinal < state.replicas).then_some(self.ordinal).into_iter().chain(others);
-        let seeds = ordinals.map(|ordinal| format!("{}:{}", self.hosts.host(ordinal), self.client_port));
-        Client::connect_with(seeds, self.global.streaming_options()?.retry_deadline(REQUEST_TIMEOUT))
+        let seeds = ordinals.map(|ordinal| format!("{}:{}", self.pod.hosts.host(ordinal), self.pod.client_port));
+        Client::connect_with(seeds, self.options()?)
+    }
+
+    fn options(&self) -> Result<ClientOptions, dwell_client::Error> {
+        Ok((self.pod.options)()?.retry_deadline(REQUEST_TIMEOUT))
     }
 
     async fn check_restart(&self, state: &StatefulSetState, history: &mut History) -> anyhow::Result<()> {
@@ -200,7 +226,8 @@ impl Termination<'_> {
     /// Drains and removes all departing members, including those whose pods are down and so run no hook.
     async fn leave(&self, state: &StatefulSetState) -> anyhow::Result<()> {
         let client = self.client(state)?;
-        let prune = membership::prune(&client, &self.hosts, state.replicas, self.global, |_| Ok(()));
+        let Termination { hosts, drain_timeout, report, .. } = &self.pod;
+        let prune = membership::prune(&client, hosts, state.replicas, *drain_timeout, *report, |_| Ok(()));
         let outcome = tokio::select! {
             pruned = prune => pruned,
             Err(changed) = self.watch_scale_down(state.replicas) => Err(changed),
@@ -219,13 +246,13 @@ impl Termination<'_> {
     }
 
     fn member<'a>(&self, layout: &'a Layout, ordinal: u32) -> Option<&'a Member> {
-        layout.members.iter().find(|member| self.hosts.ordinal(&member.peer_address) == Some(ordinal))
+        layout.members.iter().find(|member| self.pod.hosts.ordinal(&member.peer_address) == Some(ordinal))
     }
 
     /// Probes the pods directly, because their Ready conditions lag by seconds, or by a minute if a machine has died.
     async fn ready_pods(&self, ordinals: Vec<u32>) -> BTreeSet<u32> {
         let probes = ordinals.into_iter().map(async |ordinal| {
-            let address = format!("{}:{}", self.hosts.host(ordinal), self.http_port);
+            let address = format!("{}:{}", self.pod.hosts.host(ordinal), self.pod.http_port);
             status_server::is_ready(&address).await.then_some(ordinal)
         });
         join_all(probes).await.into_iter().flatten().collect()
@@ -234,7 +261,7 @@ impl Termination<'_> {
     /// Returns the members in `ready` pods, and the responsive members outside the StatefulSet.
     async fn available(&self, client: &Client, layout: &Layout, ready: &BTreeSet<u32>) -> NodeIds {
         let checks = layout.members.iter().map(async |member| {
-            let is_available = match self.hosts.ordinal(&member.peer_address) {
+            let is_available = match self.pod.hosts.ordinal(&member.peer_address) {
                 Some(ordinal) => ready.contains(&ordinal),
                 None => client.cluster_status(&member.client_address).await.is_ok(),
             };

@@ -10,8 +10,8 @@ use kube::api::{ListParams, ObjectMeta, PostParams};
 use kube::core::Selector;
 use kube::{Api, Resource as _, ResourceExt as _};
 
-use super::token::{GRACE_PERIOD_TOKEN, longest_lived};
-use super::topology::Topology;
+use crate::token::{GRACE_PERIOD_TOKEN, longest_lived};
+use crate::topology::Topology;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -23,7 +23,7 @@ pub struct StatefulSetApi {
 }
 
 /// The state of a StatefulSet at one point in time.
-pub(super) struct StatefulSetState {
+pub(crate) struct StatefulSetState {
     /// The desired number of pods. It is 0 while the StatefulSet or its namespace is being deleted.
     pub replicas: u32,
     pub selector: Selector,
@@ -40,11 +40,11 @@ impl StatefulSetApi {
         Ok(StatefulSetApi { client: config.try_into()?, name })
     }
 
-    pub(super) fn pods(&self) -> Api<Pod> {
+    pub(crate) fn pods(&self) -> Api<Pod> {
         Api::default_namespaced(self.client.clone())
     }
 
-    pub(super) async fn state(&self) -> kube::Result<StatefulSetState> {
+    pub(crate) async fn state(&self) -> kube::Result<StatefulSetState> {
         let StatefulSet { metadata, spec, .. } = Api::default_namespaced(self.client.clone()).get(&self.name).await?;
         let spec = spec.unwrap_or_default();
         // Kubernetes deletes the other objects in a namespace only after its pods are gone.
@@ -64,7 +64,7 @@ impl StatefulSetApi {
     }
 
     /// Records a warning that `kubectl describe pod` shows.
-    pub(super) async fn warn(&self, pod: &Pod, reason: &str, message: &str) -> kube::Result<()> {
+    pub(crate) async fn warn(&self, pod: &Pod, reason: &str, message: &str) -> kube::Result<()> {
         let now = Some(Time(Timestamp::now()));
         let event = Event {
             metadata: ObjectMeta { generate_name: Some(format!("{}-", pod.name_any())), ..ObjectMeta::default() },
@@ -91,6 +91,6 @@ impl StatefulSetState {
     }
 }
 
-pub(super) fn ordinal_of(pod: &Pod) -> Option<u32> {
+pub(crate) fn ordinal_of(pod: &Pod) -> Option<u32> {
     Topology::parse_ordinal(&pod.name_any()).ok()
 }

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
-use clap::Args;
 use dwell_credentials::{Authority, Identity, generate_password};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -25,38 +24,26 @@ const MANAGER_LABEL: &str = "app.kubernetes.io/managed-by";
 const MANAGER: &str = "dwell";
 const ATTEMPTS: u32 = 20;
 
-/// The Secrets that `dwell pod prepare` generates.
-#[derive(Debug, Args)]
-pub struct SecretArguments {
-    /// Secret to create with a random password, unless it exists
-    #[arg(long, value_name = "NAME")]
-    password_secret: Option<String>,
-    /// Key of the password in --password-secret
-    #[arg(long, value_name = "KEY", default_value = "password")]
-    password_key: String,
-    /// Secret to create with a certificate authority, unless it exists
-    #[arg(long, value_name = "NAME", requires = "tls_secret")]
-    ca_secret: Option<String>,
-    /// Secret for the node certificate, which is reissued if it lacks a name
-    #[arg(long, value_name = "NAME", requires = "ca_secret", requires = "tls_names")]
-    tls_secret: Option<String>,
-    /// DNS name or IP address for the node certificate (repeatable)
-    #[arg(long = "tls-name", value_name = "HOST", requires = "tls_secret")]
-    tls_names: Vec<String>,
-    /// User to issue a client certificate for, and the Secret to store it in (repeatable)
-    #[arg(long = "client-certificate", value_name = "USER=SECRET", value_parser = parse_client, requires = "ca_secret")]
-    clients: Vec<(String, String)>,
-}
-
-fn parse_client(text: &str) -> Result<(String, String), &'static str> {
-    let parts = text.rsplit_once('=').filter(|(user, secret)| !user.is_empty() && !secret.is_empty());
-    parts.map(|(user, secret)| (user.to_owned(), secret.to_owned())).ok_or("expected USER=SECRET")
+/// The Secrets that a release needs. An existing password or certificate authority is never replaced.
+pub struct ReleaseSecrets {
+    /// The Secret for the administrator's password.
+    pub password_secret: Option<String>,
+    /// The key of the password in its Secret.
+    pub password_key: String,
+    /// The Secret for the certificate authority. Certificates are issued only if `tls_secret` is also set.
+    pub ca_secret: Option<String>,
+    /// The Secret for the node certificate.
+    pub tls_secret: Option<String>,
+    /// The DNS names and IP addresses that the node certificate must have.
+    pub tls_names: Vec<String>,
+    /// The user and the Secret of each client certificate.
+    pub clients: Vec<(String, String)>,
 }
 
 type Secrets = BTreeMap<String, Secret>;
 
 /// Creates or updates the Secrets, and returns the names of those that it wrote.
-pub async fn reconcile(client: &kube::Client, wanted: &SecretArguments) -> anyhow::Result<Vec<String>> {
+pub async fn reconcile(client: &kube::Client, wanted: &ReleaseSecrets) -> anyhow::Result<Vec<String>> {
     let api: Api<Secret> = Api::default_namespaced(client.clone());
     let (parameters, mut written) = (PostParams::default(), Vec::new());
     'attempt: for _ in 0..ATTEMPTS {
@@ -80,7 +67,7 @@ pub async fn reconcile(client: &kube::Client, wanted: &SecretArguments) -> anyho
 }
 
 /// Reads the Secrets in the reverse order of their creation, so that a new certificate is never seen without its CA.
-async fn read(api: &Api<Secret>, wanted: &SecretArguments) -> anyhow::Result<Secrets> {
+async fn read(api: &Api<Secret>, wanted: &ReleaseSecrets) -> anyhow::Result<Secrets> {
     let mut names: Vec<&String> = wanted.clients.iter().map(|(_, secret)| secret).collect();
     names.extend([&wanted.tls_secret, &wanted.ca_secret, &wanted.password_secret].into_iter().flatten());
     let mut found = Secrets::new();
@@ -92,7 +79,7 @@ async fn read(api: &Api<Secret>, wanted: &SecretArguments) -> anyhow::Result<Sec
 }
 
 /// Returns the Secrets to write, in order.
-fn plan(wanted: &SecretArguments, existing: &Secrets) -> anyhow::Result<Vec<Secret>> {
+fn plan(wanted: &ReleaseSecrets, existing: &Secrets) -> anyhow::Result<Vec<Secret>> {
     let mut plan = Plan { existing, writes: Vec::new() };
     if let Some(name) = &wanted.password_secret {
         plan.password(name, &wanted.password_key)?;
@@ -211,7 +198,7 @@ mod tests {
 
     /// Applies at most `limit` planned writes, and returns the names of the written Secrets.
     fn apply(stored: &mut Secrets, hosts: &[&str], limit: usize) -> anyhow::Result<Vec<String>> {
-        let wanted = SecretArguments {
+        let wanted = ReleaseSecrets {
             password_secret: Some("admin".into()),
             password_key: "password".into(),
             ca_secret: Some("ca".into()),

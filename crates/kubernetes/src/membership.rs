@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use dwell_admin::{MoveTimeout, drain};
+use dwell_admin::{MoveTimeout, Report, drain};
 use dwell_client::{Client, Error, Member};
 use futures::future::join_all;
 
-use super::quorum::Layout;
-use super::topology::{HostTemplate, Topology};
-use crate::arguments::GlobalArguments;
+use crate::quorum::Layout;
+use crate::topology::{HostTemplate, Topology};
 
 /// The maximum time that each join attempt waits for this node to catch up with the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -52,12 +51,14 @@ pub struct Removed {
 /// Drains and removes the members whose pod ordinal is `replicas` or higher, starting with the highest ordinal. Members
 /// that do not belong to the StatefulSet are left unchanged.
 ///
-/// Fails without changing anything if a namespace has no majority or would have too few nodes.
+/// Fails without changing anything if a namespace has no majority or would have too few nodes. Also fails if
+/// unreachable nodes block a drain for `timeout`, which defaults to two minutes.
 pub async fn prune(
     client: &Client,
     hosts: &HostTemplate,
     replicas: u32,
-    global: &GlobalArguments,
+    timeout: Option<Duration>,
+    report: &dyn Report,
     mut on_removed: impl FnMut(Removed) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let layout = Layout::read(client).await?;
@@ -69,7 +70,7 @@ pub async fn prune(
     let probes = layout.members.iter().map(|member| client.cluster_status(&member.client_address));
     let responsive = join_all(probes).await.into_iter().flatten().map(|status| status.node_id).collect();
     layout.check_removal(&node_ids.iter().copied().collect(), &responsive)?;
-    drain(client, &node_ids, global).await?;
+    drain(client, &node_ids, timeout.unwrap_or(BLOCKED_DRAIN_TIMEOUT), report).await?;
     for (ordinal, node_id) in leaving {
         client.remove_member(node_id).await?;
         on_removed(Removed { ordinal, node_id })?;
@@ -79,7 +80,7 @@ pub async fn prune(
 
 /// Drains the given nodes and waits for their replicas to move. If any drain fails to start, cancels the drains started
 /// so far.
-async fn drain(client: &Client, node_ids: &[u64], global: &GlobalArguments) -> anyhow::Result<()> {
+async fn drain(client: &Client, node_ids: &[u64], timeout: Duration, report: &dyn Report) -> anyhow::Result<()> {
     let nodes = client.placement().await?.nodes;
     if nodes.iter().all(|node| node.replicas == 0) {
         return Ok(());
@@ -100,8 +101,7 @@ async fn drain(client: &Client, node_ids: &[u64], global: &GlobalArguments) -> a
         }
     }
     for node_id in node_ids {
-        let timeout = MoveTimeout::new(global.timeout.or(Some(BLOCKED_DRAIN_TIMEOUT)));
-        drain::wait(client, *node_id, &global.output, timeout).await?;
+        drain::wait(client, *node_id, report, MoveTimeout::new(Some(timeout))).await?;
     }
     Ok(())
 }

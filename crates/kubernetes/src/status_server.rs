@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::bootstrap::PeerPhase;
+use crate::bootstrap::PeerPhase;
 
 /// The timeout for probing a pod. A pod that times out is probed again in the next round.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use futures::TryStreamExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::{reflector, watcher};
 
-use super::api::{StatefulSetApi, ordinal_of};
-use super::topology::HostTemplate;
+use crate::api::{StatefulSetApi, ordinal_of};
+use crate::topology::HostTemplate;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The lifetime of one watch request. It bounds the time for which a dead connection goes unnoticed.
@@ -37,7 +37,7 @@ async fn watch(api: &StatefulSetApi, hosts: &HostTemplate) -> anyhow::Result<()>
 }
 
 /// Makes the host names of `pods` resolve to their current addresses.
-pub(super) fn register<'a>(pods: impl IntoIterator<Item = &'a Pod>, hosts: &HostTemplate) {
+pub(crate) fn register<'a>(pods: impl IntoIterator<Item = &'a Pod>, hosts: &HostTemplate) {
     let entry = |pod: &Pod| Some((hosts.host(ordinal_of(pod)?), pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?));
     dwell_transport::set_discovered_addresses(pods.into_iter().filter_map(entry).collect());
 }

@@ -30,7 +30,7 @@ pub struct Restore {
 
 impl Restore {
     /// Restores the backup with the ID `required`, or else the newest one, and persists `enrolment` with it.
-    pub(super) fn run(self, enrolment: Enrolment, required: Option<u64>) -> anyhow::Result<()> {
+    pub(crate) fn run(self, enrolment: Enrolment, required: Option<u64>) -> anyhow::Result<()> {
         let backup = select_backup(&self.source, required)?;
         tracing::info!(backup = %backup.display(), "selected a backup");
         let built = build_atomically(&self.config.data_dir, |staging| {
@@ -58,7 +58,7 @@ pub fn select_backup(source: &Path, required: Option<u64>) -> anyhow::Result<Pat
 }
 
 /// Returns the ID of the backup that a data directory was restored from, if any.
-pub(super) fn restored_backup(data_directory: &Path) -> anyhow::Result<Option<u64>> {
+pub(crate) fn restored_backup(data_directory: &Path) -> anyhow::Result<Option<u64>> {
     let path = data_directory.join(RESTORED);
     let context = || format!("cannot read {}", path.display());
     match fs::read_to_string(&path) {

@@ -1,0 +1,75 @@
+//! Passes the options of `dwell pod` to `dwell-kubernetes`.
+
+use anyhow::Context as _;
+use dwell_kubernetes::{Node, Release, ReleaseSecrets, Removed, Termination, back_up, prune, smoke_test};
+use dwell_server::{Config, ConfigOverrides};
+use serde_json::json;
+
+use super::arguments::{BackupArguments, PodCommand, PrepareArguments, RunArguments, SecretArguments, StopArguments};
+use crate::arguments::GlobalArguments;
+use crate::output;
+use crate::process::logging::{self, LogFormat};
+use crate::process::malloc;
+use crate::process::signals::shutdown_signal;
+
+pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Result<()> {
+    let report = &global.output;
+    match command {
+        PodCommand::Run(arguments) => serve(global, arguments).await,
+        PodCommand::Stop(arguments) => stop(global, arguments).await,
+        // Logging stays off, because `kube` logs the responses that it cannot parse, and they may contain Secrets.
+        PodCommand::Prepare(arguments) => release(*arguments).prepare(report).await,
+        PodCommand::Backup(BackupArguments { directory, keep }) => {
+            back_up(&global.client()?, &directory, keep, report).await
+        }
+        PodCommand::Test => smoke_test(&global.streaming_client()?, report).await,
+        PodCommand::Prune { replicas, host } => {
+            logging::start(LogFormat::Text, "warn");
+            let print = |Removed { ordinal, node_id }| {
+                let text = format!("node {node_id} (pod {ordinal}) was removed");
+                output::print(global.output, text, json!({ "ordinal": ordinal, "node_id": node_id }))
+            };
+            prune(&global.streaming_client()?, &host, replicas, global.timeout, report, print).await
+        }
+    }
+}
+
+async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Result<()> {
+    let RunArguments { config, pod_name, bootstrap_nodes, host: hosts, restore_from, log_format } = arguments;
+    logging::start(log_format, logging::SERVER_LEVELS);
+    let config = Config::load(config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
+    malloc::fit_to_memory_limit(&config);
+    let options = global.streaming_options()?;
+    Node { config, pod_name, bootstrap_nodes, hosts, restore_from, options }.run(shutdown_signal()).await
+}
+
+async fn stop(global: &GlobalArguments, arguments: StopArguments) -> anyhow::Result<()> {
+    let StopArguments { pod_name, host: hosts, client_port, http_port, wait } = arguments;
+    let termination = Termination {
+        pod_name,
+        hosts,
+        client_port,
+        http_port,
+        servers: &global.server,
+        options: &|| global.streaming_options(),
+        drain_timeout: global.timeout,
+        report: &global.output,
+    };
+    termination.wait(wait).await
+}
+
+fn release(arguments: PrepareArguments) -> Release {
+    let SecretArguments { password_secret, password_key, ca_secret, tls_secret, tls_names, clients } =
+        arguments.secrets;
+    Release {
+        config: arguments.config,
+        stateful_set: arguments.stateful_set,
+        replicas: arguments.replicas,
+        bootstrap_nodes: arguments.bootstrap_nodes,
+        memory_limit: arguments.memory_limit,
+        data_claim: arguments.data_claim,
+        backup_claim: arguments.backup_claim,
+        restore_from: arguments.restore_from,
+        secrets: ReleaseSecrets { password_secret, password_key, ca_secret, tls_secret, tls_names, clients },
+    }
+}

@@ -1,0 +1,12 @@
+//! The error for a command that this build cannot run.
+
+/// A command whose Cargo feature is disabled.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "`dwell {command}` needs the `{feature}` feature, which this build lacks; use a release package, or build with \
+     `cargo build --package dwell-cli --features full`"
+)]
+pub struct MissingFeature {
+    pub command: &'static str,
+    pub feature: &'static str,
+}

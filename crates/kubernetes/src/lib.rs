@@ -1,0 +1,38 @@
+//! Runs Dwell in a Kubernetes StatefulSet.
+//!
+//! - [`Node`] runs a pod's node, and [`Termination`] is the pod's preStop hook.
+//! - [`Release`] prepares a Helm release before any pod changes.
+//! - [`prune`], [`back_up`] and [`smoke_test()`] are the other jobs that run beside the cluster.
+//!
+//! # Node IDs
+//!
+//! A pod's name and addresses are stable, but it can lose its data, including its Raft vote. The node ID is therefore
+//! stored with the data ([`dwell_storage::data_directory::enrolment`]). A pod that starts with data keeps its ID, even
+//! if it was removed from the cluster in the meantime. A pod that starts without data gets a new ID, and the member
+//! that previously had its addresses is removed.
+//!
+//! A cluster is bootstrapped once, by pods that confirm to each other that they have no data (see `bootstrap`).
+
+mod topology;
+mod bootstrap;
+mod status_server;
+mod restore;
+mod node_id;
+mod token;
+mod api;
+mod addresses;
+mod quorum;
+mod membership;
+mod node;
+mod termination;
+mod prepare;
+mod backup;
+mod smoke_test;
+
+pub use backup::back_up;
+pub use membership::{Removed, prune};
+pub use node::Node;
+pub use prepare::{Claim, InvalidQuantity, Quantity, Release, ReleaseSecrets};
+pub use smoke_test::smoke_test;
+pub use termination::Termination;
+pub use topology::{HostTemplate, TopologyError};
