@@ -10,7 +10,6 @@
 //! - `auth`: logins and virtual hosts.
 //! - [`connection`]: the protocol state machine, without I/O.
 //! - `headers`, `arguments`, `message`: conversion of header values, `x-` arguments and message content.
-//! - [`definitions`]: RabbitMQ's definitions files.
 //! - `io`: the socket and outgoing buffers.
 //! - `channel`: one task per channel, which executes methods against the broker.
 //! - `session`: one task per connection.
@@ -24,7 +23,6 @@ pub mod connection;
 mod headers;
 mod arguments;
 mod message;
-pub mod definitions;
 mod io;
 mod channel;
 mod session;
@@ -40,11 +38,15 @@ use prometheus::Registry;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::arguments::binding::binding_with_arguments;
 pub use self::arguments::declaration::QueueDeclaration;
+pub use self::arguments::equivalence::{RETRY_TYPE, queue_signature};
+pub use self::arguments::exchange::{ExchangeFlags, exchange_settings, predeclared};
+pub use self::arguments::queue::{QueueFlags, queue_settings};
 pub use self::auth::account::Backend;
 pub use self::auth::vhost::{namespace_of, vhost_of};
 pub use self::connection::server_properties::{Identity, ParseIdentityError};
-pub use self::error::{Code, Failure};
+pub use self::error::{Code, Failure, in_vhost};
 pub use self::listener::{DEFAULT_PORT, listen_on_loopback};
 pub use self::message::inbound::imported_message;
 

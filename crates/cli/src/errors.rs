@@ -3,7 +3,7 @@
 pub mod suggestions;
 mod flags;
 mod hint;
-#[cfg(not(feature = "kubernetes"))]
+#[cfg(not(all(feature = "import", feature = "kubernetes")))]
 pub mod missing_feature;
 pub mod revoked;
 pub mod report;

@@ -15,7 +15,7 @@ use crate::codec::Table;
 use crate::error::{Failure, locked};
 
 const EXCLUSIVE: &str = "exclusive";
-/// The argument that selects which requeued messages are delayed. See [`crate::arguments::delayed_retry`].
+/// The argument that selects which requeued messages are delayed. See `arguments::delayed_retry`.
 pub const RETRY_TYPE: &str = "x-delayed-retry-type";
 
 /// The name of a flag or argument, and its value if it is set.

@@ -1,28 +1,10 @@
 //! `dwell import`: imports definitions and messages from RabbitMQ.
 
-mod mapping;
-mod state;
-mod plan;
-mod planner;
-mod source;
-mod remaining_delay;
-mod drain;
-
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use dwell_amqp::definitions::Definitions;
-use dwell_client::{Client, DEFAULT_NAMESPACE, Error};
-use serde_json::json;
 
-use self::mapping::Mapping;
-use self::plan::print_warnings;
-use self::planner::Planner;
-use self::state::{ClusterState, NamespaceState};
 use crate::arguments::GlobalArguments;
-use crate::output::{self, OutputFormat};
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
@@ -68,81 +50,20 @@ pub struct RabbitMqArguments {
     drain_ca: Option<PathBuf>,
 }
 
+#[cfg(not(feature = "import"))]
+pub async fn run(_: &GlobalArguments, _: ImportCommand) -> anyhow::Result<()> {
+    Err(crate::errors::missing_feature::MissingFeature { command: "import", feature: "import" }.into())
+}
+
+#[cfg(feature = "import")]
 pub async fn run(global: &GlobalArguments, command: ImportCommand) -> anyhow::Result<()> {
-    let ImportCommand::Rabbitmq(RabbitMqArguments { definitions: file, vhost, replicas, dry_run, drain, drain_ca }) =
-        command;
-    let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
-    let unread = || format!("{} is not a valid RabbitMQ definitions file", file.display());
-    let vhost = match (vhost, &drain) {
-        (None, Some(uri)) => Some(source::parse_vhost(uri)?),
-        (vhost, _) => vhost,
-    };
-    let named = Definitions::vhosts(&text).with_context(unread)?;
-    let Mapping { pairs, omitted } = Mapping::new(&named, vhost.as_deref(), global.named_namespace())?;
-    let (format, cluster) = (global.output, global.without_namespace().streaming_client()?);
-    let mut vhosts = Vec::new();
-    for (name, namespace) in pairs {
-        vhosts.push(VirtualHost {
-            definitions: Definitions::read(&text, &name).with_context(unread)?,
-            name,
-            namespace,
-        });
-    }
-    print_warnings(format, &omitted)?;
-    let Some(uri) = drain else { return import(format, &cluster, vhosts, replicas, dry_run).await };
-    let connection = source::connect(&uri, drain_ca).await.context("cannot connect to RabbitMQ")?;
-    for vhost in vhosts {
-        drain::run(format, &cluster.with_namespace(vhost.namespace), &connection, vhost.definitions.queues).await?;
-    }
-    Ok(())
-}
+    use dwell_import::{Selection, import_definitions, move_messages};
 
-struct VirtualHost {
-    name: String,
-    namespace: String,
-    definitions: Definitions,
-}
-
-/// Plans the import of each virtual host, and executes the plan unless this is a dry run.
-async fn import(
-    format: OutputFormat,
-    cluster: &Client,
-    vhosts: Vec<VirtualHost>,
-    replicas: Option<u32>,
-    dry_run: bool,
-) -> anyhow::Result<()> {
-    let is_offline =
-        dry_run && matches!(cluster.discover().await, Err(Error::Unavailable { .. } | Error::Timeout { .. }));
-    let state = if is_offline {
-        print_warnings(
-            format,
-            &["the cluster is unreachable, so conflicts and permissions are not checked".to_owned()],
-        )?;
-        ClusterState::default()
-    } else {
-        ClusterState::read(cluster).await?
-    };
-    let has_headings = vhosts.iter().any(|vhost| vhost.namespace != DEFAULT_NAMESPACE);
-    let (mut planner, mut reported, mut rejected) = (Planner::new(state, replicas), BTreeSet::new(), 0_usize);
-    for VirtualHost { name, namespace, definitions } in vhosts {
-        if has_headings {
-            let value = json!({ "vhost": name, "namespace": namespace });
-            output::print(format, format!("virtual host {name} -> namespace {namespace}"), value)?;
-        }
-        let context = || format!("namespace {namespace}");
-        let state = match is_offline {
-            true => NamespaceState::default(),
-            false => NamespaceState::read(cluster, &namespace).await.with_context(context)?,
-        };
-        let mut plan = planner.plan(definitions, &namespace, state).with_context(context)?;
-        // Users are cluster-wide, so report each warning about a user only once.
-        plan.warnings.retain(|warning| !warning.starts_with("user ") || reported.insert(warning.clone()));
-        if !dry_run {
-            plan.execute(cluster, &namespace).await.with_context(context)?;
-        }
-        plan.print(format, dry_run)?;
-        rejected += plan.rejections().len();
+    let ImportCommand::Rabbitmq(RabbitMqArguments { definitions, vhost, replicas, dry_run, drain, drain_ca }) = command;
+    let cluster = global.without_namespace().streaming_client()?;
+    let selection = Selection { file: &definitions, vhost: vhost.as_deref(), namespace: global.named_namespace() };
+    match drain {
+        Some(uri) => move_messages(&cluster, selection, &uri, drain_ca, &global.output).await,
+        None => import_definitions(&cluster, selection, replicas, dry_run, &global.output).await,
     }
-    anyhow::ensure!(rejected == 0, "{} cannot be imported; see above", output::plural(rejected, "object"));
-    Ok(())
 }

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use anyhow::Context as _;
-use dwell_amqp::definitions::{ImportedQueue, ImportedUser};
+use dwell_admin::Report;
 use dwell_client::{
     Binding, Client, Destination, Error, ExchangeSettings, NamespaceSettings, Permission, Policy, QueueType,
 };
 use serde_json::json;
 
-use crate::output::{self, OutputFormat};
+use crate::definitions::{ImportedQueue, ImportedUser};
 
 /// The kinds of object that the summary counts.
 const KINDS: [&str; 6] = ["policies", "exchanges", "queues", "bindings", "users", "permissions"];
@@ -126,7 +126,7 @@ impl Plan {
         rejected.map(|(object, reason)| format!("{object} rejected: {reason}")).collect()
     }
 
-    pub fn print(&self, format: OutputFormat, dry_run: bool) -> anyhow::Result<()> {
+    pub fn print(&self, report: &dyn Report, dry_run: bool) -> anyhow::Result<()> {
         let (key, created, existed) =
             if dry_run { ("to_create", "to create", "exist") } else { ("created", "created", "existed") };
         for kind in KINDS {
@@ -135,13 +135,13 @@ impl Plan {
                 steps.filter(|(_, action)| action.as_ref().ok() == Some(&wanted)).count()
             });
             let text = format!("{kind}: {new} {created}, {kept} already {existed}");
-            output::print(format, text, json!({ "kind": kind, key: new, "existing": kept }))?;
+            report.result(&text, json!({ "kind": kind, key: new, "existing": kept }))?;
         }
-        print_warnings(format, &self.warnings)?;
-        print_warnings(format, &self.rejections())
+        print_warnings(report, &self.warnings)?;
+        print_warnings(report, &self.rejections())
     }
 }
 
-pub fn print_warnings(format: OutputFormat, warnings: &[String]) -> anyhow::Result<()> {
-    warnings.iter().try_for_each(|warning| output::print(format, format!("- {warning}"), json!({ "warning": warning })))
+pub fn print_warnings(report: &dyn Report, warnings: &[String]) -> anyhow::Result<()> {
+    warnings.iter().try_for_each(|warning| report.result(&format!("- {warning}"), json!({ "warning": warning })))
 }

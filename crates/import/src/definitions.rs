@@ -6,6 +6,11 @@ mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dwell_amqp::codec::{self, Table, TableWriter};
+use dwell_amqp::{
+    ExchangeFlags, Failure, QueueFlags, RETRY_TYPE, binding_with_arguments, exchange_settings, in_vhost, predeclared,
+    queue_settings, queue_signature,
+};
 use dwell_client::{
     AmqpOverflow, Binding, DeadLetterStrategy, ExchangeKind, ExchangeSettings, Policy, QueueSettings, QueueType,
 };
@@ -14,12 +19,6 @@ use serde_json::{Map, Value};
 pub use self::users::ImportedUser;
 
 use self::schema::{BindingEntry, Exchange, File, OPERATOR_POLICY, Queue, is_in, short_queue_type};
-use crate::arguments::binding::binding_with_arguments;
-use crate::arguments::equivalence::{RETRY_TYPE, queue_signature};
-use crate::arguments::exchange::{ExchangeFlags, exchange_settings, predeclared};
-use crate::arguments::queue::{QueueFlags, queue_settings};
-use crate::codec::{self, Table, TableWriter};
-use crate::error::{Failure, in_vhost};
 
 /// The Unix times from 2001 to 2100. An integer in this range may be an exported timestamp.
 const LIKELY_TIMESTAMPS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
@@ -40,7 +39,7 @@ pub struct Definitions {
     /// The users who are administrators or have permissions in the virtual host.
     pub users: Vec<ImportedUser>,
     /// One warning for each definition that is skipped or will behave differently in Dwell. Warnings about users must
-    /// start with the word `user`, because the CLI uses that prefix to deduplicate them.
+    /// start with the word `user`, because the import uses that prefix to deduplicate them.
     pub warnings: Vec<String>,
 }
 

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use anyhow::{Result, bail, ensure};
-use dwell_amqp::definitions::{Definitions, ImportedQueue, ImportedUser};
 use dwell_client::{
     Binding, DEFAULT_NAMESPACE, Destination, Exchange, ExchangeKind, ExchangeSettings, NamespaceSettings, Permission,
     Policy, Queue, QueueType,
 };
 use dwell_server::precheck::{self, POLICIES_MAX, USERS_MAX};
 
-use super::plan::{Action, Object, Plan};
-use super::state::{ClusterState, NamespaceState, grants_anything};
+use crate::definitions::{Definitions, ImportedQueue, ImportedUser};
+use crate::plan::{Action, Object, Plan};
+use crate::state::{ClusterState, NamespaceState, grants_anything};
 
 /// The name under which write permission covers all queues.
 const DEFAULT_EXCHANGE: &str = "amq.default";

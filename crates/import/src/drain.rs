@@ -1,9 +1,10 @@
 //! Moves messages from RabbitMQ queues to Dwell.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use dwell_amqp::definitions::ImportedQueue;
+use dwell_admin::{Report, plural};
 use dwell_amqp::imported_message;
 use dwell_client::{Client, Confirm, Error, Overflow, PublishMessage, Publisher, PublisherOptions};
 use futures::future::BoxFuture;
@@ -17,8 +18,10 @@ use lapin::types::FieldTable;
 use lapin::{Acker, Channel, Connection};
 use serde_json::json;
 
-use super::remaining_delay::{self, Queues};
-use crate::output::{self, OutputFormat};
+use crate::definitions::ImportedQueue;
+use crate::remaining_delay::{self, Queues};
+use crate::selection::Selection;
+use crate::source;
 
 /// The maximum number of messages in flight. It is low because each message can be as large as 16 MiB.
 const WINDOW: u16 = 32;
@@ -27,15 +30,32 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Moves all messages, one queue at a time, preserving their order.
+/// Moves all messages from the broker at `uri`, one queue at a time, preserving their order. The selection defaults to
+/// the virtual host in `uri`. `authority` is a file of CA certificates for an `amqps://` broker.
 ///
 /// After an interruption, unacknowledged messages remain in RabbitMQ, and another run may duplicate them in Dwell. A
 /// queue that cannot be emptied does not prevent the remaining queues from being drained.
 ///
 /// # Errors
 /// Fails if any queue could not be emptied, or if either broker is unreachable.
-pub async fn run(
-    format: OutputFormat,
+pub async fn move_messages(
+    cluster: &Client,
+    selection: Selection<'_>,
+    uri: &str,
+    authority: Option<PathBuf>,
+    report: &dyn Report,
+) -> anyhow::Result<()> {
+    let in_uri = source::parse_vhost(uri)?;
+    let vhosts = Selection { vhost: selection.vhost.or(Some(&in_uri)), ..selection }.read(report)?;
+    let connection = source::connect(uri, authority).await.context("cannot connect to RabbitMQ")?;
+    for vhost in vhosts {
+        drain_vhost(report, &cluster.with_namespace(vhost.namespace), &connection, vhost.definitions.queues).await?;
+    }
+    Ok(())
+}
+
+async fn drain_vhost(
+    report: &dyn Report,
     client: &Client,
     connection: &Connection,
     mut queues: Vec<ImportedQueue>,
@@ -50,22 +70,22 @@ pub async fn run(
         if queue.settings.values().auto_delete {
             // Skip auto-delete queues. RabbitMQ would delete such a queue as soon as the import stopped consuming, and
             // any messages that had just arrived would be lost.
-            output::notice(format, &format!("{}: skipped because it is an auto-delete queue", queue.name));
+            report.notice(&format!("{}: skipped because it is an auto-delete queue", queue.name));
             continue;
         }
-        let mut moving = QueueDrain::new(format, &publisher, &settings, &queue.name);
+        let mut moving = QueueDrain::new(report, &publisher, &settings, &queue.name);
         let problem = moving.move_all(client, connection).await.err();
         let problem = problem.or_else(|| moving.refused.take());
         let problem = problem.map(|problem| format!("{problem:#}"));
-        let moved = format!("{}: {} moved", queue.name, output::plural(moving.moved, "message"));
+        let moved = format!("{}: {} moved", queue.name, plural(moving.moved, "message"));
         let text =
             problem.iter().fold(moved, |moved, problem| format!("{moved}, but the queue was not emptied: {problem}"));
         let value = json!({ "queue": queue.name, "moved": moving.moved, "problem": problem });
-        output::print(format, text, value)?;
+        report.result(&text, value)?;
         kept += usize::from(problem.is_some());
         ensure!(connection.status().connected(), "RabbitMQ closed the connection; run the command again to resume");
     }
-    ensure!(kept == 0, "{} could not be emptied; see above", output::plural(kept, "queue"));
+    ensure!(kept == 0, "{} could not be emptied; see above", plural(kept, "queue"));
     Ok(())
 }
 
@@ -78,7 +98,7 @@ enum Settled {
 
 /// The state for moving one queue's messages from RabbitMQ to Dwell.
 struct QueueDrain<'a> {
-    format: OutputFormat,
+    report: &'a dyn Report,
     publisher: &'a Publisher,
     settings: &'a Queues,
     queue: &'a str,
@@ -90,10 +110,10 @@ struct QueueDrain<'a> {
 }
 
 impl<'a> QueueDrain<'a> {
-    fn new(format: OutputFormat, publisher: &'a Publisher, settings: &'a Queues, queue: &'a str) -> QueueDrain<'a> {
+    fn new(report: &'a dyn Report, publisher: &'a Publisher, settings: &'a Queues, queue: &'a str) -> QueueDrain<'a> {
         let in_flight = FuturesOrdered::new();
         QueueDrain {
-            format,
+            report,
             publisher,
             settings,
             queue,
@@ -129,7 +149,7 @@ impl<'a> QueueDrain<'a> {
         if drops && settings.messages_max > 0 && counts.ready + there > settings.messages_max {
             bail!(
                 "importing {} would exceed the queue's limit of {} and drop the oldest messages; raise the limit first",
-                output::plural(there, "message"),
+                plural(there, "message"),
                 settings.messages_max
             );
         }
@@ -199,7 +219,7 @@ impl<'a> QueueDrain<'a> {
         }
         if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
             self.reported_at = Instant::now();
-            output::notice(self.format, &format!("{}: {} moved so far", self.queue, self.moved));
+            self.report.notice(&format!("{}: {} moved so far", self.queue, self.moved));
         }
         Ok(())
     }
