@@ -2,6 +2,7 @@
 //!
 //! Byte fields use [`bytes::Bytes`], so message bodies pass through a node without being copied.
 #![allow(missing_docs, reason = "generated code is documented in the .proto files")]
+#![allow(clippy::doc_overindented_list_items, reason = "prost adds a space to each indented line of a comment")]
 
 pub mod v1;
 pub mod duration;
