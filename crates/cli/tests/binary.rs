@@ -12,6 +12,25 @@ fn the_binary_reports_its_version() {
 }
 
 #[test]
+fn a_command_names_its_feature_only_if_the_build_lacks_it() {
+    let directory = tempfile::tempdir().unwrap();
+    for (line, feature, is_enabled) in [
+        (
+            "pod run --config missing.toml --pod-name dwell --bootstrap-nodes 1 --host {ordinal}",
+            "kubernetes",
+            cfg!(feature = "kubernetes"),
+        ),
+        ("import rabbitmq --definitions missing.json", "import", cfg!(feature = "import")),
+    ] {
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_dwell")).args(line.split(' ')).current_dir(&directory).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{error}");
+        assert_eq!(error.contains(&format!("needs the `{feature}` feature")), !is_enabled, "{error}");
+    }
+}
+
+#[test]
 fn every_command_has_a_manual_page() {
     let directory = tempfile::tempdir().unwrap();
     assert!(Command::new(env!("CARGO_BIN_EXE_dwell")).arg("man").arg(directory.path()).status().unwrap().success());
