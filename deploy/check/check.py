@@ -75,7 +75,7 @@ REFUSED = [
     ({"api": {**API_WITH_INGRESS, "exposed": False}}, "requires api.exposed"),
     ({"api": API_WITH_INGRESS, "tls": {"existingSecret": "x"}}, "client_tls_certificate_required"),
     ({"lifecycle": {"terminationGracePeriodSeconds": 20}}, "terminationGracePeriodSeconds"),
-    ({"config": {"stop_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
+    ({"config": {"shutdown_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
     ({"config": {"shutdown_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
     ({"tls": {"enabled": False}}, "insecure: true"),
     ({"authentication": {"enabled": False}}, "insecure: true"),
@@ -105,8 +105,6 @@ REFUSED = [
     ({"tls": {"clientUsers": ["Not a name"]}}, "clientUsers"),
     ({"backup": {"keep": 0}}, "keep"),
     ({"restore": {"backup": "x"}}, "restore.claim"),
-    # `helm upgrade --reuse-values` omits the defaults that v0.1.0 did not have.
-    ({"api": None, "backup": None, "restore": None, "jobResources": None}, "--reset-then-reuse-values"),
     ({"probes": {"liveness": {"periodSeconds": 0}}}, "periodSeconds"),
     ({"persistence": {"size": "plenty"}}, "persistence"),
     ({"antiAffinity": "always"}, "antiAffinity"),
@@ -322,12 +320,6 @@ def check_reapply(findings):
                 findings.expect(list(pods(old)) == list(pods(document)), f"{change} changes {place(document)}")
 
 
-def check_deprecated(findings):
-    """Check that the values of v0.1.0 are still accepted."""
-    values = "replicaCount=5,founders=5,prune.enabled=true,clientEnv[0].name=DWELL_USER,config.stop_timeout_ms=5000"
-    findings.expect("--bootstrap-nodes=5" in template("--set", values), "the deprecated value `founders` is ignored")
-
-
 def check_settings(findings):
     """Check that settings keep their types in dwell.toml, and that null unsets one."""
     config = {"snapshot_log_bytes": 2**32, "balance_leaders": False, "scrub_interval_ms": "1h", "otlp_endpoint": None}
@@ -500,7 +492,6 @@ def check():
     check_refusals(findings)
     check_deterministic(findings)
     check_reapply(findings)
-    check_deprecated(findings)
     check_settings(findings)
     check_closed(findings)
     check_api_hidden(findings)

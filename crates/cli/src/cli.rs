@@ -100,7 +100,6 @@ pub enum Command {
     Schedule(schedule::ScheduleCommand),
     /// Manage the time zone database that schedules use
     #[command(subcommand)]
-    #[command(alias = "zones")]
     TimeZones(time_zones::TimeZonesCommand),
     /// Show the status of each node (same as `dwell cluster status`)
     Status,

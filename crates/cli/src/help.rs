@@ -77,18 +77,6 @@ mod tests {
     }
 
     #[test]
-    fn renamed_commands_and_flags_accept_their_old_names() {
-        for line in [
-            "dwell zones load tzdata.zi --edition 2026a",
-            "dwell user add ada --proofs token",
-            "dwell user set-proofs ada token",
-            "dwell bench --patience 1s",
-        ] {
-            command_line().try_get_matches_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
-        }
-    }
-
-    #[test]
     fn subcommand_help_points_to_the_global_options() {
         for line in ["queue declare --help", "publish --help", "publish -h", "schedule preview --help"] {
             let text = help(line);

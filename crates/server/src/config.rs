@@ -2,7 +2,6 @@
 //!
 //! This module contains only data. Other modules derive their own options from [`Config`].
 
-mod aliases;
 mod member;
 mod settings;
 mod render;

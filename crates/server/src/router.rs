@@ -7,7 +7,6 @@
 //! [`node_broker`] exposes this pipeline as a [`dwell_api::Broker`]. The gRPC front end uses the same pipeline, but
 //! decodes a request only if the call is accepted and runs on this node.
 
-mod aliases;
 pub mod admit;
 pub mod call;
 pub mod fence;

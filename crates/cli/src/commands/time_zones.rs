@@ -31,7 +31,7 @@ pub enum TimeZonesCommand {
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
         /// Database version, such as 2026f [default: read from a file named `tzdata.zi`, `+VERSION` or `version`]
-        #[arg(long, alias = "edition")]
+        #[arg(long)]
         tzdb_version: Option<String>,
     },
 }

@@ -29,7 +29,7 @@ pub enum UserCommand {
         #[command(flatten)]
         password: FirstPassword,
         /// Comma-separated authentication methods to allow [default: all]
-        #[arg(long, alias = "proofs", value_name = "METHOD", value_delimiter = ',')]
+        #[arg(long, value_name = "METHOD", value_delimiter = ',')]
         auth_methods: Vec<AuthMethod>,
     },
     /// List users and their permissions
@@ -57,7 +57,6 @@ pub enum UserCommand {
         password: NewPassword,
     },
     /// Replace the authentication methods that a user may use
-    #[command(alias = "set-proofs")]
     SetAuthMethods {
         /// User name
         name: String,

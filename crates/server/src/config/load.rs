@@ -9,7 +9,6 @@ use figment::providers::{Env, Format, Serialized, Toml};
 use figment::value::{Dict, Value};
 use serde::Serialize;
 
-use super::aliases::{self, WithAliases};
 use super::check::{self, Problem};
 use super::member::Member;
 use super::render;
@@ -91,7 +90,7 @@ impl Config {
         let mut figment = Figment::from(Serialized::defaults(Config::default()));
         if let Some(file) = file {
             // With `file_exact`, a missing file is an error instead of an empty configuration.
-            let content = Figment::from(WithAliases(Toml::file_exact(file)));
+            let content = Figment::from(Toml::file_exact(file));
             unknown.extend(unknown_keys(&content.extract::<Dict>().map_err(Box::new)?, file));
             figment = figment.merge(content);
         }
@@ -100,7 +99,7 @@ impl Config {
         }
         // Keep only known settings, because Dwell clients also use environment variables that start with `DWELL_`.
         let environment = Env::prefixed("DWELL_").filter(|key| find(&key.as_str().to_lowercase()).is_some());
-        let figment = figment.merge(WithAliases(environment)).merge(Serialized::defaults(overrides));
+        let figment = figment.merge(environment).merge(Serialized::defaults(overrides));
         let config: Config = resolve_durations(figment.clone())?.extract().map_err(Box::new)?;
         let problems = config.problems();
         if !problems.is_empty() {
@@ -171,9 +170,8 @@ pub(super) fn misspelled_variables(names: impl Iterator<Item = String>) -> Vec<P
     names.filter_map(typo).collect()
 }
 
-/// Looks up a setting by its current or deprecated key.
 fn find(key: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.key == aliases::resolve(key))
+    SETTINGS.iter().find(|setting| setting.key == key)
 }
 
 /// Returns the setting most similar to `key`, if it is close enough to suggest.

@@ -7,7 +7,6 @@ use http::{HeaderMap, HeaderValue, Method, Request, header};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::aliases;
 use crate::admission::principal::Principal;
 use crate::broker::local::is_multiplexed;
 
@@ -25,8 +24,7 @@ pub struct Call {
 impl Call {
     /// Creates a call from a request head. The head must contain the RPC path, the metadata, and a
     /// [`dwell_transport::Remote`] extension that identifies the client.
-    pub fn new(mut head: Request<()>) -> Call {
-        aliases::resolve(head.uri_mut());
+    pub fn new(head: Request<()>) -> Call {
         Call { head }
     }
 
@@ -45,10 +43,9 @@ impl Call {
         Principal::of(&self.head)
     }
 
-    /// Converts the call to a gRPC request. Uses an RPC path that nodes running the previous release also accept.
+    /// Converts the call to a gRPC request.
     pub fn to_grpc(&self, body: Body) -> Request<Body> {
         let mut request = self.head.clone().map(|()| body);
-        aliases::downgrade(request.uri_mut());
         *request.method_mut() = Method::POST;
         request.headers_mut().entry(header::CONTENT_TYPE).or_insert(tonic::metadata::GRPC_CONTENT_TYPE);
         request
@@ -170,15 +167,6 @@ mod tests {
 
     fn call(path: &str) -> Call {
         Call::new(Request::builder().uri(path).body(()).unwrap())
-    }
-
-    #[test]
-    fn a_renamed_rpc_is_served_under_both_paths_and_forwarded_under_the_old_one() {
-        let (old, new) = ("/dwell.v1.Zones/LoadZones", "/dwell.v1.TimeZones/LoadTimeZones");
-        for call in [call(old), call(new)] {
-            assert_eq!(call.path(), new);
-            assert_eq!(call.to_grpc(Body::empty()).uri().path(), old);
-        }
     }
 
     #[test]

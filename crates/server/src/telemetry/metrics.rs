@@ -1,6 +1,5 @@
 //! The node's Prometheus metrics.
 
-mod aliases;
 mod namespaces;
 mod queue_latency;
 mod queues;

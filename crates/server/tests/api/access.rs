@@ -527,13 +527,6 @@ async fn a_user_authenticates_only_with_allowed_methods() {
     becomes(Some(Code::Unauthenticated)).await;
     set(v1::AuthMethods { password: true, ..Default::default() }).await.unwrap();
     becomes(None).await;
-
-    // The RPC name used by v0.1.0 must reach the same handler and require the same permissions.
-    let auth_methods = Some(v1::AuthMethods { token: true, ..Default::default() });
-    let request = v1::SetAuthMethodsRequest { user: "ada".into(), auth_methods }.encode_to_vec();
-    assert_eq!(ada.refusal("/dwell.v1.Users/SetProofs", request.clone()).await, Some(Code::PermissionDenied));
-    root.call("/dwell.v1.Users/SetProofs", request).await.unwrap();
-    becomes(Some(Code::Unauthenticated)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -97,7 +97,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 
 {{/* The seconds that a pod needs to transfer leadership, leave the Service and shut down. */}}
 {{- define "dwell.shutdownSeconds" -}}
-{{- $timeout := coalesce .Values.config.shutdown_timeout_ms .Values.config.stop_timeout_ms 10000 -}}
+{{- $timeout := .Values.config.shutdown_timeout_ms | default 10000 -}}
 {{- add .Values.lifecycle.withdrawalSeconds 20 (div (int $timeout) 1000) -}}
 {{- end -}}
 

@@ -63,20 +63,3 @@ fn the_example_configuration_is_valid() {
     let checked = server(&["--check-config", "--config", file.to_str().unwrap()], &[]);
     assert!(checked.status.success(), "{}", text(&checked.stderr));
 }
-
-#[test]
-fn a_renamed_setting_is_accepted_with_a_warning() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("dwell.toml");
-    for (content, variables) in [
-        ("stop_timeout_ms = 7", &[][..]),
-        ("stop_timeout_ms = 1\nshutdown_timeout_ms = 7", &[]),
-        ("stop_timeout_ms = 1", &[("DWELL_SHUTDOWN_TIMEOUT_MS", "7")]),
-        ("shutdown_timeout_ms = 1", &[("DWELL_STOP_TIMEOUT_MS", "7")]),
-    ] {
-        std::fs::write(&file, content).unwrap();
-        let checked = server(&["--check-config", "--config", file.to_str().unwrap()], variables);
-        assert!(text(&checked.stdout).contains("shutdown_timeout_ms = 7 #"), "{content}: {checked:?}");
-        assert!(text(&checked.stderr).contains("`stop_timeout_ms` is deprecated"), "{content}: {checked:?}");
-    }
-}

@@ -50,7 +50,7 @@ pub struct BenchArguments {
     #[arg(long)]
     pub rate: Option<u64>,
     /// How long to wait for the next delivery before giving up, once all messages are due
-    #[arg(long, alias = "patience", value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
     pub drain_timeout: Duration,
     /// Do not delete the queues afterward
     #[arg(long)]

@@ -12,7 +12,6 @@ use prometheus::{Encoder as _, Registry, TextEncoder};
 use rustc_hash::FxHashMap;
 use tokio::sync::Mutex;
 
-use super::aliases::with_aliases;
 use super::namespaces::{NAMESPACES_MAX, ReplicaSample, record_namespaces};
 use super::queue_latency::{Histograms, QueueLatency};
 use super::queues::{ExportedQueues, QUEUES_MAX, record_ages, record_queues, shares};
@@ -67,7 +66,7 @@ impl Scraper {
         let times = record_exported_queues(&replicas, &summaries, system.group.clock.now_ms(), &scrape).await?;
         let mut text = Vec::new();
         for families in [times, registered, scrape.gather()] {
-            TextEncoder::new().encode(&with_aliases(families), &mut text)?;
+            TextEncoder::new().encode(&families, &mut text)?;
         }
         Ok(text)
     }
