@@ -1,15 +1,10 @@
-"""Rolling updates with failed pods, invalid configuration, and from the last release."""
+"""Rolling updates with failed pods and invalid configuration, and their rollback."""
 
 import json
-import os
 from contextlib import contextmanager
 
-import pytest
-
-from support import images
-from support.commands import export, wait_for
+from support.commands import wait_for
 from support.namespace import is_ready
-from support.release import CHART
 
 TYPO = {"config": {"snapshot_log_entrys": 5}}
 
@@ -34,18 +29,6 @@ def only_the_last_pod_updated(release):
     yield
     wait_for("a new dwell-2", lambda: release.containers().get("dwell-2") not in (before, None))
     wait_for("dwell-2 to be ready", lambda: is_ready(release.pods()["dwell-2"]))
-
-
-@pytest.fixture
-def last_release(cluster, release, traffic, tmp_path):
-    """Installs `release` with the chart and the binary of the last release. Upgrades use the current chart."""
-    release.chart = export(os.environ["LAST_RELEASE"], tmp_path, "deploy") / "deploy/helm/dwell"
-    release.install({"image": {"tag": images.dwell_image(cluster, os.environ["BEFORE"])}})
-    release.chart = CHART
-    # v0.1.0 has no namespaces.
-    traffic.clients.remove("python/second")
-    # A v0.1.0 node can keep an AMQP consumer connected but idle until its shutdown timeout.
-    traffic.extra_pause_seconds["pika/default"] = 10
 
 
 def test_an_upgrade_waits_while_another_pod_is_down(release, traffic):
@@ -123,20 +106,9 @@ def test_old_pods_keep_their_configuration_when_validation_is_bypassed(node, rel
             release.rollback()
 
 
-def test_an_unfinished_upgrade_from_the_last_release_can_be_rolled_back(last_release, release, traffic, dwell_tag):
+def test_an_unfinished_upgrade_can_be_rolled_back(release, traffic):
+    release.install()
     with traffic, traffic.step("upgrade one pod and roll back"):
         with only_the_last_pod_updated(release):
-            release.upgrade({"image": {"tag": dwell_tag}}, wait=False)
+            release.roll(wait=False)
         release.rollback()
-
-
-def test_the_last_release_can_be_upgraded(last_release, namespace, release, traffic, dwell_tag):
-    before = namespace.secret("dwell-tls"), namespace.secret("dwell-admin")
-    with traffic:
-        with traffic.step("upgrade the chart and the image"):
-            release.upgrade({"image": {"tag": dwell_tag}})
-        assert (namespace.secret("dwell-tls"), namespace.secret("dwell-admin")) == before
-        wait_for("the new format to be adopted", lambda: release.dwell("namespace", "create", "second"))
-        release.wait_healthy(3)
-        release.as_client("user", "list")
-        namespace.helm("test", "dwell", "--timeout=60s")

@@ -25,7 +25,6 @@ class Traffic:
         self.record = record
         self.pod = pod
         self.clients = ["python/default", "python/second", "pika/default"]
-        self.extra_pause_seconds = {}
 
     def __enter__(self):
         for name in self._other_namespaces():
@@ -111,7 +110,7 @@ class Traffic:
 
     def _assert_no_outage(self, name, reports):
         for client, report in reports.items():
-            limit = OUTAGE_SECONDS + self.extra_pause_seconds.get(client, 0)
+            limit = OUTAGE_SECONDS
             assert report["pause"] < limit, f"{name}: {client} had an outage: {report}"
             # AMQP connections close when their pod stops, and the application must reconnect.
             assert client.startswith("pika") or not report["errors"], f"{name}: a call of {client} failed: {report}"

@@ -100,8 +100,3 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $timeout := .Values.config.shutdown_timeout_ms | default 10000 -}}
 {{- add .Values.lifecycle.withdrawalSeconds 20 (div (int $timeout) 1000) -}}
 {{- end -}}
-
-{{/* `founders` is the v0.1.0 name. It takes precedence, because `bootstrapNodes` always has a default. */}}
-{{- define "dwell.bootstrapNodes" -}}
-{{- .Values.founders | default .Values.bootstrapNodes | required "bootstrapNodes must be set" -}}
-{{- end -}}

@@ -1,9 +1,6 @@
 {{/* Rejects invalid combinations of values at render time. The prepare Job runs the checks that need the cluster. */}}
 {{- define "dwell.check" -}}
-{{- if not (and .Values.backup .Values.api) -}}
-{{- fail "the chart's default values are missing; upgrade with --reset-then-reuse-values instead of --reuse-values" -}}
-{{- end -}}
-{{- if and (gt (int .Values.replicaCount) 1) (eq (int (include "dwell.bootstrapNodes" .)) 1) -}}
+{{- if and (gt (int .Values.replicaCount) 1) (eq (int (required "bootstrapNodes must be set" .Values.bootstrapNodes)) 1) -}}
 {{- fail "bootstrapNodes is 1, but a cluster of several pods needs at least 3; a single bootstrap node that loses its data could form a second cluster while the others are unreachable" -}}
 {{- end -}}
 {{- $needed := include "dwell.shutdownSeconds" . -}}

@@ -24,7 +24,7 @@ template:
           - --config=/etc/dwell/config/dwell.toml
           - --stateful-set={{ $name }}
           - --replicas={{ .Values.replicaCount }}
-          - --bootstrap-nodes={{ include "dwell.bootstrapNodes" . }}
+          - --bootstrap-nodes={{ .Values.bootstrapNodes }}
           {{- with ((.Values.resources).limits).memory }}
           - --memory-limit={{ kindIs "float64" . | ternary (int64 .) . }}
           {{- end }}

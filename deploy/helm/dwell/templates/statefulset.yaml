@@ -86,7 +86,7 @@ spec:
             - run
             - --config=/etc/dwell/config/dwell.toml
             - --pod-name=$(POD_NAME)
-            - --bootstrap-nodes={{ include "dwell.bootstrapNodes" . }}
+            - --bootstrap-nodes={{ .Values.bootstrapNodes }}
             - --host={{ include "dwell.host" . }}
             {{- if (.Values.restore).claim }}
             - --restore-from={{ include "dwell.restoreSource" . }}
