@@ -85,8 +85,6 @@ pub struct GatewayOptions {
     pub identity: Identity,
     /// Whether clients may authenticate with a TLS certificate. Requires [`Backend::Node`].
     pub accepts_certificates: bool,
-    /// Whether the `x-delay` header applies on every exchange, rather than only on delayed exchanges.
-    pub delay_on_any_exchange: bool,
     /// The memory pool for outgoing deliveries.
     pub memory: DeliveryMemory,
 }
@@ -135,7 +133,6 @@ impl Gateway {
             server_properties: options.identity.server_properties(),
             body_bytes_max: options.body_bytes_max as u64,
             accepts_certificates: options.accepts_certificates,
-            delay_on_any_exchange: options.delay_on_any_exchange,
             memory: options.memory,
             bodies: BodyPool::new(limits.body_bytes),
             consumer_budget: ConsumerBudget::new(unacked_bytes_max, metrics.unacked_bytes.clone()),

@@ -67,8 +67,6 @@ pub struct Shared {
     pub body_bytes_max: u64,
     /// Whether clients may authenticate with a TLS certificate.
     pub accepts_certificates: bool,
-    /// Whether the `x-delay` header applies on every exchange, rather than only on delayed exchanges.
-    pub delay_on_any_exchange: bool,
     /// The memory pool for outgoing deliveries.
     pub memory: DeliveryMemory,
     /// The memory pool for the bodies of published messages.
@@ -511,7 +509,6 @@ impl Session {
         let context = ChannelContext {
             account: login.account.clone(),
             terms: self.connection.terms().clone(),
-            delay_on_any_exchange: self.shared.delay_on_any_exchange,
             exclusive: login.exclusive.clone(),
             memory: self.shared.memory.clone(),
             consumer_budget: self.shared.consumer_budget.clone(),

@@ -37,14 +37,7 @@ impl Channel {
             "" => std::iter::once(&routing_key).chain(&additional_keys).any(|queue| inbound::is_valid_name(queue)),
             exchange => inbound::is_valid_name(exchange),
         };
-        let message = inbound::message(
-            &exchange,
-            &routing_key,
-            additional_keys,
-            content,
-            &self.context.account.user,
-            self.context.delay_on_any_exchange,
-        )?;
+        let message = inbound::message(&exchange, &routing_key, additional_keys, content, &self.context.account.user)?;
         // An exchange may have been deleted since it was looked up.
         if self.transaction.as_ref().is_none_or(|transaction| transaction.publications.is_empty()) {
             self.exchanges.clear();

@@ -30,8 +30,6 @@ pub struct ChannelContext {
     pub account: Arc<Account>,
     /// The negotiated limits and client capabilities.
     pub terms: Negotiated,
-    /// Whether the `x-delay` header applies on every exchange, rather than only on delayed exchanges.
-    pub delay_on_any_exchange: bool,
     /// The connection's exclusive queues.
     pub exclusive: ExclusiveQueues,
     /// The memory pool for outgoing deliveries.

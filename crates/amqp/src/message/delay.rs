@@ -32,7 +32,7 @@ impl Delay {
     ///
     /// Returns `PRECONDITION_FAILED` if one of Dwell's own headers is invalid. An invalid `x-delay` means no delay, as
     /// in RabbitMQ.
-    pub fn requested_by(headers: &Table, x_delay_on_any_exchange: bool) -> Result<Option<Delay>, Failure> {
+    pub fn requested_by(headers: &Table) -> Result<Option<Delay>, Failure> {
         match headers.get(DELAY).map(|value| number(&value).ok_or_else(|| not_a_number(DELAY, &value))).transpose()? {
             None | Some(..=0) => {}
             Some(delay_ms @ 1..=DURATION_MS_MAX) => return Ok(Some(Delay::After(delay_ms))),
@@ -42,16 +42,12 @@ impl Delay {
                 )));
             }
         }
-        let x_delay_ms = delay_ms(headers, X_DELAY);
-        if let Some(delay_ms) = x_delay_ms.filter(|_| x_delay_on_any_exchange) {
-            return Ok(Some(Delay::After(delay_ms)));
-        }
         Ok(match headers.get(DELIVER_AT) {
             Some(Value::Timestamp(seconds)) => {
                 Some(Delay::Until(i64::try_from(seconds).unwrap_or(i64::MAX).saturating_mul(1000)))
             }
             Some(value) => Some(Delay::Until(number(&value).ok_or_else(|| not_a_number(DELIVER_AT, &value))?)),
-            None => x_delay_ms.map(Delay::AtDelayedExchange),
+            None => delay_ms(headers, X_DELAY).map(Delay::AtDelayedExchange),
         })
     }
 
@@ -94,7 +90,7 @@ mod tests {
     fn requested(headers: &[(&str, Value)]) -> Result<Option<Delay>, String> {
         let mut table = TableWriter::default();
         headers.iter().for_each(|(name, value)| table.value(name, value));
-        Delay::requested_by(&table.finish(), false).map_err(|failure| failure.reason)
+        Delay::requested_by(&table.finish()).map_err(|failure| failure.reason)
     }
 
     #[test]

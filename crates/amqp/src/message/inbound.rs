@@ -36,7 +36,6 @@ pub fn message(
     additional_keys: Vec<String>,
     mut content: Content,
     user: &str,
-    delay_on_any_exchange: bool,
 ) -> Result<PublishMessage, Failure> {
     let properties = &content.properties;
     if properties.user_id.as_ref().is_some_and(|claimed| claimed != user) {
@@ -45,7 +44,7 @@ pub fn message(
         return Err(Failure::precondition(reason));
     }
     let delay = match &properties.headers {
-        Some(headers) => Delay::requested_by(headers, delay_on_any_exchange)?,
+        Some(headers) => Delay::requested_by(headers)?,
         None => None,
     };
     let job_headers = JobHeaders::take(&mut content.properties, delay)?;
@@ -207,7 +206,7 @@ mod tests {
 
     fn of(properties: Properties) -> Result<PublishMessage, String> {
         let content = Content { properties, body: "body".into() };
-        message("x", "k", Vec::new(), content, "ada", false).map_err(|failure| failure.reason)
+        message("x", "k", Vec::new(), content, "ada").map_err(|failure| failure.reason)
     }
 
     fn headers(write: impl FnOnce(&mut TableWriter)) -> Properties {

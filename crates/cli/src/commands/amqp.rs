@@ -23,9 +23,6 @@ pub struct AmqpArguments {
     /// Product name and version to report to clients; some clients use these to detect features
     #[arg(long, value_name = "\"PRODUCT VERSION\"", default_value = Identity::DEFAULT)]
     identity: Identity,
-    /// Apply the x-delay header on every exchange, not only on x-delayed-message exchanges
-    #[arg(long)]
-    delay_on_any_exchange: bool,
     /// Serve TLS with this certificate (PEM), which is read once at startup
     #[arg(long, value_name = "FILE", requires = "listen_key")]
     listen_certificate: Option<PathBuf>,
@@ -58,7 +55,6 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
         // Certificate login is not available, because TLS terminates at this gateway and the cluster never sees the
         // client's certificate.
         accepts_certificates: false,
-        delay_on_any_exchange: arguments.delay_on_any_exchange,
         memory: dwell_server::MemoryBudget::new(&Config::default()).delivery_memory(),
     };
     let gateway = Gateway::new(options, &Registry::new(), stopping.clone())?;

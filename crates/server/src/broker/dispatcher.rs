@@ -259,8 +259,7 @@ impl EffectSink for Dispatcher {
                 Effect::DelayIgnored { queue } if leads => tracing::warn!(
                     %queue,
                     "ignoring `x-delay` on a message that did not pass through a delayed exchange; if it should have \
-                     been delayed, use the header `x-dwell-delay` or `x-dwell-deliver-at`, or enable \
-                     `amqp_delay_on_any_exchange` (logged once per queue)"
+                     been delayed, use the header `x-dwell-delay` or `x-dwell-deliver-at` (logged once per queue)"
                 ),
                 Effect::Fired { .. } | Effect::DelayIgnored { .. } => {}
                 Effect::Deliver { attachment, delivery, .. } => {

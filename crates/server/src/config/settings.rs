@@ -80,9 +80,6 @@ settings! {
     /// the common name in the client certificate. Some clients prefer EXTERNAL even when they are configured with a
     /// password. Requires `client_tls_ca_file`.
     amqp_certificate_auth: bool = false;
-    /// Whether the `x-delay` header delays AMQP messages on every exchange. By default, it applies only on
-    /// `x-delayed-message` exchanges, as in RabbitMQ. Use the same value on every node.
-    amqp_delay_on_any_exchange: bool = false;
     /// The address to listen on for gRPC connections from other nodes.
     peer_address: SocketAddr = ([127, 0, 0, 1], 7601).into();
     /// The address on which to serve metrics and health checks over HTTP. This port does not use TLS.

@@ -68,7 +68,6 @@ impl AmqpGateway {
             // Parsing cannot fail, because `amqp_identity` was validated when the configuration was loaded.
             identity: config.amqp_identity.parse().unwrap_or_default(),
             accepts_certificates: config.amqp_certificate_auth,
-            delay_on_any_exchange: config.amqp_delay_on_any_exchange,
             memory,
         };
         let gateway = Gateway::new(options, registry, stopping.begin_token())?;

@@ -51,13 +51,8 @@ async fn a_consumer_connection_is_closed_after_30_seconds_without_a_leader() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     cluster.client().declare_queue("work", Default::default()).await.unwrap();
     let memory = dwell_pools::DeliveryMemory::new(1 << 20, 1 << 20);
-    let options = GatewayOptions {
-        body_bytes_max: 1024,
-        identity: Default::default(),
-        accepts_certificates: false,
-        delay_on_any_exchange: false,
-        memory,
-    };
+    let options =
+        GatewayOptions { body_bytes_max: 1024, identity: Default::default(), accepts_certificates: false, memory };
     let gateway = Gateway::new(options, &Default::default(), Default::default()).unwrap();
     let (ours, theirs) = tokio::io::duplex(1 << 16);
     let behind = Backend::Grpc { addresses: cluster.client_addresses(), options: Box::default() };

@@ -161,7 +161,7 @@ async fn an_ordinary_exchange_ignores_x_delay_and_logs_it_once_per_queue() {
     }
     let warnings = |queue: &str| {
         let log = std::fs::read_to_string(cluster.nodes()[0].log_path()).unwrap();
-        let terms = [queue, "x-dwell-delay", "amqp_delay_on_any_exchange"];
+        let terms = [queue, "x-dwell-delay"];
         log.lines().filter(|line| terms.iter().all(|term| line.contains(*term))).count()
     };
     until("the last ignored delay is logged", async || warnings("second-wait") == 1).await;
@@ -248,15 +248,4 @@ async fn dwell_headers_delay_on_any_exchange() {
         store("past", "x-dwell-deliver-at", AMQPValue::LongLongInt(relative.published_at_ms - 1000)).await;
         assert_eq!(drain_bodies(&channel, "work").await, ["job"], "only the overdue message is ready");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_setting_enables_x_delay_on_any_exchange() {
-    let cluster = TestCluster::start_nodes(1, &[("DWELL_AMQP_DELAY_ON_ANY_EXCHANGE", "true")]).await.unwrap();
-    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
-    declare(&channel, "work", &[]).await;
-    bind(&channel, "work", "amq.fanout", "", &[]).await;
-    publish_delays(&channel, "amq.fanout", &[HOUR_MS, 100]).await;
-    assert_eq!(delays_of(&channel, "work", 1).await, [100]);
-    assert_eq!(cluster.client().queue_counts("work").await.unwrap().scheduled, 1);
 }
