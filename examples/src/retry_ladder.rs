@@ -31,7 +31,7 @@ pub async fn run(server: &str) -> anyhow::Result<Poison> {
     }
     client.declare_queue(FAILED, QueueSettings::default()).await?;
     let backoff = Backoff::exponential(FIRST_WAIT).cap(Duration::from_secs(60));
-    let settings = QueueSettings::default().delivery_limit(LIMIT).backoff(backoff).dead_letter_queue(FAILED);
+    let settings = QueueSettings::default().attempts_max(LIMIT + 1).backoff(backoff).dead_letter_queue(FAILED);
     client.declare_queue(QUEUE, settings).await?;
 
     client.publish(vec![PublishMessage::new(QUEUE, "good"), PublishMessage::new(QUEUE, "poison")]).await?;

@@ -45,7 +45,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Declares the AMQP workload's queues and exchange.
 pub(super) async fn declare(client: &Client) -> Result<(), Error> {
-    let unlimited = || QueueSettings::default().delivery_limit(0);
+    let unlimited = || QueueSettings::default().attempts_max(0);
     client.declare_queue(REJECTED, unlimited()).await?;
     client.declare_queue(WORK, unlimited().dead_letter_queue(REJECTED)).await?;
     client.declare_queue(PARKING, unlimited().dead_letter_queue(WORK)).await?;

@@ -69,7 +69,7 @@ fn settings(queue: &QueueFacts) -> QueueSettings {
         // Use the same lease timeout for streaming and polling consumers. The checkers subtract this timeout from a
         // lease's deadline to find when the lease started.
         .work_timeout(Duration::from_millis(queue.lease_timeout_ms))
-        .delivery_limit(queue.delivery_limit)
+        .attempts_max(if queue.delivery_limit == 0 { 0 } else { queue.delivery_limit + 1 })
         .message_ttl(Duration::from_millis(queue.message_ttl_ms));
     if queue.backoff_ms > 0 {
         let cap = Duration::from_millis(queue.backoff_ms);

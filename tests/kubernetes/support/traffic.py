@@ -110,8 +110,7 @@ class Traffic:
 
     def _assert_no_outage(self, name, reports):
         for client, report in reports.items():
-            limit = OUTAGE_SECONDS
-            assert report["pause"] < limit, f"{name}: {client} had an outage: {report}"
+            assert report["pause"] < OUTAGE_SECONDS, f"{name}: {client} had an outage: {report}"
             # AMQP connections close when their pod stops, and the application must reconnect.
             assert client.startswith("pika") or not report["errors"], f"{name}: a call of {client} failed: {report}"
 

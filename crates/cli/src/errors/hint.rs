@@ -145,7 +145,7 @@ mod tests {
         assert!(step(Error::AlreadyExists("user `shop` exists".into())).contains("dwell user set-password"));
         assert!(step(Error::FailedPrecondition("queue `q` is not empty".into())).contains("dwell queue describe"));
         assert!(!step(Error::FailedPrecondition("the backup is of format 99".into())).contains("queue"));
-        let step = step(Error::AlreadyExists("queue `q` exists with another `delivery_limit`".into()));
+        let step = step(Error::AlreadyExists("queue `q` exists with another `attempts_max`".into()));
         assert!(step.contains("dwell queue update"), "{step}");
     }
 }

@@ -17,7 +17,7 @@ use crate::types::message::milliseconds;
 /// # use std::time::Duration;
 /// # use dwell_client::{Backoff, QueueSettings};
 /// let settings = QueueSettings::default()
-///     .delivery_limit(5)
+///     .attempts_max(5)
 ///     .backoff(Backoff::exponential(Duration::from_secs(1)).cap(Duration::from_secs(60)))
 ///     .dead_letter_queue("failed");
 /// ```
@@ -44,13 +44,6 @@ impl QueueSettings {
     /// The default, 0, means unlimited. A graceful requeue does not count as an attempt.
     pub fn attempts_max(self, attempts: u32) -> QueueSettings {
         self.set("attempts_max", |values| values.attempts_max = attempts)
-    }
-
-    /// Sets the maximum number of redeliveries before a message is dead-lettered. The default, 0, means unlimited.
-    ///
-    /// Prefer [`QueueSettings::attempts_max`], which also counts the first delivery.
-    pub fn delivery_limit(self, limit: u32) -> QueueSettings {
-        self.set("delivery_limit", |values| values.delivery_limit = limit)
     }
 
     /// Sets the default delay, which applies to messages that do not specify their own delay or due time. Defaults to
@@ -357,10 +350,10 @@ mod tests {
 
     #[test]
     fn update_lists_each_set_field_once() {
-        let settings = QueueSettings::default().paused(true).delivery_limit(3).paused(false);
+        let settings = QueueSettings::default().paused(true).attempts_max(3).paused(false);
         let (values, fields) = settings.into_proto();
-        assert_eq!(fields, ["paused", "delivery_limit"]);
-        assert_eq!((values.paused, values.delivery_limit), (false, 3));
+        assert_eq!(fields, ["paused", "attempts_max"]);
+        assert_eq!((values.paused, values.attempts_max), (false, 3));
     }
 
     #[test]

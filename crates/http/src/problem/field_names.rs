@@ -55,7 +55,6 @@ fn json_name(name: &str) -> &str {
         "at_ms" => "dates",
         "days" => "every_days",
         "deliver_at_ms" => "due_at",
-        "delivery_limit" => "attempts_max",
         "expire_at_ms" => "expires_at",
         "expression" => "cron",
         "horizons_ms" => "within",

@@ -111,7 +111,6 @@ impl From<QueueSettings> for v1::QueueSettings {
             auto_delete: json.auto_delete.unwrap_or_default(),
             idle_discards: json.idle_discards.unwrap_or_default(),
             history: json.history.map(Into::into),
-            delivery_limit: 0,
             amqp: None,
         }
     }

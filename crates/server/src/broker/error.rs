@@ -212,7 +212,13 @@ impl RequestError {
 }
 
 impl From<RequestError> for Status {
-    fn from(error: RequestError) -> Self {
+    fn from(mut error: RequestError) -> Self {
+        // The state machine stores `attempts_max` as a limit on redeliveries, which clients do not know.
+        if let RequestError::Refused(Refusal::QueueDiffers { field, .. }) = &mut error
+            && *field == "delivery_limit"
+        {
+            *field = "attempts_max";
+        }
         let code = match &error {
             RequestError::Status(status) => return status.clone(),
             RequestError::Invalid(_) => Code::InvalidArgument,

@@ -14,11 +14,11 @@ fn update(settings: v1::QueueSettings, fields: &[&str]) -> v1::UpdateQueueReques
 async fn an_update_changes_only_the_listed_settings() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let none = v1::QueueSettings::default;
-    client.declare("q", v1::QueueSettings { delivery_limit: 3, ..none() }).await;
-    let settings = v1::QueueSettings { paused: true, delivery_limit: 9, ..none() };
+    client.declare("q", v1::QueueSettings { attempts_max: 3, ..none() }).await;
+    let settings = v1::QueueSettings { paused: true, attempts_max: 9, ..none() };
     client.queues.update_queue(update(settings, &["paused"])).await.unwrap();
     let shown = client.describe("q").await.settings.unwrap();
-    assert_eq!((shown.paused, shown.delivery_limit), (true, 3));
+    assert_eq!((shown.paused, shown.attempts_max), (true, 3));
     assert_eq!((shown.priority_max, shown.dedupe_window_ms), (Some(255), 300_000));
 
     let fixed = client.queues.update_queue(update(none(), &["priority_max"])).await.unwrap_err();

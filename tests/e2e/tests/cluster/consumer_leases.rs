@@ -29,7 +29,7 @@ async fn consume(client: &Client, credit: u32) -> Consumer {
 async fn a_healthy_consumer_keeps_prefetched_leases() {
     const MESSAGES: u64 = 8;
     const LEASE_TIMEOUT: Duration = Duration::from_millis(200);
-    let settings = QueueSettings::default().lease_timeout(LEASE_TIMEOUT).delivery_limit(2);
+    let settings = QueueSettings::default().lease_timeout(LEASE_TIMEOUT).attempts_max(3);
     let (_cluster, client) = cluster_with(settings, MESSAGES).await;
     let mut consumer = consume(&client, MESSAGES as u32).await;
     for number in 0..MESSAGES {
@@ -66,7 +66,7 @@ async fn work_timeout_bounds_consumer_leases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_stream_raises_delivery_counts_and_a_clean_close_does_not() {
     const MESSAGES: u64 = 20;
-    let (cluster, client) = cluster_with(QueueSettings::default().delivery_limit(3), MESSAGES).await;
+    let (cluster, client) = cluster_with(QueueSettings::default().attempts_max(4), MESSAGES).await;
     // Close the consumer more times than the delivery limit allows.
     for _ in 0..5 {
         let mut consumer = consume(&client, 100).await;

@@ -141,7 +141,6 @@ fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)
         ("lease timeout", duration(settings.lease_timeout_ms)),
         ("work timeout", duration(settings.work_timeout_ms)),
         ("max attempts", Some(attempts)),
-        ("delivery limit", number(settings.delivery_limit.into())),
         ("backoff", backoff),
         ("dead letters to", dead_letter),
         ("dead-letter strategy", settings.dead_letter.is_some().then(|| strategy_name(settings).to_owned())),
@@ -248,7 +247,7 @@ fn amqp_overflow_name(overflow: AmqpOverflow) -> Option<&'static str> {
 }
 
 fn add_settings(value: &mut Value, settings: &DeclaredQueueSettings) {
-    add_fields!(value, settings => lease_timeout_ms, delivery_limit, attempts_max, default_delay_ms, message_ttl_ms,
+    add_fields!(value, settings => lease_timeout_ms, attempts_max, default_delay_ms, message_ttl_ms,
         idle_ttl_ms, messages_max, bytes_max, dedupe_window_ms, single_active_consumer, paused);
     value["overflow"] = json!(overflow_name(settings.overflow()));
     value["dead_letter"] = settings.dead_letter.as_ref().map_or(
@@ -299,7 +298,6 @@ mod tests {
     fn describe_omits_unset_settings() {
         let settings = DeclaredQueueSettings {
             lease_timeout_ms: 30_000,
-            delivery_limit: 3,
             attempts_max: 4,
             priority_max: Some(255),
             paused: true,
@@ -310,7 +308,6 @@ mod tests {
         let rows = rows(&queue);
         assert!(rows.contains(&("problem", "its dead letters are lost".to_owned())));
         assert!(rows.contains(&("lease timeout", "30s".to_owned())));
-        assert!(rows.contains(&("delivery limit", "3".to_owned())));
         assert!(rows.contains(&("max attempts", "4".to_owned())));
         assert!(rows.contains(&("paused", "yes".to_owned())));
         assert!(rows.iter().all(|(name, _)| !["overflow", "max priority", "backoff", "published"].contains(name)));

@@ -26,9 +26,6 @@ pub struct SettingsArguments {
     /// Maximum delivery attempts, including the first, before a message is dead-lettered [default: 0, unlimited]
     #[arg(long, value_name = "COUNT")]
     attempts_max: Option<u32>,
-    /// Maximum number of redeliveries (0 for unlimited); for example, 2 is equivalent to --attempts-max 3
-    #[arg(long, value_name = "COUNT")]
-    delivery_limit: Option<u32>,
     /// Default delay for messages that do not specify their own delay or delivery time
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     default_delay: Option<Duration>,
@@ -157,7 +154,6 @@ impl SettingsArguments {
             .set_if_some(self.lease_timeout, QueueSettings::lease_timeout)
             .set_if_some(self.work_timeout, QueueSettings::work_timeout)
             .set_if_some(self.attempts_max, QueueSettings::attempts_max)
-            .set_if_some(self.delivery_limit, QueueSettings::delivery_limit)
             .set_if_some(self.default_delay, QueueSettings::default_delay)
             .set_if_some(self.message_ttl, QueueSettings::message_ttl)
             .set_if_some(self.idle_ttl, QueueSettings::idle_ttl)

@@ -233,7 +233,7 @@ fn producer() -> Option<v1::ProducerSequence> {
 fn settings() -> v1::QueueSettings {
     v1::QueueSettings {
         lease_timeout_ms: 1000,
-        delivery_limit: 3,
+        attempts_max: 4,
         messages_max: 10,
         overflow: 3,
         dead_letter: Some(v1::DeadLetter { exchange: String::new(), routing_key: Some("q".to_owned()) }),
@@ -340,7 +340,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         declared_with: "classic".into(),
     };
     add(declared.encode_to_vec(), as_declare_queue);
-    let fields = ["delivery_limit", "dead_letter", "backoff", "aging_ms"].map(str::to_owned).into();
+    let fields = ["attempts_max", "dead_letter", "backoff", "aging_ms"].map(str::to_owned).into();
     let updated = v1::UpdateQueueRequest { namespace: namespace(), queue: queue(), settings: Some(settings()), fields };
     add(updated.encode_to_vec(), as_update_queue);
     let exchange = v1::DeclareExchangeRequest {

@@ -12,10 +12,7 @@ use super::history::history_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
 
 /// The number of queue settings that an update can name.
-const SETTINGS: usize = 28;
-/// The state machine's name for the redelivery limit, which API clients can set as either `delivery_limit` or
-/// `attempts_max`.
-const DELIVERY_LIMIT: &str = "delivery_limit";
+const SETTINGS: usize = 27;
 
 /// Validates queue settings and fills in the defaults.
 pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::QueueSettings> {
@@ -36,7 +33,7 @@ pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQ
             return invalid(&format!("fields[{position}]"), format!("must name a queue setting (got `{field}`)"));
         }
     }
-    let machine_name = |field: String| if field == "attempts_max" { DELIVERY_LIMIT.to_owned() } else { field };
+    let machine_name = |field: String| if field == "attempts_max" { "delivery_limit".to_owned() } else { field };
     let fields = request.fields.into_iter().map(machine_name).collect();
     Ok(machine::UpdateQueue { queue: request.queue, settings: queue_settings(Some(named))?, fields })
 }
@@ -45,7 +42,6 @@ pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQ
 fn copy(field: &str, from: &v1::QueueSettings, to: &mut v1::QueueSettings) -> bool {
     match field {
         "lease_timeout_ms" => to.lease_timeout_ms = from.lease_timeout_ms,
-        "delivery_limit" => to.delivery_limit = from.delivery_limit,
         "default_delay_ms" => to.default_delay_ms = from.default_delay_ms,
         "message_ttl_ms" => to.message_ttl_ms = from.message_ttl_ms,
         "idle_ttl_ms" => to.idle_ttl_ms = from.idle_ttl_ms,
@@ -81,7 +77,7 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
     let is_amqp = settings.amqp.is_some();
     Ok(machine::QueueSettings {
         lease_timeout_ms: timeout("lease_timeout_ms", settings.lease_timeout_ms, LEASE_TIMEOUT_MS_DEFAULT)?,
-        delivery_limit: delivery_limit(settings.delivery_limit, settings.attempts_max)?,
+        delivery_limit: delivery_limit(settings.attempts_max)?,
         default_delay_ms: within("default_delay_ms", settings.default_delay_ms, 0, HORIZON_MS)?,
         message_ttl_ms: within("message_ttl_ms", settings.message_ttl_ms, 0, HORIZON_MS)?,
         idle_ttl_ms: within("idle_ttl_ms", settings.idle_ttl_ms, 0, HORIZON_MS)?,
@@ -117,25 +113,14 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
     })
 }
 
-/// Returns the delivery limit. A client can specify it as `limit`, which counts only redeliveries, or as
-/// `attempts_max`, which also counts the first delivery. If both are set, they must agree.
-fn delivery_limit(limit: u32, attempts_max: u32) -> Checked<u32> {
-    if limit > DELIVERY_LIMIT_MAX {
-        return invalid(DELIVERY_LIMIT, format!("must be between 0 and {DELIVERY_LIMIT_MAX} (got {limit})"));
-    }
-    let Some(returns_max) = attempts_max.checked_sub(1) else { return Ok(limit) };
+/// Converts `attempts_max` to the state machine's limit, which counts only redeliveries.
+fn delivery_limit(attempts_max: u32) -> Checked<u32> {
+    let Some(returns_max) = attempts_max.checked_sub(1) else { return Ok(0) };
     if returns_max > DELIVERY_LIMIT_MAX {
         return invalid(
             "attempts_max",
             format!("must be between 0 and {} (got {attempts_max})", DELIVERY_LIMIT_MAX + 1),
         );
-    }
-    if limit != 0 && limit != returns_max {
-        let problem = format!(
-            "is {attempts_max}, but `delivery_limit` is {limit} ({} attempts); set only one of them",
-            limit + 1
-        );
-        return invalid("attempts_max", problem);
     }
     Ok(if returns_max == 0 { machine::QueueSettings::TRIED_ONCE } else { returns_max })
 }
@@ -196,7 +181,7 @@ fn amqp(given: v1::AmqpSettings) -> Checked<machine::AmqpSettings> {
 }
 
 /// Validates `priority_max` and normalizes the default value of 255 to `None`. This lets a client specify 255 when
-/// redeclaring a queue that was created without the setting, such as a queue from an older version of Dwell.
+/// redeclaring a queue that was created without the setting.
 fn priority_max(max: Option<u32>) -> Checked<Option<u32>> {
     let max = max.map(|max| priority("priority_max", max)).transpose()?;
     Ok(max.filter(|max| *max != u32::from(u8::MAX)))
@@ -266,13 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_of_an_older_version_can_be_declared_again() {
-        let older = machine::QueueSettings { lease_timeout_ms: 30_000, delivery_limit: 3, ..Default::default() };
-        let with = |dedupe_window_ms| {
-            declared(v1::QueueSettings { delivery_limit: 3, dedupe_window_ms, ..Default::default() }).unwrap()
-        };
-        assert_eq!(with(0), older);
-        assert_eq!(with(300_000), older);
+    fn the_default_dedupe_window_equals_an_unset_one() {
+        let unset = machine::QueueSettings { lease_timeout_ms: 30_000, ..Default::default() };
+        let with = |dedupe_window_ms| declared(v1::QueueSettings { dedupe_window_ms, ..Default::default() }).unwrap();
+        assert_eq!(with(0), unset);
+        assert_eq!(with(300_000), unset);
         assert_eq!(with(1).dedupe_window_ms, 1);
     }
 
@@ -283,10 +266,6 @@ mod tests {
             (
                 v1::QueueSettings { lease_timeout_ms: 99, ..none() },
                 "`settings.lease_timeout_ms` must be between 100 ms and 1 day (got 99 ms)",
-            ),
-            (
-                v1::QueueSettings { delivery_limit: 2_147_483_648, ..none() },
-                "`settings.delivery_limit` must be between 0 and 2147483647 (got 2147483648)",
             ),
             (
                 v1::QueueSettings { default_delay_ms: -1, ..none() },
@@ -324,10 +303,6 @@ mod tests {
                 v1::QueueSettings { attempts_max: 2_147_483_649, ..none() },
                 "`settings.attempts_max` must be between 0 and 2147483648 (got 2147483649)",
             ),
-            (
-                v1::QueueSettings { attempts_max: 2, delivery_limit: 2, ..none() },
-                "`settings.attempts_max` is 2, but `delivery_limit` is 2 (3 attempts); set only one of them",
-            ),
         ] {
             assert_eq!(problem(settings), expected);
         }
@@ -335,11 +310,10 @@ mod tests {
 
     #[test]
     fn attempts_max_is_the_delivery_limit_plus_one() {
-        let limit = |delivery_limit, attempts_max| {
-            declared(v1::QueueSettings { delivery_limit, attempts_max, ..Default::default() }).unwrap().delivery_limit
-        };
-        assert_eq!([limit(0, 0), limit(2, 0), limit(0, 3), limit(2, 3)], [0, 2, 2, 2]);
-        assert_eq!(limit(0, 1), machine::QueueSettings::TRIED_ONCE);
+        let limit =
+            |attempts_max| declared(v1::QueueSettings { attempts_max, ..Default::default() }).unwrap().delivery_limit;
+        assert_eq!([limit(0), limit(3)], [0, 2]);
+        assert_eq!(limit(1), machine::QueueSettings::TRIED_ONCE);
         let update = updated(v1::QueueSettings { attempts_max: 3, ..Default::default() }, &["attempts_max"]).unwrap();
         assert_eq!((update.settings.delivery_limit, update.fields), (2, vec!["delivery_limit".to_owned()]));
     }

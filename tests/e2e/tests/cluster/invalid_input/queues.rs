@@ -52,20 +52,20 @@ async fn settings(checks: &mut Checks, client: &mut RawClient) {
         let what = format!("declare, lease timeout of {lease_timeout_ms} ms");
         checks.refused(&what, result, Code::InvalidArgument, "lease_timeout_ms");
     }
-    for delivery_limit in [2_147_483_648, u32::MAX] {
-        let result = client.declare("never-made", QueueSettings { delivery_limit, ..Default::default() }).await;
-        let what = format!("declare, delivery limit of {delivery_limit}");
-        checks.refused(&what, result, Code::InvalidArgument, "delivery_limit");
+    for attempts_max in [2_147_483_649, u32::MAX] {
+        let result = client.declare("never-made", QueueSettings { attempts_max, ..Default::default() }).await;
+        let what = format!("declare, {attempts_max} attempts");
+        checks.refused(&what, result, Code::InvalidArgument, "attempts_max");
     }
     let request = DescribeQueueRequest { queue: "never-made".to_owned(), ..Default::default() };
     let described = client.queues.describe_queue(request).await;
     checks.refused("describe, queue whose declaration was rejected", described, Code::NotFound, "never-made");
-    for settings in [
-        QueueSettings { lease_timeout_ms: 12_345, ..Default::default() },
-        QueueSettings { delivery_limit: 7, ..Default::default() },
+    for (field, settings) in [
+        ("lease_timeout_ms", QueueSettings { lease_timeout_ms: 12_345, ..Default::default() }),
+        ("attempts_max", QueueSettings { attempts_max: 7, ..Default::default() }),
     ] {
         let result = client.declare(UNTOUCHED, settings).await;
-        checks.refused("declare, conflicting settings", result, Code::AlreadyExists, UNTOUCHED);
+        checks.refused("declare, conflicting settings", result, Code::AlreadyExists, field);
     }
 }
 

@@ -12,14 +12,13 @@ use crate::broker::convert::signed;
 pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
     let overflow = overflow_to_proto(settings.overflow()).into();
     let dead_letter_strategy = strategy_to_proto(settings.dead_letter_strategy()).into();
-    let (delivery_limit, attempts_max) = match settings.delivery_limit {
-        0 => (0, 0),
-        QueueSettings::TRIED_ONCE => (0, 1),
-        limit => (limit, limit.saturating_add(1)),
+    let attempts_max = match settings.delivery_limit {
+        0 => 0,
+        QueueSettings::TRIED_ONCE => 1,
+        limit => limit.saturating_add(1),
     };
     v1::QueueSettings {
         lease_timeout_ms: signed(settings.lease_timeout_ms),
-        delivery_limit,
         default_delay_ms: signed(settings.default_delay_ms),
         message_ttl_ms: signed(settings.message_ttl_ms),
         idle_ttl_ms: signed(settings.idle_ttl_ms),
@@ -146,7 +145,6 @@ mod tests {
     fn all_settings_round_trip() {
         let settings = v1::QueueSettings {
             lease_timeout_ms: 1000,
-            delivery_limit: 2,
             default_delay_ms: 3,
             message_ttl_ms: 4,
             idle_ttl_ms: 5,
@@ -196,14 +194,10 @@ mod tests {
     }
 
     #[test]
-    fn delivery_limit_and_attempts_max_are_both_reported() {
-        let shown = |settings| {
-            let shown = shown_as_declared(settings);
-            (shown.delivery_limit, shown.attempts_max)
-        };
-        assert_eq!(shown(v1::QueueSettings { delivery_limit: 2, ..Default::default() }), (2, 3));
-        assert_eq!(shown(v1::QueueSettings { attempts_max: 3, ..Default::default() }), (2, 3));
-        assert_eq!(shown(v1::QueueSettings { attempts_max: 1, ..Default::default() }), (0, 1));
-        assert_eq!(shown(v1::QueueSettings::default()), (0, 0));
+    fn attempts_max_is_reported_as_declared() {
+        for attempts_max in [0, 1, 3] {
+            let shown = shown_as_declared(v1::QueueSettings { attempts_max, ..Default::default() });
+            assert_eq!(shown.attempts_max, attempts_max);
+        }
     }
 }
