@@ -163,7 +163,7 @@ func (q *Queue) store(ctx context.Context, messages []*outgoing) {
 		if err != nil {
 			out.finish(Published{}, err)
 		} else {
-			out.finish(publishedFrom(out.message, response.Results[i]))
+			out.finish(publishedFrom(response.Results[i]))
 		}
 	}
 }

@@ -119,7 +119,7 @@ func (q *Queue) prepare(ctx context.Context, body []byte, opts []PublishOption) 
 	return newOutgoing(m)
 }
 
-func publishedFrom(m *pb.PublishMessage, result *pb.PublishResult) (Published, error) {
+func publishedFrom(result *pb.PublishResult) (Published, error) {
 	published := Published{Handle: handleFrom(result.Handle)}
 	switch {
 	case result.Outcome == pb.PublishOutcome_PUBLISH_OUTCOME_REJECTED:
@@ -131,8 +131,6 @@ func publishedFrom(m *pb.PublishMessage, result *pb.PublishResult) (Published, e
 	case result.Conflict != nil:
 		c := result.Conflict
 		published.Conflict = &Conflict{enumName(c.Outcome, "CONFLICT_OUTCOME_"), fromMillis(c.DueAtMs), c.Capped}
-	case m.OnConflict != nil:
-		return published, newError(ErrServer, "the server ignored OnConflict and stored the message; upgrade all nodes")
 	}
 	return published, nil
 }

@@ -17,35 +17,14 @@ type Queue struct {
 // Name returns the name of the queue.
 func (q *Queue) Name() string { return q.name }
 
-// Declare creates the queue unless it exists. It returns [ErrAlreadyExists] if the queue has different settings, and
-// [ErrServer] if the server is too old to support a setting. It logs a warning if the settings can lose messages.
+// Declare creates the queue unless it exists. It returns [ErrAlreadyExists] if the queue has different settings.
+// It logs a warning if the settings can lose messages.
 func (q *Queue) Declare(ctx context.Context, settings ...QueueSetting) error {
 	values, _ := buildSettings(settings)
 	response, err := pb.NewQueuesClient(q.client.caller(creates)).DeclareQueue(ctx,
 		&pb.DeclareQueueRequest{Queue: q.name, Settings: values})
-	if err != nil {
-		return err
-	}
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
-	return q.verifySettings(ctx, values)
-}
-
-// verifySettings reads the settings back if necessary, because an older server drops those that it does not know.
-func (q *Queue) verifySettings(ctx context.Context, declared *pb.QueueSettings) error {
-	setting := recentSetting(declared)
-	if setting == "" {
-		return nil
-	}
-	info, err := q.Describe(ctx)
-	switch {
-	case errors.Is(err, ErrPermissionDenied):
-		return nil // A user may be allowed to declare a queue but not to describe it.
-	case err != nil:
-		return newError(ErrOutcomeUnknown, "cannot verify the settings of queue %q: %v", q.name, err).because(contextError(ctx))
-	case recentSetting(info.Details.GetSettings()) == "":
-		return newError(ErrServer, "the server ignored %s and declared queue %q without it; upgrade all nodes", setting, q.name)
-	}
-	return nil
+	return err
 }
 
 // Update changes the given settings and keeps the others. It returns [ErrFailedPrecondition] for an immutable setting.

@@ -27,25 +27,6 @@ func buildSettings(settings []QueueSetting) (values *pb.QueueSettings, fields []
 	return values, fields
 }
 
-// recentSetting returns the name of a setting that is in use and that Dwell 0.1.0 does not know, or "" if there is none.
-func recentSetting(s *pb.QueueSettings) string {
-	switch {
-	case s.GetRateLimit() != nil:
-		return "RateLimit"
-	case s.GetGroupRateLimit() != nil:
-		return "GroupRateLimit"
-	case s.GetConcurrencyMax() > 0:
-		return "ConcurrencyMax"
-	case s.GetGroupConcurrencyMax() > 1:
-		return "GroupConcurrencyMax"
-	case s.GetRoundRobin():
-		return "RoundRobin"
-	case s.GetHistory().GetDisabled():
-		return "RecordHistory"
-	}
-	return ""
-}
-
 // Attempts limits the delivery attempts of a message. After the last one, the message is dead-lettered.
 func Attempts(count uint32) QueueSetting {
 	return QueueSetting{"attempts_max", func(s *pb.QueueSettings) { s.AttemptsMax = count }}

@@ -64,9 +64,6 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 	}
 	response, err := pb.NewSchedulesClient(s.client.caller(creates)).DeclareSchedule(ctx,
 		&pb.DeclareScheduleRequest{Schedule: s.name, Definition: definition, Replace: d.Replace})
-	if err == nil && d.SkipOverlap && response.Description == "" {
-		return newError(ErrServer, "the server ignored SkipOverlap and declared the schedule; upgrade all nodes")
-	}
 	s.client.warn(ctx, "schedule", s.name, response.GetWarnings())
 	return err
 }

@@ -62,12 +62,9 @@ pub async fn create(
     Ok(block_in_place(|| writer.finish_with(kept))?)
 }
 
-/// Lists all namespaces except `default`. Returns an empty list if the server does not support namespaces.
+/// Lists all namespaces except `default`.
 async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
-    match client.list_namespaces().await {
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        listed => Ok(listed?.into_iter().filter(|namespace| namespace.name != DEFAULT_NAMESPACE).collect()),
-    }
+    Ok(client.list_namespaces().await?.into_iter().filter(|namespace| namespace.name != DEFAULT_NAMESPACE).collect())
 }
 
 /// Backs up a namespace into its own directory. Returns `None` if the namespace has been deleted.

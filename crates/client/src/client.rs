@@ -37,7 +37,7 @@ use crate::types::declared::Declared;
 use crate::types::error::Error;
 use crate::types::message::{PublishMessage, milliseconds};
 use crate::types::published::Published;
-use crate::types::settings::{QueueSettings, setting_since_v0_2};
+use crate::types::settings::QueueSettings;
 
 /// The page size for list requests.
 pub(crate) const PAGE: u32 = 1000;
@@ -138,18 +138,9 @@ impl Client {
     /// Returns [`Error::AlreadyExists`] if the queue exists with different settings.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
         let declared_with = settings.declared_with.clone();
-        let recent_setting = setting_since_v0_2(settings.values());
         let (namespace, settings) = (self.core.scope.field(), Some(settings.into_proto().0));
-        let queue: String = queue.into();
-        let message = v1::DeclareQueueRequest { namespace, queue: queue.clone(), settings, declared_with };
+        let message = v1::DeclareQueueRequest { namespace, queue: queue.into(), settings, declared_with };
         let v1::DeclareQueueResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
-        if let Some(setting) = recent_setting {
-            // An older server drops unknown fields, which would leave the queue without its limits.
-            let stored = self.with_consistency(Consistency::Linearizable).find_queue(&queue).await?;
-            if stored.and_then(|queue| queue.settings).is_some_and(|stored| setting_since_v0_2(&stored).is_none()) {
-                return Err(Error::ignored(setting, "declared the queue without it"));
-            }
-        }
         Ok(Declared { created, warnings })
     }
 
@@ -190,7 +181,6 @@ impl Client {
     /// Leased messages are deleted with the queue.
     pub async fn delete_queue_if_no_backlog(&self, queue: impl Into<String>, if_unused: bool) -> Result<u64, Error> {
         let queue = queue.into();
-        // Older servers do not support `ignore_leased`. They apply only `if_empty`, which is the stricter check.
         let request =
             v1::DeleteQueueRequest { queue, if_unused, if_empty: true, ignore_leased: true, ..Default::default() };
         self.delete_queue_if(request).await

@@ -76,12 +76,3 @@ async fn calls_and_streams_use_the_seed_until_the_leader_is_reachable() {
     client.declare_queue("third", QueueSettings::default()).await.unwrap();
     assert_eq!(leader.script.lock().declared, ["third"]);
 }
-
-#[tokio::test]
-async fn a_node_that_cannot_relay_is_not_mistaken_for_the_target() {
-    let (node, target) = (FakeNode::start().await, dead_address());
-    node.script.lock().status = Some(cluster_status(2, &[(1, &node.address), (2, &target)]));
-    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
-    let error = client.cluster_status(&target).await.unwrap_err();
-    assert!(matches!(&error, Error::Unavailable { reason, .. } if reason.contains("cannot relay")), "{error}");
-}

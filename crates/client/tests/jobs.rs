@@ -167,11 +167,3 @@ async fn a_retry_backs_off_and_truncates_its_reason() {
         assert_eq!((request.delay_ms, request.reason.len()), (Some(delay_ms), 254));
     }
 }
-
-#[tokio::test]
-async fn a_limit_that_the_server_ignored_is_an_error() {
-    let node = FakeNode::start().await;
-    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
-    let error = client.declare_queue("a", QueueSettings::default().concurrency_max(2)).await.unwrap_err();
-    assert!(error.is_unimplemented() && error.to_string().contains("`concurrency_max`"), "{error}");
-}

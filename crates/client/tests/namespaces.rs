@@ -42,20 +42,6 @@ async fn messages_of_another_namespace_are_refused() {
 }
 
 #[tokio::test]
-async fn namespaced_calls_are_not_sent_to_old_servers() {
-    let node = FakeNode::start().await;
-    let shop = client(&node).with_namespace("shop");
-    let errors = [
-        shop.load_time_zones("2030a", Vec::new()).await.unwrap_err(),
-        shop.create_backup(None).await.unwrap_err(),
-        shop.transfer_leader(Some(2)).await.unwrap_err(),
-    ];
-    for error in errors {
-        assert_eq!(error.to_string(), "the server is too old for namespaces");
-    }
-}
-
-#[tokio::test]
 async fn streams_fail_immediately_on_a_deleted_namespace() {
     let mut node = FakeNode::start().await;
     let shop = client(&node).with_namespace("shop");

@@ -66,8 +66,8 @@ pub mod metadata {
     pub const CLUSTER: &str = "dwell-cluster";
     /// The request header that selects the member that executes a call of the `Cluster` or `Backups` service.
     ///
-    /// The value is the member's advertised client address. The receiving node relays the call, and repeats the header
-    /// in the response. v0.1.0 executes the call itself and omits the header. On the peer port, the value is a node ID.
+    /// The value is the member's advertised client address. The receiving node relays the call. On the peer port, the
+    /// value is a node ID.
     pub const NODE: &str = "dwell-node";
     /// The trailer that a node appends to a forwarded request stream to signal that it is shutting down.
     pub const STOPPING: &str = "dwell-stopping";

@@ -77,9 +77,3 @@ def test_conflicting_options_store_nothing(queue: dwell.Queue, options: Any, err
     with pytest.raises(dwell.InvalidArgument, match=error):
         queue.publish(b"", **options)
     assert queue.describe().totals.published == 0
-
-
-def test_server_that_ignores_on_conflict_is_reported() -> None:
-    result = messages_pb2.PublishResult(handle=message_pb2.Handle(queue="q", sequence=1))
-    with pytest.raises(dwell.ServerError, match="on_conflict"):
-        published(outgoing("", "q", b"", id="a", on_conflict="keep"), result)

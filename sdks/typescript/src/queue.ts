@@ -68,29 +68,12 @@ export class Queue<T = unknown> {
     this.name = name;
   }
 
-  /**
-   * Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ, and
-   * `ServerError` if the server is too old to support a setting.
-   */
+  /** Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ. */
   async declare({ signal, ...options }: QueueSettings & CallOptions = {}): Promise<this> {
     const { settings } = encodeSettings(options);
     const request = { namespace: "", queue: this.name, settings, declaredWith: "" };
     this.#warn(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
-    const setting = recentSetting(settings);
-    if (setting) await this.#verifySetting(setting, signal);
     return this;
-  }
-
-  /** Reads the settings back, because an older server drops those that it does not know. */
-  async #verifySetting(setting: string, signal?: AbortSignal): Promise<void> {
-    const queue = await this.#fetch(signal).catch((cause) => {
-      // A user may be allowed to declare a queue but not to describe it.
-      if (cause instanceof PermissionDenied) return undefined;
-      throw new OutcomeUnknown(`cannot verify the settings of queue \`${this.name}\`: ${cause}`, { cause });
-    });
-    if (queue?.settings && !recentSetting(queue.settings)) {
-      throw new ServerError(`the server ignored \`${setting}\` and declared the queue without it; upgrade all nodes`);
-    }
   }
 
   async #fetch(signal?: AbortSignal): Promise<ProtoQueue> {
@@ -208,7 +191,7 @@ export class Queue<T = unknown> {
 
   async #publish(message: PublishMessage, signal?: AbortSignal): Promise<Published> {
     if (message.message) injectContext(message.message.headers);
-    return decodeResult(message, await this.#context.publisher.publish(message, signal));
+    return decodeResult(await this.#context.publisher.publish(message, signal));
   }
 
   #warn({ warnings }: { warnings: string[] }): void {

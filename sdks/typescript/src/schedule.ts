@@ -103,10 +103,6 @@ export class Schedule {
     const request = { namespace: "", schedule: this.name, definition, replace };
     const response = await transport.invoke(SchedulesService.declareSchedule, request, "create", { signal });
     const { description, warnings, nextDue } = response;
-    // Version 0.1.0 returns no description, and ignores these options.
-    if (!description && (firingsMax || overlap === "skip")) {
-      throw new ServerError("the server declared the schedule without `firingsMax` and `overlap`; upgrade all nodes");
-    }
     for (const warning of warnings) transport.config.logger.warn(`dwell: schedule \`${this.name}\`: ${warning}`);
     return { description, nextDue: nextDue.map((due) => toDate(due.atMs)) };
   }

@@ -152,15 +152,3 @@ export function encodeSettings(options: QueueSettings): { settings: proto.QueueS
   }
   return { settings, fields };
 }
-
-/** Returns the name of a setting that is in use and that Dwell 0.1.0 does not know, if there is one. */
-export function recentSetting(settings: proto.QueueSettings): keyof QueueSettings | undefined {
-  if (settings.rateLimit) return "rateLimit";
-  if (settings.groupRateLimit) return "groupRateLimit";
-  if (settings.concurrencyMax > 0) return "concurrencyMax";
-  if (settings.groupConcurrencyMax > 1) return "groupConcurrencyMax";
-  if (settings.roundRobin) return "roundRobin";
-  // The server omits history limits that equal its defaults, so their absence proves nothing.
-  if (settings.history?.disabled || settings.history?.allMessages) return "history";
-  return undefined;
-}

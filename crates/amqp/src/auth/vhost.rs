@@ -62,7 +62,7 @@ impl VhostConnections {
         let down = || Failure::new(Code::InternalError, refused(&format!(": vhost '{vhost}' is down")).reason);
         let namespace = match timeout(ENTER_TIMEOUT, authorize(client)).await.map_err(|_| down())? {
             Ok(namespace) => namespace,
-            Err(error) if error.is_namespace_not_found() || error.is_unimplemented() => return Err(not_found(vhost)),
+            Err(error) if error.is_namespace_not_found() => return Err(not_found(vhost)),
             Err(Error::PermissionDenied(_) | Error::Unauthenticated(_)) => return Err(refused("")),
             Err(error) => {
                 tracing::debug!(%error, vhost, "failed to open a virtual host");

@@ -150,8 +150,6 @@ impl Channel {
                 // that it can reconnect with new ones.
                 | Error::Unauthenticated(_)),
             ) => Err(error.into()),
-            // An old server stored the message but ignored an option. A nack would make the client store it again.
-            Err(error) if error.is_unimplemented() => Err(Failure::precondition(error.to_string())),
             Err(error) if info.number > 0 && !error.is_namespace_not_found() => Ok(false),
             // Without publisher confirms, closing with an error is the only way to notify the client that the message
             // may be lost.

@@ -32,11 +32,7 @@ impl Channel {
             return Ok(Reply::QueueDeclared { queue, messages: 0, consumers: 1 });
         }
         let (queue, client) = (self.resolve_queue_name(queue)?, &self.context.account.client);
-        let existing = match client.renew_queue(&queue).await {
-            // A leader that runs version 0.1.0 requires read permission for the renewal, but none for the lookup.
-            Err(denied @ Error::PermissionDenied(_)) => client.find_queue(&queue).await?.ok_or(denied)?,
-            renewed => renewed.map_err(|error| queue_error(&queue, error))?,
-        };
+        let existing = client.renew_queue(&queue).await.map_err(|error| queue_error(&queue, error))?;
         if self.context.exclusive.is_locked(&existing).await {
             return Err(locked(&queue));
         }

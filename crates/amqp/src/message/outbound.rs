@@ -80,7 +80,7 @@ fn with_history(properties: Properties, message: &Message, history: History<'_>)
     }
     let (headers, mut added) = (properties.headers.clone().unwrap_or_default(), TableWriter::default());
     // An elapsed delay is negated, so that a consumer can republish the headers without delaying the message again.
-    // The stored copy of `x-delay` shows whether it has elapsed, unless Dwell 0.1.0 released the message.
+    // The stored copy of `x-delay` shows whether it has elapsed, unless the message waited in its own queue.
     let has_elapsed = |delay_ms: &i64| {
         message.headers.get(X_DELAY).is_some_and(|stored| stored.starts_with('-'))
             || history.delayed_ms >= *delay_ms && history.delivery_count.is_none_or(|count| count == 0)

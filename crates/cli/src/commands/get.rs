@@ -55,11 +55,7 @@ async fn show(
         Err(Error::NotFound(reason)) => (None, Some(reason)),
         first => (first?, None),
     };
-    let history = match history.await {
-        // Dwell 0.1.0 has no history.
-        Err(error) if error.is_unimplemented() => History::default(),
-        history => history?,
-    };
+    let history = history.await?;
     if let Some(reason) = not_found.filter(|_| history.events.is_empty()) {
         return Err(Error::NotFound(format!("{reason}: {}", render::no_record(&history))).into());
     }

@@ -42,7 +42,6 @@ impl Client {
     /// - [`Error::NotFound`] if `node_id` is not a member.
     /// - [`Error::ResourceExhausted`] if the node is busy with other backups.
     pub async fn create_backup(&self, node_id: Option<u64>) -> Result<BackupStream, Error> {
-        self.check_namespace().await?;
         let status = self.leader_status().await?;
         let leader = member_address(&status, status.node_id)?;
         let address = match node_id {

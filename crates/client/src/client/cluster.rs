@@ -143,7 +143,6 @@ impl Client {
     }
 
     async fn transfer(&self, node_id: Option<u64>, from_node_id: Option<u64>) -> Result<u64, Error> {
-        self.check_namespace().await?;
         let policy = Policy { server_wait: CHANGE_WAIT, ..Policy::CHANGE };
         let outcome = self.core.call(policy, v1::TransferLeaderRequest { node_id, from_node_id });
         Ok(outcome.await.result?.leader_id)
@@ -265,7 +264,6 @@ impl Client {
 
     /// Creates a snapshot on the node at `address` and waits for it to complete. Does not retry or fail over.
     pub async fn create_snapshot(&self, address: &str) -> Result<v1::CreateSnapshotResponse, Error> {
-        self.check_namespace().await?;
         self.call_node(address, SNAPSHOT_TIMEOUT, |channel| channel.call(v1::CreateSnapshotRequest {})).await
     }
 
@@ -299,7 +297,6 @@ impl Client {
     ///
     /// Returns [`Error::Unavailable`] if there is no leader.
     pub async fn digest(&self) -> Result<ClusterDigest, Error> {
-        self.check_namespace().await?;
         let mut digest = self.digest_ahead(MARGINS[0]).await?;
         for margin in &MARGINS[1..] {
             if !digest.missed() {

@@ -287,7 +287,7 @@ impl Client {
             page_size: 1,
             ..Default::default()
         };
-        // Version 0.1.0 ignores `exact`. An exact match sorts before every other name with this prefix.
+        // An empty name cannot be matched exactly, and lists the first exchange.
         Ok(self.read(message).await?.exchanges.into_iter().next().filter(|first| first.name == exchange))
     }
 

@@ -92,9 +92,6 @@ impl NamespaceSettings {
 }
 
 /// Namespace administration. These calls are cluster-wide and do not depend on the client's namespace.
-///
-/// If the server does not support namespaces, every method except [`Client::create_namespace`] fails with an
-/// "unimplemented" error (see [`Error::is_unimplemented`]).
 impl Client {
     /// Creates a namespace and waits until it accepts requests.
     ///
@@ -103,8 +100,7 @@ impl Client {
     /// # Errors
     ///
     /// - [`Error::AlreadyExists`] if the namespace exists, but its replica count or zones differ.
-    /// - [`Error::FailedPrecondition`] if there are fewer nodes than replicas, a zone has no nodes, or a member is too
-    ///   old to support namespaces.
+    /// - [`Error::FailedPrecondition`] if there are fewer nodes than replicas, or a zone has no nodes.
     /// - [`Error::InvalidArgument`] if the name or settings are invalid.
     pub async fn create_namespace(
         &self,
@@ -112,14 +108,7 @@ impl Client {
         settings: NamespaceSettings,
     ) -> Result<v1::CreateNamespaceResponse, Error> {
         let message = settings.creation(name.into());
-        match self.core.call(Policy { server_wait: CREATE_WAIT, ..Policy::DECLARE }, message).await.result {
-            // During a rolling upgrade, the leader may be too old to support namespaces. Replace its bare UNIMPLEMENTED
-            // status with a descriptive error.
-            Err(error) if error.is_unimplemented() => {
-                Err(Error::FailedPrecondition("a node is too old for namespaces: upgrade all members first".into()))
-            }
-            created => created,
-        }
+        self.core.call(Policy { server_wait: CREATE_WAIT, ..Policy::DECLARE }, message).await.result
     }
 
     /// Creates a namespace from a backup.
@@ -243,21 +232,5 @@ impl Client {
     /// Returns how replicas are distributed across the nodes, along with any replica moves in progress.
     pub async fn placement(&self) -> Result<v1::GetPlacementResponse, Error> {
         self.read(v1::GetPlacementRequest {}).await
-    }
-
-    /// Checks that the client's namespace exists. Success also proves that all cluster members support namespaces.
-    ///
-    /// Call this before sending a request that has no namespace field. A server without namespace support would apply
-    /// such a request to the `default` namespace.
-    pub(crate) async fn check_namespace(&self) -> Result<(), Error> {
-        if self.core.scope.is_default() {
-            return Ok(());
-        }
-        match self.describe_namespace(self.namespace()).await {
-            Err(error) if error.is_unimplemented() => {
-                Err(Error::FailedPrecondition("the server is too old for namespaces".into()))
-            }
-            described => described.map(drop),
-        }
     }
 }

@@ -189,30 +189,6 @@ impl ScheduleDefinition {
     fn into_proto(self) -> Result<v1::ScheduleDefinition, Error> {
         self.misuse.map_or(Ok(self.proto), |misuse| Err(Error::InvalidArgument(misuse.to_owned())))
     }
-
-    /// Returns the name of an option that is set and that Dwell 0.1.0 would ignore.
-    fn newer_option(&self) -> Option<&'static str> {
-        let proto = &self.proto;
-        let is_foreign =
-            |cron: &v1::Cron| !matches!(cron.dialect(), v1::CronDialect::Unspecified | v1::CronDialect::Dwell);
-        let options = [
-            ("dialect", matches!(&proto.recurrence, Some(Recurrence::Cron(cron)) if is_foreign(cron))),
-            ("firings_max", proto.firings_max > 0),
-            ("overlap", proto.overlap() == v1::Overlap::Skip),
-            ("on_conflict", proto.message.as_ref().is_some_and(|message| message.on_conflict.is_some())),
-        ];
-        options.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
-    }
-}
-
-/// Fails if `option` was sent to Dwell 0.1.0, whose responses have no description.
-fn check_supported(option: Option<&str>, description: &str) -> Result<(), Error> {
-    match option {
-        Some(option) if description.is_empty() => Err(Error::FailedPrecondition(format!(
-            "the server ignores `{option}` in a schedule; upgrade every node to Dwell 0.2.0 or later"
-        ))),
-        _ => Ok(()),
-    }
 }
 
 impl Client {
@@ -247,11 +223,6 @@ impl Client {
         definition: ScheduleDefinition,
         replace: bool,
     ) -> Result<v1::DeclareScheduleResponse, Error> {
-        let option = definition.newer_option();
-        if option.is_some() {
-            // Detect an old server before it creates a schedule that fires at the wrong times.
-            self.preview_schedule_local_times(definition.clone(), 1).await?;
-        }
         let definition = Some(definition.into_proto()?);
         let message = v1::DeclareScheduleRequest {
             namespace: self.core.scope.field(),
@@ -260,9 +231,7 @@ impl Client {
             replace,
             if_revision: None,
         };
-        let declared = self.core.call(Policy::DECLARE, message).await.result?;
-        check_supported(option, &declared.description)?;
-        Ok(declared)
+        self.core.call(Policy::DECLARE, message).await.result
     }
 
     /// Deletes a schedule.
@@ -365,11 +334,8 @@ impl Client {
         definition: ScheduleDefinition,
         next_max: u32,
     ) -> Result<v1::PreviewScheduleResponse, Error> {
-        let option = definition.newer_option();
         let message = v1::PreviewScheduleRequest { definition: Some(definition.into_proto()?), next_max };
-        let preview = self.read(message).await?;
-        check_supported(option, &preview.description)?;
-        Ok(preview)
+        self.read(message).await
     }
 }
 
@@ -386,17 +352,6 @@ mod tests {
             ScheduleDefinition::cron("@daily").anchor_ms(1),
         ] {
             assert!(matches!(definition.into_proto(), Err(Error::InvalidArgument(_))));
-        }
-    }
-
-    #[test]
-    fn an_option_that_the_server_ignored_is_an_error() {
-        let daily = || ScheduleDefinition::cron("@daily");
-        assert!(check_supported(daily().newer_option(), "").is_ok());
-        for definition in [daily().firings_max(1), daily().skip_overlapping(), daily().dialect(v1::CronDialect::Spring)]
-        {
-            assert!(check_supported(definition.newer_option(), "").is_err());
-            assert!(check_supported(definition.newer_option(), "every day").is_ok());
         }
     }
 }

@@ -27,7 +27,6 @@ impl Client {
         address: &str,
         on_progress: impl FnMut(&v1::ScrubProgress),
     ) -> Result<v1::ScrubProgress, Error> {
-        self.check_namespace().await?;
         self.call_node(address, Duration::MAX, |channel| scrub(channel, on_progress)).await
     }
 }

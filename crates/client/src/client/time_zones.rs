@@ -10,7 +10,6 @@ impl Client {
     /// Returns the version of the active time zone database. Also lists the schedules whose due times changed when that
     /// version was loaded.
     pub async fn time_zones(&self) -> Result<v1::GetTimeZonesResponse, Error> {
-        self.check_namespace().await?;
         self.read(v1::GetTimeZonesRequest {}).await
     }
 
@@ -27,7 +26,6 @@ impl Client {
         tzdb_version: impl Into<String>,
         rules: Vec<v1::TimeZoneRules>,
     ) -> Result<v1::LoadTimeZonesResponse, Error> {
-        self.check_namespace().await?;
         let message = v1::LoadTimeZonesRequest { tzdb_version: tzdb_version.into(), zones: rules };
         self.core.call(Policy::WRITE, message).await.result
     }

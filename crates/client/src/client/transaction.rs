@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::connection::retry::Policy;
 use crate::consumer::ConsumerState;
 use crate::consumer::delivery::Delivery;
-use crate::types::error::{Error, all_stored, check_on_conflict};
+use crate::types::error::{Error, all_stored};
 use crate::types::message::PublishMessage;
 use crate::types::published::{PublishOutcome, Published};
 use crate::types::trace;
@@ -83,7 +83,6 @@ impl Client {
         let mut producer = self.producers.take(Instant::now());
         producer.sequence += 1;
         let request = transaction.into_request(self.core.scope.field(), producer.clone());
-        let requested: Vec<bool> = request.messages.iter().map(|message| message.on_conflict.is_some()).collect();
         // Do not retry if a queue is full, because it can stay full for a long time.
         let policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
         let results = self.core.call(policy, request).await.result?.results;
@@ -91,9 +90,7 @@ impl Client {
         // Reuse the producer only if the request succeeded. After a failure, the client cannot tell whether the server
         // consumed the sequence number.
         self.producers.release(producer, Instant::now());
-        let outcomes: Vec<_> = results.into_iter().map(PublishOutcome::from).collect();
-        check_on_conflict(requested, &outcomes)?;
-        all_stored(outcomes)
+        all_stored(results.into_iter().map(PublishOutcome::from).collect())
     }
 }
 

@@ -58,22 +58,12 @@ impl Client {
         .await
     }
 
-    async fn add(&self, mut message: v1::AddUserRequest) -> Result<(), Error> {
-        // The request has no namespace field, so the server could grant the permission in the `default` namespace. If
-        // the client uses a different namespace, send the permission in a separate request.
-        let permission = message.permission.take_if(|_| !self.core.scope.is_default());
-        let permission = permission.filter(|permission| *permission != v1::Permission::default());
-        if permission.is_some() {
-            self.check_namespace().await?;
-        }
+    async fn add(&self, message: v1::AddUserRequest) -> Result<(), Error> {
         self.core
-            .call(Policy { server_wait: Policy::REVOKE.server_wait, ..Policy::ONCE }, message.clone())
+            .call(Policy { server_wait: Policy::REVOKE.server_wait, ..Policy::ONCE }, message)
             .await
-            .result?;
-        match permission {
-            Some(permission) => self.set_permission(message.user, permission).await,
-            None => Ok(()),
-        }
+            .result
+            .map(drop)
     }
 
     /// Removes a user and closes the user's streams and sessions. Resources that the user declared are not deleted. The

@@ -220,8 +220,7 @@ pub struct ConsumeOptions {
     /// The largest value that can be passed to [`Consumer::set_credit`](crate::Consumer::set_credit). Must not exceed
     /// 250,000. Defaults to the initial credit.
     ///
-    /// Credit above 10,000 should cover only messages that the application has already received. It has no effect while
-    /// any node runs Dwell 0.1.0.
+    /// Credit above 10,000 should cover only messages that the application has already received.
     pub credit_max: u32,
     /// How long a disconnected consumer has to reconnect before it loses its leases. The valid range is 100 ms to 24
     /// hours. If left at zero, the server's default of 30 seconds is used.

@@ -37,11 +37,7 @@ impl Channel {
         if let Some(member) = &self.relay_to {
             request.metadata_mut().insert(metadata::NODE, member.clone());
         }
-        let response = O::call(&*self.broker, request).await?;
-        if self.relay_to.is_some() && response.metadata().get(metadata::NODE) != self.relay_to.as_ref() {
-            return Err(Status::unavailable("this version cannot relay calls to other members; upgrade the node"));
-        }
-        Ok(response)
+        O::call(&*self.broker, request).await
     }
 
     /// Sends a request once and discards the response metadata.

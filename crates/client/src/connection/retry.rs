@@ -250,7 +250,7 @@ impl Core {
     async fn relay_to(&self, address: &str) -> Result<Connection, String> {
         let mut connection = self.dialer.fallback().await?;
         connection.channel.relay_to = Some(address.parse().map_err(|_| format!("invalid address {address:?}"))?);
-        // Test the route with a read, because v0.1.0 would execute the caller's request instead of relaying it.
+        // Test the route with a read, so that a relay that cannot reach the member counts as a failed connection.
         match self.status(&connection, self.options.attempt_timeout).await {
             Ok(_) => Ok(connection),
             Err(status) => Err(format!("through {}", describe(&connection.address, &status))),

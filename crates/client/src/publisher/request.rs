@@ -4,7 +4,7 @@ use dwell_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use crate::types::error::{Error, check_on_conflict};
+use crate::types::error::Error;
 use crate::types::published::PublishOutcome;
 
 /// The default exchange, which routes a message to the queue named by its routing key.
@@ -156,13 +156,10 @@ impl Request {
     /// Distributes the publish results to the waiting callers.
     pub(super) fn confirm(mut self, results: Vec<v1::PublishResult>) {
         let mut results = results.into_iter().map(PublishOutcome::from);
-        let mut messages = self.messages.as_slice();
         for waiter in &mut self.waiters {
             let share: Vec<PublishOutcome> = results.by_ref().take(waiter.messages).collect();
-            let requested = messages.iter().map(|message| message.on_conflict.is_some());
-            messages = messages.get(waiter.messages..).unwrap_or_default();
             if share.len() == waiter.messages {
-                waiter.answer(check_on_conflict(requested, &share).map(|()| share));
+                waiter.answer(Ok(share));
             } else {
                 let message = "the confirm contains too few results".to_owned();
                 waiter.answer(Err(Error::Server { code: tonic::Code::Internal, message }));

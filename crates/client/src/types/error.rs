@@ -139,12 +139,6 @@ impl Error {
         }
     }
 
-    /// Creates the error for a request that succeeded although the server does not know one of its options.
-    pub(crate) fn ignored(option: &str, effect: &str) -> Error {
-        let message = format!("the server ignored `{option}` and {effect}; upgrade all nodes");
-        Error::Server { code: Code::Unimplemented, message }
-    }
-
     /// Returns `true` if the namespace does not exist. Returns `false` if only a resource within the namespace is
     /// missing.
     pub fn is_namespace_not_found(&self) -> bool {
@@ -185,20 +179,6 @@ pub(crate) fn all_stored(outcomes: Vec<PublishOutcome>) -> Result<Vec<Published>
         return Err(Error::NotAllStored { outcomes });
     }
     outcomes.into_iter().map(PublishOutcome::stored).collect()
-}
-
-/// Fails if a message that set `on_conflict` was stored by a server that predates the option. `requested` tells for
-/// each outcome whether its message set the option.
-pub(crate) fn check_on_conflict(
-    requested: impl IntoIterator<Item = bool>,
-    outcomes: &[PublishOutcome],
-) -> Result<(), Error> {
-    for (is_requested, outcome) in requested.into_iter().zip(outcomes) {
-        if is_requested && matches!(outcome, PublishOutcome::Stored(Published { conflict: None, .. })) {
-            return Err(Error::ignored("on_conflict", "stored the message unconditionally"));
-        }
-    }
-    Ok(())
 }
 
 fn not_stored(outcomes: &[PublishOutcome]) -> impl Iterator<Item = &PublishOutcome> {
@@ -270,18 +250,6 @@ mod tests {
         assert!(matches!(map(Code::PermissionDenied), Error::PermissionDenied(_)));
         assert!(matches!(map(Code::Aborted), Error::Displaced));
         assert!(matches!(map(Code::Internal), Error::Server { code: Code::Internal, .. }));
-    }
-
-    #[test]
-    fn an_ignored_on_conflict_is_an_error() {
-        let stored = |conflict| {
-            let handle = Some(dwell_proto::v1::Handle::default());
-            [PublishOutcome::from(dwell_proto::v1::PublishResult { handle, conflict, ..Default::default() })]
-        };
-        assert!(check_on_conflict([true], &stored(None)).unwrap_err().is_unimplemented());
-        check_on_conflict([false], &stored(None)).unwrap();
-        check_on_conflict([true], &stored(Some(Default::default()))).unwrap();
-        check_on_conflict([true], &[PublishOutcome::Unroutable]).unwrap();
     }
 
     #[test]

@@ -270,20 +270,6 @@ impl QueueSettings {
     }
 }
 
-/// Returns the name of a limit or history setting that differs from its default. Dwell 0.1.0 ignores these settings.
-pub(crate) fn setting_since_v0_2(values: &v1::QueueSettings) -> Option<&'static str> {
-    let settings = [
-        ("rate_limit", values.rate_limit.is_some()),
-        ("concurrency_max", values.concurrency_max > 0),
-        ("group_rate_limit", values.group_rate_limit.is_some()),
-        ("group_concurrency_max", values.group_concurrency_max > 1),
-        ("round_robin", values.round_robin),
-        // The server omits history limits that equal its defaults, so their absence proves nothing.
-        ("history", values.history.is_some_and(|history| history.disabled || history.all_messages)),
-    ];
-    settings.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
-}
-
 /// A token bucket that allows at most `count + burst - 1` deliveries in any window of one interval.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RateLimit(v1::RateLimit);

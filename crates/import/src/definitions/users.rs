@@ -79,7 +79,7 @@ pub fn convert(file: &File, vhost: &str, warnings: &mut Vec<String>) -> Vec<Impo
 fn permission(granted: &PermissionEntry) -> Permission {
     let [configure, write, read] =
         [&granted.configure, &granted.write, &granted.read].map(|pattern| full_match_pattern(pattern));
-    // RabbitMQ's read permission also allows purging a queue, for which Dwell 0.1.0 requires the recall permission.
+    // In RabbitMQ, removing messages takes the read permission. Left unset, `recall` would follow `write`.
     Permission { configure, write, recall: Some(read.clone()), read }
 }
 

@@ -78,7 +78,6 @@ impl GrpcService {
     ) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let call = Call::new(Request::from_parts(head, ()));
-        let named_node = call.named_node().cloned();
         let frames =
             if call.is_stream() && call.returns_leases() { codec::strict_frames(body) } else { codec::frames(body) };
         let mut admitted = match port {
@@ -104,9 +103,6 @@ impl GrpcService {
             && admitted.call.named_namespace() == admitted.call.target_namespace()
         {
             set_leader_headers(&leadership.borrow(), self.identity.id(), response.headers_mut());
-        }
-        if let Some(node) = named_node {
-            response.headers_mut().insert(metadata::NODE, node);
         }
         // Do not wrap the body of a headers-only response, because its HEADERS frame must carry the END_STREAM flag.
         if response.body().is_end_stream() {

@@ -127,7 +127,6 @@ impl Targets {
             return Ok((Target::local(&self.system, self.cluster_view.system()), permit));
         };
         let group_id = call.metadata().get(metadata::GROUP).and_then(|id| id.to_str().ok()?.parse::<GroupId>().ok());
-        // If the group ID is missing, the forwarding node is running an older version without namespace support.
         let group_id = group_id.ok_or_else(|| RequestError::no_namespace(&name))?;
         let replica = self.replicas.get(group_id).filter(|replica| replica.resources.namespace.name() == name);
         let replica = replica

@@ -82,12 +82,11 @@ class Published:
 
 
 def published(
-    message: messages_pb2.PublishMessage, result: messages_pb2.PublishResult, *, mandatory: bool = True
+    result: messages_pb2.PublishResult, *, mandatory: bool = True
 ) -> Published:
-    """Converts the protobuf result of publishing `message`.
+    """Converts the protobuf result of a publish.
 
-    Raises `QueueFull` if the message was rejected, `Unroutable` if it is mandatory and matched no queue, and
-    `ServerError` if the server ignored `on_conflict`.
+    Raises `QueueFull` if the message was rejected, and `Unroutable` if it is mandatory and matched no queue.
     """
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_REJECTED:
         raise QueueFull(result.rejected_by)
@@ -106,11 +105,6 @@ def published(
     if result.HasField("conflict"):
         conflicts = (result.conflict, *(copy.conflict for copy in additional))
         return Published(handles, conflicts=tuple(map(_conflict_result, conflicts)))
-    if message.HasField("on_conflict"):
-        raise ServerError(
-            "the server does not support `on_conflict`, and stored the message without checking its ID; "
-            "upgrade all nodes"
-        )
     return Published(handles)
 
 

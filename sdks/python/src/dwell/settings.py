@@ -164,20 +164,6 @@ def queue_settings(settings: QueueSettings) -> tuple[queues_pb2.QueueSettings, l
     return queues_pb2.QueueSettings(**fields), list(fields)
 
 
-def v0_2_settings(settings: queues_pb2.QueueSettings) -> set[str]:
-    """Returns the names of the settings that differ from their defaults and that Dwell 0.1.0 would ignore."""
-    used = {
-        "rate_limit": settings.HasField("rate_limit"),
-        "concurrency_max": settings.concurrency_max > 0,
-        "group_rate_limit": settings.HasField("group_rate_limit"),
-        "group_concurrency_max": settings.group_concurrency_max > 1,
-        "round_robin": settings.round_robin,
-        # The server may omit limits that equal its defaults, so their absence proves nothing.
-        "history": settings.history.disabled or settings.history.all_messages,
-    }
-    return {name for name, is_used in used.items() if is_used}
-
-
 def _value(name: str, value: Any) -> Any:
     if name in _DURATION_LIMITS:
         return milliseconds(value, name, _DURATION_LIMITS[name])

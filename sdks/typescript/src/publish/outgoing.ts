@@ -134,7 +134,7 @@ export function decodeHandle({ namespace, queue, sequence }: proto.Handle): Hand
   return { namespace: namespace || "default", queue, sequence: Number(sequence) };
 }
 
-export function decodeResult(message: PublishMessage, result: PublishResult): Published {
+export function decodeResult(result: PublishResult): Published {
   const { outcome, conflict } = result;
   if (outcome === PublishOutcome.REJECTED) throw new QueueFull(`queue \`${result.rejectedBy}\` is full`);
   if (!result.handle) throw new Unroutable("the message was not stored because it matched no queue");
@@ -147,9 +147,6 @@ export function decodeResult(message: PublishMessage, result: PublishResult): Pu
     const { outcome, dueAtMs, capped } = conflict;
     const effect = { outcome: enumName(ConflictOutcome, outcome), dueAt: toDate(dueAtMs), capped };
     return { handle, duplicate: false, conflict: effect };
-  }
-  if (message.onConflict) {
-    throw new ServerError("the server ignored `onConflict` and stored the message anyway; upgrade all nodes");
   }
   return { handle, duplicate: false };
 }

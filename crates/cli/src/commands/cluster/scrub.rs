@@ -62,7 +62,6 @@ async fn scrub_replica(
     let (outcome, detail) = match &result {
         Ok(done) if done.corruption.is_empty() => ("clean", progress_text(done)),
         Ok(done) => (if done.repaired { "repaired" } else { "corrupt" }, done.corruption.clone()),
-        Err(error) if error.is_unimplemented() => ("failed", "this version cannot scrub; upgrade the node".to_owned()),
         Err(error) => ("failed", error.to_string()),
     };
     let done = result.ok();

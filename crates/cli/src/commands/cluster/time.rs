@@ -69,7 +69,7 @@ async fn advance(global: &GlobalArguments, duration: Duration) -> anyhow::Result
 /// Returns the leader's clock status.
 async fn leader_clock(client: &Client) -> anyhow::Result<ClockStatus> {
     let status = client.leader_status().await?;
-    status.clock.context("the leader does not report its clock status; upgrade it")
+    status.clock.context("the leader does not report its clock status")
 }
 
 async fn show(global: &GlobalArguments) -> anyhow::Result<()> {

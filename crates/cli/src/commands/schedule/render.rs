@@ -78,7 +78,7 @@ pub fn print_declared(
 ) -> anyhow::Result<()> {
     let next_due_ms: Vec<i64> = declared.next_due.iter().map(|due| due.at_ms).collect();
     let mut lines = vec![format!("schedule {schedule}: {state}")];
-    lines.extend(interpretation(&declared.description, &declared.expression));
+    lines.push(interpretation(&declared.description, &declared.expression));
     // One line per due time, without the markers for offset changes.
     let is_local = shows_local_time(&declared.next_due, time_zone);
     lines.extend(declared.next_due.iter().map(|due| {
@@ -93,10 +93,10 @@ pub fn print_declared(
     output::print_declared(format, &lines.join("\n"), value, &declared.warnings)
 }
 
-/// Formats the server's interpretation of a definition. Dwell 0.1.0 sends no description.
-fn interpretation(description: &str, expression: &str) -> Option<String> {
-    let parts: Vec<&str> = [expression, description].into_iter().filter(|part| !part.is_empty()).collect();
-    (!parts.is_empty()).then(|| format!("interpreted as: {}", parts.join(" = ")))
+/// Formats the server's interpretation of a definition.
+fn interpretation(description: &str, expression: &str) -> String {
+    let equals = if expression.is_empty() { "" } else { " = " };
+    format!("interpreted as: {expression}{equals}{description}")
 }
 
 pub fn print_report(format: OutputFormat, report: &ScheduleReport) -> anyhow::Result<()> {
@@ -279,7 +279,7 @@ pub fn print_preview(format: OutputFormat, preview: &SchedulePreview, time_zone:
     }
     // Notices go to standard error, so that scripts can read the due times from standard output.
     let warnings = preview.warnings.iter().map(|warning| format!("warning: {warning}"));
-    for notice in interpretation(&preview.description, &preview.expression).into_iter().chain(warnings) {
+    for notice in std::iter::once(interpretation(&preview.description, &preview.expression)).chain(warnings) {
         output::notice(format, &notice);
     }
     if preview.next_due_ms.is_empty() {

@@ -98,8 +98,7 @@ pub fn set_permission(request: v1::SetPermissionRequest, of_call: Option<String>
     Ok(PutUser { user: request.user, when: PutUserWhen::Existing.into(), permission, namespace, ..PutUser::default() })
 }
 
-/// Validates the namespace that a permission applies to. The `default` namespace is returned as an empty string, for
-/// compatibility with nodes that run an earlier version.
+/// Validates the namespace that a permission applies to. The `default` namespace is returned as an empty string.
 fn permission_namespace(field: &str, named: Option<String>) -> Checked<String> {
     let Some(named) = named.filter(|named| named != DEFAULT_NAMESPACE) else { return Ok(String::new()) };
     namespace_name(field, &named).map(|()| named)

@@ -101,7 +101,7 @@ class Exchange:
         Raises `QueueFull` if a queue is full, and `NotFound` if the exchange does not exist.
         """
         message = outgoing(self.name, key, body, **options)
-        return published(message, await self._session.publisher.publish(message), mandatory=mandatory)
+        return published(await self._session.publisher.publish(message), mandatory=mandatory)
 
 
 def _binding(exchange: str, to: str | Named, key: str, headers: Mapping[str, str] | None, match_any: bool) -> Any:

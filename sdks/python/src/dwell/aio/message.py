@@ -123,7 +123,7 @@ class Message(Received):
             raise InvalidArgument("cannot reply to a message that has no `reply_to`")
         options.setdefault("correlation_id", self.correlation_id)
         message = outgoing("", self.reply_to, body, **options)
-        published(message, await self._session.publisher.publish(message))
+        published(await self._session.publisher.publish(message))
 
     async def _settle(self, settlement: Settlement) -> None:
         self.settled = True

@@ -19,7 +19,7 @@ from dwell.outcomes import Mutation, Progress, Published, mutation, progress, pu
 from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing
 from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, target
-from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings, v0_2_settings
+from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
 from dwell.times import POSITIVE, TIMEOUT, UNLIMITED, WAIT, Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2, queues_pb2
 from dwell.wire import methods
@@ -63,8 +63,7 @@ class Queue:
     async def declare(self, **settings: Unpack[QueueSettings]) -> Self:
         """Creates the queue if it does not exist. See `QueueSettings` for the options.
 
-        Raises `AlreadyExists` if the queue exists with different settings, and `ServerError` if the server is too old
-        to support a setting.
+        Raises `AlreadyExists` if the queue exists with different settings.
         """
         fields, _ = queue_settings(settings)
         request = queues_pb2.DeclareQueueRequest(queue=self.name, settings=fields)
@@ -72,13 +71,6 @@ class Queue:
             await self._session.cluster.call(methods.DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response
         log_warnings("queue", self.name, response.warnings)
-        if requested := v0_2_settings(fields):
-            with contextlib.suppress(PermissionDenied):
-                if not v0_2_settings((await self.describe()).settings):
-                    names = ", ".join(f"`{name}`" for name in sorted(requested))
-                    raise ServerError(
-                        f"queue {self.name} was declared, but the server ignored {names}; upgrade all nodes"
-                    )
         return self
 
     async def update(self, **settings: Unpack[QueueSettings]) -> None:
@@ -122,7 +114,7 @@ class Queue:
         is invalid.
         """
         message = outgoing("", self.name, body, **options)
-        return published(message, await self._session.publisher.publish(message))
+        return published(await self._session.publisher.publish(message))
 
     async def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
         """Publishes one message per body, in order, in batches of up to 1000.

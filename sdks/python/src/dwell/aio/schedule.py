@@ -94,14 +94,10 @@ class Schedule:
             overlap=overlap,
         )
         made.message.CopyFrom(outgoing(name_of(exchange), name_of(to), body, **options))
-        if _newer_option(made):
-            # Detect an old server before it creates a schedule that fires at the wrong times.
-            await self._preview(made, 1)
         request = schedules_pb2.DeclareScheduleRequest(schedule=self.name, definition=made, replace=replace)
         response = (
             await self._session.cluster.call(methods.DECLARE_SCHEDULE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response
-        _check_supported(made, response.description)
         log_warnings("schedule", self.name, response.warnings)
         self._declared = SchedulePreview(response)
         return self
@@ -157,29 +153,6 @@ class Schedule:
 
         Raises `InvalidArgument` if the expression is invalid.
         """
-        return await self._preview(definition(when), count)
-
-    async def _preview(self, made: schedules_pb2.ScheduleDefinition, count: int) -> SchedulePreview:
-        request = schedules_pb2.PreviewScheduleRequest(definition=made, next_max=count)
+        request = schedules_pb2.PreviewScheduleRequest(definition=definition(when), next_max=count)
         response = (await self._session.cluster.call(methods.PREVIEW_SCHEDULE, request, Idempotency.READ_ONLY)).response
-        _check_supported(made, response.description)
         return SchedulePreview(response)
-
-
-def _newer_option(made: schedules_pb2.ScheduleDefinition) -> str | None:
-    """Returns the name of an option that is set and that Dwell 0.1.0 would ignore."""
-    options = {
-        "dialect": made.cron.dialect > schedules_pb2.CRON_DIALECT_DWELL,
-        "firings_max": made.firings_max > 0,
-        "overlap": made.overlap == schedules_pb2.OVERLAP_SKIP,
-        "on_conflict": made.message.HasField("on_conflict"),
-    }
-    return next((name for name, is_set in options.items() if is_set), None)
-
-
-def _check_supported(made: schedules_pb2.ScheduleDefinition, description: str) -> None:
-    # Only Dwell 0.1.0 responds without a description.
-    if not description and (option := _newer_option(made)):
-        raise FailedPrecondition(
-            f"the server ignores `{option}` in a schedule; upgrade every node to Dwell 0.2.0 or later"
-        )

@@ -48,18 +48,13 @@ class User:
 
         Raises `AlreadyExists` if the user exists.
         """
-        # `AddUserRequest` has no namespace field, so its permissions could be applied to the `default` namespace by
-        # mistake. For any other namespace, set the permissions in a separate call.
-        is_default = self._session.cluster.namespace == DEFAULT_NAMESPACE
         request = users_pb2.AddUserRequest(
             user=self.name,
             password=password,
             administrator=administrator,
-            permission=permission(configure, write, read, recall) if is_default else None,
+            permission=permission(configure, write, read, recall),
         )
         await self._session.cluster.call(methods.ADD_USER, request, Idempotency.NOT_IDEMPOTENT)
-        if not is_default and (configure or write or read or recall):
-            await self.set_permission(configure=configure, write=write, read=read, recall=recall)
         return self
 
     async def set_permission(self, *, configure: str = "", write: str = "", read: str = "", recall: str = "") -> None:

@@ -34,4 +34,4 @@ class Exchange:
     ) -> Published:
         """Publishes a message to all matching queues. See `dwell.aio.Exchange.publish`."""
         message = outgoing(self.name, key, body, **options)
-        return published(message, publish(self._inner._session, message), mandatory=mandatory)
+        return published(publish(self._inner._session, message), mandatory=mandatory)

@@ -40,7 +40,7 @@ class Queue:
     def publish(self, body: Body, **options: Unpack[MessageOptions]) -> Published:
         """Publishes a message. See `dwell.aio.Queue.publish`."""
         message = outgoing("", self.name, body, **options)
-        return published(message, publish(self._inner._session, message))
+        return published(publish(self._inner._session, message))
 
     def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
         """Publishes one message per body, in order, in batches of up to 1000.

@@ -39,7 +39,7 @@ class ReplyQueue:
         try:
             request.message.reply_to = await self._open()
             request.message.correlation_id = request_id
-            published(request, await self._publisher.publish(request))
+            published(await self._publisher.publish(request))
             return await asyncio.wait_for(reply, timeout_s)
         except asyncio.TimeoutError:
             raise NoReply(f"no reply from queue {request.routing_key} within {timeout_s:g} s") from None
