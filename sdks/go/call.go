@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // attemptTimeout is the time to wait for one node's response before trying another node.
@@ -63,7 +62,6 @@ func (c caller) Invoke(ctx context.Context, method string, request, response any
 	defer unbind()
 	bound, cancel := context.WithDeadline(bound, c.deadline)
 	defer cancel()
-	request = c.withNamespace(request)
 	retry := newBackoff()
 	for {
 		err := c.attempt(bound, method, request, response, opts)
@@ -175,37 +173,7 @@ func (c caller) NewStream(ctx context.Context, desc *grpc.StreamDesc, method str
 		cancel()
 		return nil, err
 	}
-	return namespacedStream{stream, c.pool}, nil
-}
-
-type namespacedStream struct {
-	grpc.ClientStream
-	pool *pool
-}
-
-func (s namespacedStream) SendMsg(m any) error {
-	return s.ClientStream.SendMsg(s.pool.withNamespace(m))
-}
-
-// withNamespace returns request with its namespace field filled in, if it has one. A server without namespaces ignores
-// the metadata, but rejects the field instead of writing to the default namespace.
-func (p *pool) withNamespace(request any) any {
-	message, ok := request.(proto.Message)
-	if !ok || p.namespace == defaultNamespace {
-		return request
-	}
-	original := message.ProtoReflect()
-	field := original.Descriptor().Fields().ByName("namespace")
-	if field == nil || field.Kind() != protoreflect.StringKind || original.Has(field) {
-		return request
-	}
-	// A shallow copy leaves the caller's request unchanged without copying message bodies.
-	clone := original.New()
-	for f, value := range original.Range {
-		clone.Set(f, value)
-	}
-	clone.Set(field, protoreflect.ValueOfString(p.namespace))
-	return clone.Interface()
+	return stream, nil
 }
 
 // backoff paces the retries and the warnings of one outage.

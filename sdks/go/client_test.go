@@ -51,7 +51,6 @@ func TestGeneratedStubs(t *testing.T) {
 	_, err := pb.NewQueuesClient(client.Conn()).DescribeQueue(ctx, request)
 	wantError(t, err, dwell.ErrNotFound, "jobs")
 	equal(t, status.Code(err), codes.NotFound)
-	equal(t, request.Namespace, "")
 
 	check(t, client.Queue("jobs").Declare(ctx))
 	must(client.Queue("jobs").Publish(ctx, nil))

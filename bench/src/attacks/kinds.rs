@@ -145,7 +145,7 @@ impl Kind {
             Kind::Health => {
                 let anonymous = RawClient::connect(&fixture.follower, None).await?;
                 // This encodes to the same bytes as a health check with a very long service name.
-                let request = v1::DeleteQueueRequest { namespace: "x".repeat(4 * MIB - 100), ..Default::default() };
+                let request = v1::DeleteNamespaceRequest { name: "x".repeat(4 * MIB - 100) };
                 hold(&mut tasks, &anonymous, 400 * times, "/grpc.health.v1.Health/Check", &request, 64);
             }
             Kind::Unfinished => {
@@ -183,9 +183,10 @@ impl Kind {
                 ports.cycle().take(600 * times).for_each(|address| hold_open(&mut tasks, stall_handshake(address)));
             }
             Kind::UnreadConfirms => {
-                // The namespace name is invalid, so every request is rejected. The leader stops reading requests once a
+                // A publish without messages is always rejected. The leader stops reading requests once a
                 // few thousand unread responses are queued.
-                let publish = v1::PublishRequest { namespace: "x".repeat(200), ..Default::default() };
+                let producer = v1::ProducerSequence { producer_id: "x".repeat(200), ..Default::default() };
+                let publish = v1::PublishRequest { messages: Vec::new(), producer: Some(producer) };
                 let request = v1::PublishStreamRequest { request_id: 1, publish: Some(publish) };
                 let requests = bytes::Bytes::from(framed(&request).repeat(40_000));
                 for _ in 0..10 * times {

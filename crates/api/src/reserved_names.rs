@@ -21,8 +21,7 @@ pub fn standard_exchange(name: &str) -> Option<DeclareExchangeRequest> {
 
 /// Returns whether `request` declares a standard exchange with exactly its standard settings.
 pub fn is_standard_declaration(request: &DeclareExchangeRequest) -> bool {
-    standard_exchange(&request.exchange)
-        .is_some_and(|standard| *request == DeclareExchangeRequest { namespace: request.namespace.clone(), ..standard })
+    standard_exchange(&request.exchange).is_some_and(|standard| *request == standard)
 }
 
 /// Returns the name of a reply queue that belongs to `user`. `nonce` must be random and contain no dot.

@@ -138,8 +138,8 @@ impl Client {
     /// Returns [`Error::AlreadyExists`] if the queue exists with different settings.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
         let declared_with = settings.declared_with.clone();
-        let (namespace, settings) = (self.core.scope.field(), Some(settings.into_proto().0));
-        let message = v1::DeclareQueueRequest { namespace, queue: queue.into(), settings, declared_with };
+        let settings = Some(settings.into_proto().0);
+        let message = v1::DeclareQueueRequest { queue: queue.into(), settings, declared_with };
         let v1::DeclareQueueResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
         Ok(Declared { created, warnings })
     }
@@ -155,12 +155,7 @@ impl Client {
     ///   fixed at declaration.
     pub async fn update_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Vec<String>, Error> {
         let (settings, fields) = settings.into_proto();
-        let message = v1::UpdateQueueRequest {
-            namespace: self.core.scope.field(),
-            queue: queue.into(),
-            settings: Some(settings),
-            fields,
-        };
+        let message = v1::UpdateQueueRequest { queue: queue.into(), settings: Some(settings), fields };
         Ok(self.core.call(Policy::WRITE, message).await.result?.warnings)
     }
 
@@ -181,24 +176,17 @@ impl Client {
     /// Leased messages are deleted with the queue.
     pub async fn delete_queue_if_no_backlog(&self, queue: impl Into<String>, if_unused: bool) -> Result<u64, Error> {
         let queue = queue.into();
-        let request =
-            v1::DeleteQueueRequest { queue, if_unused, if_empty: true, ignore_leased: true, ..Default::default() };
+        let request = v1::DeleteQueueRequest { queue, if_unused, if_empty: true, ignore_leased: true };
         self.delete_queue_if(request).await
     }
 
     async fn delete_queue_if(&self, message: v1::DeleteQueueRequest) -> Result<u64, Error> {
-        let message = v1::DeleteQueueRequest { namespace: self.core.scope.field(), ..message };
         Ok(self.core.call(Policy::WRITE, message).await.deleted()?.messages)
     }
 
     /// Returns all queues whose names start with `prefix`, sorted by name.
     pub async fn list_queues(&self, prefix: impl Into<String>) -> Result<Vec<v1::Queue>, Error> {
-        let mut message = v1::ListQueuesRequest {
-            namespace: self.core.scope.field(),
-            prefix: prefix.into(),
-            page_size: PAGE,
-            ..Default::default()
-        };
+        let mut message = v1::ListQueuesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
         let mut found = Vec::new();
         loop {
             let page = self.read(message.clone()).await?;
@@ -216,8 +204,7 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn describe_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
-        let message =
-            v1::DescribeQueueRequest { namespace: self.core.scope.field(), queue: queue.into(), renew: false };
+        let message = v1::DescribeQueueRequest { queue: queue.into(), renew: false };
         Ok(self.read(message).await?.queue.unwrap_or_default())
     }
 
@@ -227,19 +214,14 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn renew_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
-        let message = v1::DescribeQueueRequest { namespace: self.core.scope.field(), queue: queue.into(), renew: true };
+        let message = v1::DescribeQueueRequest { queue: queue.into(), renew: true };
         Ok(self.core.call(Policy::WRITE, message).await.result?.queue.unwrap_or_default())
     }
 
     /// Returns a queue, or `None` if it does not exist or the user has no permission on it. Unlike
     /// [`Self::describe_queue`], this works with any of the four permissions.
     pub async fn find_queue(&self, queue: &str) -> Result<Option<v1::Queue>, Error> {
-        let message = v1::ListQueuesRequest {
-            namespace: self.core.scope.field(),
-            prefix: queue.to_owned(),
-            page_size: 1,
-            ..Default::default()
-        };
+        let message = v1::ListQueuesRequest { prefix: queue.to_owned(), page_size: 1, ..Default::default() };
         // An exact match sorts before every other name with this prefix.
         Ok(self.read(message).await?.queues.into_iter().next().filter(|first| first.name == queue))
     }
@@ -250,7 +232,7 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn queue_counts(&self, queue: impl Into<String>) -> Result<v1::QueueCounts, Error> {
-        let message = v1::GetQueueCountsRequest { namespace: self.core.scope.field(), queue: queue.into() };
+        let message = v1::GetQueueCountsRequest { queue: queue.into() };
         Ok(self.read(message).await?.counts.unwrap_or_default())
     }
 
@@ -258,7 +240,7 @@ impl Client {
     ///
     /// This is useful when reusing a [`PublisherOptions::producer_id`].
     pub async fn producer(&self, producer_id: impl Into<String>) -> Result<v1::GetProducerResponse, Error> {
-        let message = v1::GetProducerRequest { namespace: self.core.scope.field(), producer_id: producer_id.into() };
+        let message = v1::GetProducerRequest { producer_id: producer_id.into() };
         self.read(message).await
     }
 
@@ -344,13 +326,8 @@ impl Client {
         wait: Duration,
     ) -> Result<Vec<Delivery>, Error> {
         let queue = queue.into();
-        let message = v1::ReceiveRequest {
-            namespace: self.core.scope.field(),
-            queue: queue.clone(),
-            messages_max,
-            wait_ms: milliseconds(wait),
-            lease_timeout_ms: 0,
-        };
+        let message =
+            v1::ReceiveRequest { queue: queue.clone(), messages_max, wait_ms: milliseconds(wait), lease_timeout_ms: 0 };
         let policy = Policy { server_wait: wait, ..Policy::WRITE };
         let outcome = self.core.call_with(policy, || self.core.options.delivery_request(message.clone()));
         let response = outcome.await.result?;

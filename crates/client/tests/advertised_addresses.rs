@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, Error, QueueSettings};
+use dwell_client::{Client, ConsumeOptions, QueueSettings};
 use dwell_transport::{Connection, Incoming, Tcp, Transport};
 use fake::consume::{attached, deliver, lease, next};
 use fake::{FakeNode, cluster_status, dead_address, delivery, long_timeouts};

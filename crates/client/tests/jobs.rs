@@ -5,7 +5,7 @@ mod fake;
 
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, Consumer, Error, QueueSettings};
+use dwell_client::{Client, ConsumeOptions, Consumer, Error};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;

@@ -14,12 +14,12 @@ fn client(node: &FakeNode) -> Client {
 }
 
 #[tokio::test]
-async fn a_namespace_is_named_in_metadata_and_request_and_default_in_neither() {
+async fn a_namespace_is_named_in_the_metadata_unless_it_is_default() {
     let node = FakeNode::start().await;
     let shop = client(&node).with_namespace("shop");
     shop.list_queues("").await.unwrap();
     shop.with_namespace("default").list_queues("").await.unwrap();
-    let (named, unnamed) = ((Some("shop".to_owned()), "shop".to_owned()), (None, String::new()));
+    let (named, unnamed) = (Some("shop".to_owned()), None);
     assert_eq!(node.script.lock().namespaces, [named.clone(), named, unnamed.clone(), unnamed]);
     let refused = shop.with_namespace("a shop").list_queues("").await;
     assert!(matches!(refused, Err(Error::InvalidArgument(_))), "{refused:?}");
@@ -52,15 +52,14 @@ async fn streams_fail_immediately_on_a_deleted_namespace() {
         confirms.push(publisher.publish(vec![PublishMessage::new("q", "body")]).await.unwrap());
     }
     let mut session = node.publish_session().await;
-    assert_eq!(session.request().await.publish.unwrap().namespace, "shop");
+    session.request().await;
     session.fail(gone()).await;
     for confirm in confirms {
         assert!(confirm.await.unwrap_err().is_namespace_not_found());
     }
 
     let refusing = async {
-        let (session, attach) = node.consume_session().await;
-        assert_eq!(attach.namespace, "shop");
+        let (session, _) = node.consume_session().await;
         session.fail(gone()).await;
     };
     let (consumer, ()) = tokio::join!(shop.consume("q", ConsumeOptions::default()), refusing);

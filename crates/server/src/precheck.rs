@@ -18,7 +18,7 @@ pub fn namespace(name: &str, replicas: u32) -> Result<(), Invalid> {
 
 /// Validates a policy.
 pub fn policy(policy: &v1::Policy) -> Result<(), Invalid> {
-    validate::set_policy(v1::SetPolicyRequest { policy: Some(policy.clone()), ..Default::default() }).map(drop)
+    validate::set_policy(v1::SetPolicyRequest { policy: Some(policy.clone()) }).map(drop)
 }
 
 /// Validates an exchange declaration.

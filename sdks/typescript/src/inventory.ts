@@ -75,7 +75,7 @@ export async function mutate(
   queue: string,
   ref: MessageRef,
   revoke: boolean,
-  call: (request: { namespace: string; target: Target; producer: ProducerSequence }) => Promise<MutationResponse>,
+  call: (request: { target: Target; producer: ProducerSequence }) => Promise<MutationResponse>,
 ): Promise<Mutation> {
   const { messageId, sequence } = select(context, queue, ref);
   const sequences = sequence === undefined ? undefined : { sequences: [sequence] };
@@ -83,7 +83,7 @@ export async function mutate(
   for (let hasMore = true; hasMore; ) {
     const target = Target.create({ queue, messageId, sequences, revoke, after: results.at(-1)?.handle?.sequence });
     const page = await context.producers
-      .use((producer) => call({ namespace: "", target, producer }))
+      .use((producer) => call({ target, producer }))
       .catch((cause) => {
         if (results.length === 0) throw cause;
         throw new OutcomeUnknown(`interrupted after ${results.length} messages; call again: ${cause}`, { cause });
@@ -107,7 +107,7 @@ export async function history(
   signal?: AbortSignal,
 ): Promise<History> {
   const { messageId = "", sequence = 0n } = select(context, queue, ref);
-  const request = { namespace: "", queue, messageId, sequence };
+  const request = { queue, messageId, sequence };
   const response = await context.transport.invoke(InventoryService.getHistory, request, "read", { signal });
   const events = response.events.map((event) => ({
     kind: enumName(HistoryEventKind, event.kind),

@@ -71,27 +71,27 @@ export class Queue<T = unknown> {
   /** Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ. */
   async declare({ signal, ...options }: QueueSettings & CallOptions = {}): Promise<this> {
     const { settings } = encodeSettings(options);
-    const request = { namespace: "", queue: this.name, settings, declaredWith: "" };
+    const request = { queue: this.name, settings, declaredWith: "" };
     this.#warn(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
     return this;
   }
 
   async #fetch(signal?: AbortSignal): Promise<ProtoQueue> {
-    const request = { namespace: "", queue: this.name, renew: false };
+    const request = { queue: this.name, renew: false };
     const response = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
     return response.queue ?? ProtoQueue.create();
   }
 
   /** Changes the given settings and keeps the others. Throws `FailedPrecondition` for an immutable setting. */
   async update({ signal, ...options }: QueueSettings & CallOptions): Promise<void> {
-    const request = { namespace: "", queue: this.name, ...encodeSettings(options) };
+    const request = { queue: this.name, ...encodeSettings(options) };
     this.#warn(await this.#context.transport.invoke(QueuesService.updateQueue, request, "idempotent", { signal }));
   }
 
   /** Deletes the queue, and returns the number of messages that it contained. */
   async delete({ ifEmpty = false, ifUnused = false, signal, ...rest }: DeleteOptions = {}): Promise<number> {
     rejectUnknown(rest);
-    const request = { namespace: "", queue: this.name, ifEmpty, ifUnused, ignoreLeased: false };
+    const request = { queue: this.name, ifEmpty, ifUnused, ignoreLeased: false };
     const response = await this.#context.transport.invoke(QueuesService.deleteQueue, request, "delete", { signal });
     return Number(response.messages);
   }
@@ -183,7 +183,7 @@ export class Queue<T = unknown> {
 
   /** Counts the scheduled messages that become due `within` the given time from now. */
   async forecast(within: Duration, { signal }: CallOptions = {}): Promise<Forecast> {
-    const request = { namespace: "", queue: this.name, horizonsMs: [milliseconds(within, "within")] };
+    const request = { queue: this.name, horizonsMs: [milliseconds(within, "within")] };
     const response = await this.#context.transport.invoke(InventoryService.forecast, request, "read", { signal });
     const { messages, exact, firings } = Due.create(response.due[0]);
     return { due: Number(messages), exact, firings: Number(firings) };

@@ -100,7 +100,7 @@ export class Schedule {
       message: encodeMessage(text(to, "to"), data, message),
     });
     const { transport } = this.#context;
-    const request = { namespace: "", schedule: this.name, definition, replace };
+    const request = { schedule: this.name, definition, replace };
     const response = await transport.invoke(SchedulesService.declareSchedule, request, "create", { signal });
     const { description, warnings, nextDue } = response;
     for (const warning of warnings) transport.config.logger.warn(`dwell: schedule \`${this.name}\`: ${warning}`);
@@ -109,7 +109,7 @@ export class Schedule {
 
   /** Fires the schedule now. Throws `OutcomeUnknown` if the response is lost, because a retry could fire twice. */
   async trigger({ signal }: CallOptions = {}): Promise<Triggered> {
-    const request = { namespace: "", schedule: this.name };
+    const request = { schedule: this.name };
     const response = await this.#context.transport.invoke(SchedulesService.triggerSchedule, request, "once", {
       signal,
     });
@@ -119,7 +119,7 @@ export class Schedule {
 
   /** Deletes the schedule, but not the messages that it has published. Throws `NotFound` if it does not exist. */
   async delete({ signal }: CallOptions = {}): Promise<void> {
-    const request = { namespace: "", schedule: this.name };
+    const request = { schedule: this.name };
     await this.#context.transport.invoke(SchedulesService.deleteSchedule, request, "delete", { signal });
   }
 }

@@ -122,7 +122,7 @@ impl RawClient {
 
     /// Returns a queue's message counts, using a linearizable read.
     pub async fn counts(&mut self, queue: &str) -> Result<QueueCounts, Status> {
-        let request = GetQueueCountsRequest { queue: queue.to_owned(), ..Default::default() };
+        let request = GetQueueCountsRequest { queue: queue.to_owned() };
         Ok(self.messages.get_queue_counts(request).await?.into_inner().counts.unwrap_or_default())
     }
 

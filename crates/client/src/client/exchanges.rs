@@ -119,7 +119,6 @@ impl ExchangeSettings {
     /// Converts the settings to the request that declares `exchange`, without a namespace.
     pub fn into_request(self, exchange: impl Into<String>) -> v1::DeclareExchangeRequest {
         v1::DeclareExchangeRequest {
-            namespace: String::new(),
             exchange: exchange.into(),
             kind: self.kind.into(),
             alternate: self.alternate,
@@ -255,8 +254,7 @@ impl Client {
         exchange: impl Into<String>,
         settings: ExchangeSettings,
     ) -> Result<Declared, Error> {
-        let message =
-            v1::DeclareExchangeRequest { namespace: self.core.scope.field(), ..settings.into_request(exchange) };
+        let message = settings.into_request(exchange);
         let v1::DeclareExchangeResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
         Ok(Declared { created, warnings })
     }
@@ -269,8 +267,7 @@ impl Client {
     /// - [`Error::FailedPrecondition`] if `if_unused` is set and the exchange has a binding.
     /// - [`Error::Unknown`] if a response was lost and the exchange no longer existed when the call was retried.
     pub async fn delete_exchange(&self, exchange: impl Into<String>, if_unused: bool) -> Result<(), Error> {
-        let message =
-            v1::DeleteExchangeRequest { namespace: self.core.scope.field(), exchange: exchange.into(), if_unused };
+        let message = v1::DeleteExchangeRequest { exchange: exchange.into(), if_unused };
         self.core.call(Policy::WRITE, message).await.deleted().map(drop)
     }
 
@@ -281,7 +278,6 @@ impl Client {
     /// Returns [`Error::PermissionDenied`] if the user has no permission on the name.
     pub async fn find_exchange(&self, exchange: &str) -> Result<Option<v1::Exchange>, Error> {
         let message = v1::ListExchangesRequest {
-            namespace: self.core.scope.field(),
             prefix: exchange.to_owned(),
             exact: !exchange.is_empty(),
             page_size: 1,
@@ -293,12 +289,7 @@ impl Client {
 
     /// Returns all exchanges whose names start with `prefix`, sorted by name.
     pub async fn list_exchanges(&self, prefix: impl Into<String>) -> Result<Vec<v1::Exchange>, Error> {
-        let mut message = v1::ListExchangesRequest {
-            namespace: self.core.scope.field(),
-            prefix: prefix.into(),
-            page_size: PAGE,
-            ..Default::default()
-        };
+        let mut message = v1::ListExchangesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
         let mut found = Vec::new();
         loop {
             let page = self.read(message.clone()).await?;
@@ -316,25 +307,20 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the source or the destination does not exist.
     pub async fn bind(&self, binding: Binding) -> Result<Declared, Error> {
-        let message = v1::BindRequest { namespace: self.core.scope.field(), binding: Some(binding.into()) };
+        let message = v1::BindRequest { binding: Some(binding.into()) };
         let v1::BindResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
         Ok(Declared { created, warnings })
     }
 
     /// Removes the binding that exactly matches `binding`. Returns `false` if there is none.
     pub async fn unbind(&self, binding: Binding) -> Result<bool, Error> {
-        let message = v1::UnbindRequest { namespace: self.core.scope.field(), binding: Some(binding.into()) };
+        let message = v1::UnbindRequest { binding: Some(binding.into()) };
         Ok(self.core.call(Policy::WRITE, message).await.result?.existed)
     }
 
     /// Returns the bindings of an exchange in creation order. An empty name selects all exchanges.
     pub async fn list_bindings(&self, exchange: impl Into<String>) -> Result<Vec<Binding>, Error> {
-        let mut message = v1::ListBindingsRequest {
-            namespace: self.core.scope.field(),
-            exchange: exchange.into(),
-            page_size: PAGE,
-            ..Default::default()
-        };
+        let mut message = v1::ListBindingsRequest { exchange: exchange.into(), page_size: PAGE, ..Default::default() };
         let mut found = Vec::new();
         loop {
             let page = self.read(message.clone()).await?;

@@ -96,12 +96,8 @@ impl Client {
     /// Returns [`Error::NotFound`] if the queue or the message does not exist.
     pub async fn get_message(&self, handle: &v1::Handle) -> Result<v1::StoredMessage, Error> {
         self.core.scope.check_handle(&handle.namespace)?;
-        let message = v1::GetMessageRequest {
-            namespace: self.core.scope.field(),
-            queue: handle.queue.clone(),
-            sequence: handle.sequence,
-            ..Default::default()
-        };
+        let message =
+            v1::GetMessageRequest { queue: handle.queue.clone(), sequence: handle.sequence, ..Default::default() };
         Ok(self.read(message).await?.message.unwrap_or_default())
     }
 
@@ -125,13 +121,7 @@ impl Client {
             let (client, queue, message_id) = (client.clone(), queue.clone(), message_id.clone());
             async move {
                 let Some(after) = after else { return Ok::<_, Error>(None) };
-                let request = v1::GetMessageRequest {
-                    namespace: client.core.scope.field(),
-                    queue,
-                    message_id,
-                    after,
-                    ..Default::default()
-                };
+                let request = v1::GetMessageRequest { queue, message_id, after, ..Default::default() };
                 let page = match client.read(request).await {
                     // After the first page, `NotFound` is not an error. It means that the remaining messages were
                     // removed in the meantime.
@@ -164,7 +154,6 @@ impl Client {
     ) -> Result<v1::BrowseMessagesResponse, Error> {
         let filter = Some(options.filter.clone().into_proto()).filter(|filter| *filter != v1::Filter::default());
         let message = v1::BrowseMessagesRequest {
-            namespace: self.core.scope.field(),
             queue: queue.into(),
             state: state.into(),
             page_size: options.page_size,
@@ -213,7 +202,7 @@ impl Client {
         horizons: &[Duration],
     ) -> Result<v1::ForecastResponse, Error> {
         let horizons_ms = horizons.iter().copied().map(milliseconds).collect();
-        let message = v1::ForecastRequest { namespace: self.core.scope.field(), queue: queue.into(), horizons_ms };
+        let message = v1::ForecastRequest { queue: queue.into(), horizons_ms };
         self.read(message).await
     }
 
@@ -226,7 +215,6 @@ impl Client {
     /// Returns [`Error::NotFound`] if the selected queue does not exist.
     pub async fn timeline(&self, span: Duration, options: TimelineOptions) -> Result<v1::GetTimelineResponse, Error> {
         let TimelineOptions { queue, from_ms, buckets } = options;
-        let namespace = self.core.scope.field();
-        self.read(v1::GetTimelineRequest { namespace, queue, from_ms, span_ms: milliseconds(span), buckets }).await
+        self.read(v1::GetTimelineRequest { queue, from_ms, span_ms: milliseconds(span), buckets }).await
     }
 }

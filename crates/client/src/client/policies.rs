@@ -26,7 +26,7 @@ impl Client {
     ///
     /// Returns [`Error::InvalidArgument`] if the name, the pattern or a setting is invalid.
     pub async fn set_policy(&self, policy: v1::Policy) -> Result<(), Error> {
-        let message = v1::SetPolicyRequest { namespace: self.core.scope.field(), policy: Some(policy) };
+        let message = v1::SetPolicyRequest { policy: Some(policy) };
         self.core.call(retry::Policy::DECLARE, message).await.result.map(drop)
     }
 
@@ -46,20 +46,19 @@ impl Client {
     }
 
     async fn remove_policy(&self, policy: String, operator: bool) -> Result<(), Error> {
-        let message = v1::DeletePolicyRequest { namespace: self.core.scope.field(), policy, operator };
+        let message = v1::DeletePolicyRequest { policy, operator };
         self.core.call(retry::Policy::WRITE, message).await.deleted().map(drop)
     }
 
     /// Returns the namespace's policies and its default queue type.
     pub async fn list_policies(&self) -> Result<v1::ListPoliciesResponse, Error> {
-        self.read(v1::ListPoliciesRequest { namespace: self.core.scope.field() }).await
+        self.read(v1::ListPoliciesRequest {}).await
     }
 
     /// Sets the type of durable, non-exclusive, non-auto-delete queues that are declared over AMQP without
     /// `x-queue-type`. Existing queues keep their type. Requires an administrator.
     pub async fn set_default_queue_type(&self, queue_type: v1::QueueType) -> Result<(), Error> {
-        let message =
-            v1::SetDefaultQueueTypeRequest { namespace: self.core.scope.field(), queue_type: queue_type.into() };
+        let message = v1::SetDefaultQueueTypeRequest { queue_type: queue_type.into() };
         self.core.call(retry::Policy::WRITE, message).await.result.map(drop)
     }
 }

@@ -224,13 +224,7 @@ impl Client {
         replace: bool,
     ) -> Result<v1::DeclareScheduleResponse, Error> {
         let definition = Some(definition.into_proto()?);
-        let message = v1::DeclareScheduleRequest {
-            namespace: self.core.scope.field(),
-            schedule,
-            definition,
-            replace,
-            if_revision: None,
-        };
+        let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None };
         self.core.call(Policy::DECLARE, message).await.result
     }
 
@@ -241,7 +235,7 @@ impl Client {
     /// - [`Error::NotFound`] if the schedule does not exist.
     /// - [`Error::Unknown`] if a response was lost and the schedule no longer existed when the call was retried.
     pub async fn delete_schedule(&self, schedule: impl Into<String>) -> Result<(), Error> {
-        let message = v1::DeleteScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
+        let message = v1::DeleteScheduleRequest { schedule: schedule.into() };
         self.core.call(Policy::WRITE, message).await.deleted().map(drop)
     }
 
@@ -251,7 +245,7 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the schedule does not exist.
     pub async fn pause_schedule(&self, schedule: impl Into<String>) -> Result<(), Error> {
-        let message = v1::PauseScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
+        let message = v1::PauseScheduleRequest { schedule: schedule.into() };
         self.core.call(Policy::WRITE, message).await.result.map(drop)
     }
 
@@ -261,7 +255,7 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the schedule does not exist.
     pub async fn resume_schedule(&self, schedule: impl Into<String>) -> Result<(), Error> {
-        let message = v1::ResumeScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
+        let message = v1::ResumeScheduleRequest { schedule: schedule.into() };
         self.core.call(Policy::WRITE, message).await.result.map(drop)
     }
 
@@ -273,7 +267,7 @@ impl Client {
     /// - [`Error::Unknown`] if the response was lost. The client does not retry, because that could publish the message
     ///   twice.
     pub async fn trigger_schedule(&self, schedule: impl Into<String>) -> Result<v1::Firing, Error> {
-        let message = v1::TriggerScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
+        let message = v1::TriggerScheduleRequest { schedule: schedule.into() };
         Ok(self.core.call(Policy::ONCE, message).await.result?.firing.unwrap_or_default())
     }
 
@@ -288,19 +282,13 @@ impl Client {
         schedule: impl Into<String>,
         next_max: u32,
     ) -> Result<v1::DescribeScheduleResponse, Error> {
-        let message =
-            v1::DescribeScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into(), next_max };
+        let message = v1::DescribeScheduleRequest { schedule: schedule.into(), next_max };
         self.read(message).await
     }
 
     /// Returns all schedules whose names start with `prefix`, sorted by name.
     pub async fn list_schedules(&self, prefix: impl Into<String>) -> Result<Vec<v1::Schedule>, Error> {
-        let mut message = v1::ListSchedulesRequest {
-            namespace: self.core.scope.field(),
-            prefix: prefix.into(),
-            page_size: PAGE,
-            ..Default::default()
-        };
+        let mut message = v1::ListSchedulesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
         let mut found = Vec::new();
         loop {
             let page = self.read(message.clone()).await?;

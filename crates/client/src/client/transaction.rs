@@ -56,9 +56,9 @@ impl Transaction {
         self
     }
 
-    fn into_request(self, namespace: String, producer: v1::ProducerSequence) -> v1::TransactRequest {
+    fn into_request(self, producer: v1::ProducerSequence) -> v1::TransactRequest {
         let acks = self.acks.into_iter().map(|(queue, leases)| v1::QueueLeases { queue, leases });
-        v1::TransactRequest { namespace, acks: acks.collect(), messages: self.messages, producer: Some(producer) }
+        v1::TransactRequest { acks: acks.collect(), messages: self.messages, producer: Some(producer) }
     }
 }
 
@@ -82,7 +82,7 @@ impl Client {
         let holders = std::mem::take(&mut transaction.holders);
         let mut producer = self.producers.take(Instant::now());
         producer.sequence += 1;
-        let request = transaction.into_request(self.core.scope.field(), producer.clone());
+        let request = transaction.into_request(producer.clone());
         // Do not retry if a queue is full, because it can stay full for a long time.
         let policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
         let results = self.core.call(policy, request).await.result?.results;
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn messages_of_a_transaction_must_reach_a_queue() {
         let transaction = Transaction::new().publish(PublishMessage::new("q", "body"));
-        let request = transaction.into_request(String::new(), v1::ProducerSequence::default());
+        let request = transaction.into_request(v1::ProducerSequence::default());
         assert!(request.messages[0].mandatory);
     }
 }

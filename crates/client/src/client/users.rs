@@ -97,7 +97,7 @@ impl Client {
     /// - [`Error::InvalidArgument`] if a pattern is invalid.
     pub async fn set_permission(&self, user: impl Into<String>, permission: v1::Permission) -> Result<(), Error> {
         let message = v1::SetPermissionRequest {
-            namespace: self.core.scope.field(),
+            namespace: self.namespace().to_owned(),
             user: user.into(),
             permission: Some(permission),
         };

@@ -34,19 +34,6 @@ impl Scope {
         }
     }
 
-    pub(crate) fn is_default(&self) -> bool {
-        matches!(self, Scope::Default)
-    }
-
-    /// Returns the value to send in the `namespace` field of a request.
-    ///
-    /// The namespace is also sent as gRPC metadata, but servers without namespace support silently ignore that
-    /// metadata. Setting this field makes those servers reject the request instead of applying it to the `default`
-    /// namespace.
-    pub(crate) fn field(&self) -> String {
-        if self.is_default() { String::new() } else { self.name().to_owned() }
-    }
-
     /// Checks that a message handle belongs to this namespace. A handle from another namespace could match an unrelated
     /// message with the same sequence number. A handle without a namespace is accepted.
     pub(crate) fn check_handle(&self, namespace: &str) -> Result<(), Error> {

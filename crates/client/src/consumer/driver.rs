@@ -211,7 +211,6 @@ impl Driver {
             credit => credit.clamp(1, CREDIT_MAX as u32),
         };
         let attach = v1::Attach {
-            namespace: self.core.scope.field(),
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
             // An exclusive owner attaches with zero credit, which is invalid for ordinary consumers. This ensures that

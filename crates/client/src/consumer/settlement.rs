@@ -72,8 +72,7 @@ impl UnarySettler {
 
     /// Returns `true` if the queue has a backoff.
     pub(crate) async fn has_backoff(&self) -> Result<bool, Error> {
-        let (namespace, queue) = (self.core.scope.field(), self.queue.to_string());
-        let request = v1::DescribeQueueRequest { namespace, queue, renew: false };
+        let request = v1::DescribeQueueRequest { queue: self.queue.to_string(), renew: false };
         let queue = self.core.call(Policy::READ, request).await.result?.queue;
         Ok(queue.and_then(|queue| queue.settings).is_some_and(|settings| settings.backoff.is_some()))
     }
@@ -121,18 +120,18 @@ impl UnarySettler {
     }
 
     async fn ack(&self, leases: Vec<v1::Lease>) -> Outcome<Vec<v1::Lease>> {
-        let request = v1::AckRequest { namespace: self.core.scope.field(), queue: self.queue.to_string(), leases };
+        let request = v1::AckRequest { queue: self.queue.to_string(), leases };
         self.core.call(Policy::WRITE, request).await.map(|response| response.lost)
     }
 
     async fn nack(&self, nack: v1::NackRequest) -> Outcome<Vec<v1::Lease>> {
-        let request = v1::NackRequest { namespace: self.core.scope.field(), queue: self.queue.to_string(), ..nack };
+        let request = v1::NackRequest { queue: self.queue.to_string(), ..nack };
         self.core.call(Policy::WRITE, request).await.map(|response| response.lost)
     }
 
     async fn extend(&self, leases: Vec<v1::Lease>, lease_timeout_ms: i64) -> Outcome<Vec<v1::Lease>> {
         let queue = self.queue.to_string();
-        let request = v1::ExtendRequest { namespace: self.core.scope.field(), queue, leases, lease_timeout_ms };
+        let request = v1::ExtendRequest { queue, leases, lease_timeout_ms };
         self.core.call(Policy::WRITE, request).await.map(|response| response.lost)
     }
 }

@@ -77,7 +77,7 @@ impl Driver {
         submissions: mpsc::Receiver<Request>,
         exhausted: watch::Sender<Option<String>>,
     ) -> Driver {
-        let window = Window::new(core.scope.field(), producer_id);
+        let window = Window::new(producer_id);
         Driver {
             core,
             submissions,

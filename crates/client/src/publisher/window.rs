@@ -25,8 +25,6 @@ const PRODUCER_IDLE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// The value of each request's `namespace` field.
-    namespace: String,
     /// The base producer ID. Whenever a new ID is needed, a numeric suffix is appended to this base.
     producer: String,
     renewals: u64,
@@ -82,9 +80,8 @@ pub(super) enum Interruption {
 }
 
 impl Window {
-    pub(super) fn new(namespace: String, producer: String) -> Window {
+    pub(super) fn new(producer: String) -> Window {
         Window {
-            namespace,
             producer,
             renewals: 0,
             next_number: 1,
@@ -173,7 +170,6 @@ impl Window {
         };
         let close_on_error = entry.request.shared_exchange().is_some();
         let publish = v1::PublishRequest {
-            namespace: self.namespace.clone(),
             messages: entry.request.messages.clone(),
             producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, close_on_error }),
         };
@@ -437,7 +433,7 @@ mod tests {
     /// rejects the first request.
     fn refused_for_capacity(unanswered_streams: usize, max_wait: Duration) -> (Window, [Answered; 2]) {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
+        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
         let answers = [Duration::from_secs(1), max_wait].map(|max_wait| {
             let (answer, answered) = oneshot::channel();
             backlog.push(submission_answered(answer, max_wait));
@@ -502,7 +498,7 @@ mod tests {
         let refused = Error::Unauthenticated("the token has ended".into());
         for was_accepted in [false, true] {
             let (outbound, _wire) = mpsc::channel(WINDOW);
-            let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
+            let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
             let (answer, mut answered) = oneshot::channel();
             backlog.push(submission_answered(answer, Duration::from_secs(60)));
             backlog.push(submission());
@@ -521,7 +517,7 @@ mod tests {
     #[test]
     fn sequences_are_not_reused_after_ambiguous_rejections() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
+        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
         (0..3).for_each(|_| backlog.push(submission()));
         window.send(&mut backlog, &outbound, Instant::now());
         for code in [Code::InvalidArgument, Code::InvalidArgument, Code::FailedPrecondition] {
@@ -536,7 +532,7 @@ mod tests {
     fn idle_producer_is_renewed_once_all_requests_are_confirmed() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
         let mut backlog = Backlog::default();
-        let mut window = Window::new(String::new(), "p".into());
+        let mut window = Window::new("p".into());
         let mut publish_at = |window: &mut Window, at| {
             backlog.push(submission());
             window.send(&mut backlog, &outbound, at);

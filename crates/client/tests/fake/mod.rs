@@ -84,8 +84,8 @@ pub struct Script {
     pub declared: Vec<String>,
     /// The consistency level that each read request specified in its metadata.
     pub consistencies: Vec<Option<String>>,
-    /// The namespaces specified in each `ListQueues` call, as `(metadata value, request field)`.
-    pub namespaces: Vec<(Option<String>, String)>,
+    /// The namespace in the metadata of each `ListQueues` call.
+    pub namespaces: Vec<Option<String>>,
     /// The leases that each `Ack` call acknowledged.
     pub acknowledged: Vec<Vec<v1::Lease>>,
     /// The scripted responses to `Ack` calls. When this list is empty, every ack succeeds.
@@ -341,7 +341,7 @@ impl Queues for Service {
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
         self.record_consistency(&request);
         let named = request.metadata().get(metadata::NAMESPACE).map(|value| value.to_str().unwrap().to_owned());
-        self.script.lock().namespaces.push((named, request.get_ref().namespace.clone()));
+        self.script.lock().namespaces.push(named);
         let (name, next) = if request.get_ref().page_token.is_empty() { ("a", "more") } else { ("b", "") };
         let queue = v1::Queue { name: name.into(), settings: Some(v1::QueueSettings::default()), ..Default::default() };
         self.respond(v1::ListQueuesResponse { queues: vec![queue], next_page_token: next.into() })

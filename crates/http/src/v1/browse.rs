@@ -78,7 +78,6 @@ async fn list_messages(
             due_before_ms: search.due_before.map(Timestamp::ms),
             ..Default::default()
         }),
-        ..Default::default()
     };
     let page = caller.read(request).await?;
     let next_page_token = present(BASE64_URL_SAFE_NO_PAD.encode(page.next_page_token));
@@ -110,7 +109,7 @@ async fn find_by_id(
     let found = match caller.read(request).await {
         // A search without matches succeeds, provided that the queue exists.
         Err(problem) if problem.code == ErrorCode::NotFound => {
-            caller.read(v1::GetQueueCountsRequest { queue, ..Default::default() }).await?;
+            caller.read(v1::GetQueueCountsRequest { queue }).await?;
             v1::GetMessageResponse::default()
         }
         result => result?,
@@ -193,7 +192,7 @@ async fn get_history(
     Path(queue): Path<String>,
     Query(query): Query<HistoryQuery>,
 ) -> Result<Json<History>> {
-    let request = v1::GetHistoryRequest { queue, message_id: query.id, sequence: query.sequence, ..Default::default() };
+    let request = v1::GetHistoryRequest { queue, message_id: query.id, sequence: query.sequence };
     let v1::GetHistoryResponse { events, truncated, enabled, complete, since_at_ms } = caller.read(request).await?;
     let events = events.into_iter().map(|event| HistoryEvent {
         kind: HistoryEventKind::from_proto(event.kind),

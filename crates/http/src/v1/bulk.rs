@@ -91,7 +91,7 @@ async fn bulk_recall(
     Json(body): Json<Selection>,
 ) -> Result<Response> {
     let (selection, count_only) = body.in_queue(queue);
-    run(&caller, &headers, v1::RecallMatchingRequest { selection, count_only, ..Default::default() }).await
+    run(&caller, &headers, v1::RecallMatchingRequest { selection, count_only }).await
 }
 
 /// The fields of a `Selection`, and either `delay` or `due_at`.
@@ -125,7 +125,7 @@ async fn bulk_reschedule(
     let BulkReschedule { filter, all, revoke, dry_run, delay, due_at } = body;
     let (selection, count_only) = Selection { filter, all, revoke, dry_run }.in_queue(queue);
     let time = Some(new_time(delay, due_at)?);
-    run(&caller, &headers, v1::RescheduleMatchingRequest { selection, count_only, time, ..Default::default() }).await
+    run(&caller, &headers, v1::RescheduleMatchingRequest { selection, count_only, time }).await
 }
 
 /// The fields of a `Selection` except `revoke`, and an optional destination.
@@ -157,7 +157,7 @@ async fn redrive(
 ) -> Result<Response> {
     let Redrive { filter, all, dry_run, to_queue } = body;
     let (selection, count_only) = Selection { filter, all, revoke: false, dry_run }.in_queue(queue);
-    run(&caller, &headers, v1::RedriveMatchingRequest { selection, count_only, to_queue, ..Default::default() }).await
+    run(&caller, &headers, v1::RedriveMatchingRequest { selection, count_only, to_queue }).await
 }
 
 /// The cumulative result of a bulk operation.

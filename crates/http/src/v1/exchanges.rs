@@ -191,7 +191,7 @@ async fn list_bindings(
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<BindingPage>> {
     let page_token = present(page_token).map_or(Ok(0), |token| token.parse()).map_err(invalid_page_token)?;
-    let page = caller.read(v1::ListBindingsRequest { exchange, page_size, page_token, ..Default::default() }).await?;
+    let page = caller.read(v1::ListBindingsRequest { exchange, page_size, page_token }).await?;
     let next_page_token = present(page.next_page_token).map(|token| token.to_string());
     Ok(Json(BindingPage { bindings: convert_all(page.bindings), next_page_token }))
 }
@@ -202,7 +202,7 @@ async fn list_bindings(
     responses((status = 201, body = Declared), (status = 200, body = Declared))
 )]
 async fn bind(caller: Caller, Path(exchange): Path<String>, Json(body): Json<Binding>) -> Result<Declared> {
-    let request = v1::BindRequest { binding: Some(body.with_source(exchange)?), ..Default::default() };
+    let request = v1::BindRequest { binding: Some(body.with_source(exchange)?) };
     let v1::BindResponse { created, warnings } = caller.write_idempotent(request).await?;
     Ok(Declared { created, warnings })
 }
@@ -218,6 +218,6 @@ struct Unbound {
     responses((status = 200, body = Unbound))
 )]
 async fn unbind(caller: Caller, Path(exchange): Path<String>, Json(body): Json<Binding>) -> Result<Json<Unbound>> {
-    let request = v1::UnbindRequest { binding: Some(body.with_source(exchange)?), ..Default::default() };
+    let request = v1::UnbindRequest { binding: Some(body.with_source(exchange)?) };
     Ok(Json(Unbound { existed: caller.write(request).await?.existed }))
 }

@@ -54,7 +54,7 @@ impl IdempotencyKey {
     ) -> Result<O::Response> {
         let Some(key) = self.key else { return caller.write(build(None)).await };
         let producer_id = format!("http:{key}");
-        let lookup = v1::GetProducerRequest { producer_id: producer_id.clone(), ..Default::default() };
+        let lookup = v1::GetProducerRequest { producer_id: producer_id.clone() };
         let next = caller.read(lookup).await?.next_sequence;
         let attempt =
             |sequence| Some(v1::ProducerSequence { producer_id: producer_id.clone(), sequence, close_on_error: false });

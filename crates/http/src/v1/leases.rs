@@ -91,7 +91,6 @@ async fn receive(caller: Caller, Path(queue): Path<String>, Json(body): Json<Rec
         messages_max: body.messages_max.unwrap_or(1),
         wait_ms: body.wait.map_or(0, Duration::ms),
         lease_timeout_ms: body.lease_timeout.map_or(0, Duration::ms),
-        ..Default::default()
     };
     Ok(Json(Received { messages: convert_all(caller.write(request).await?.deliveries) }))
 }
@@ -121,7 +120,7 @@ struct Ack {
     responses((status = 200, body = Settled))
 )]
 async fn ack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Ack>) -> Result<Json<Settled>> {
-    let request = v1::AckRequest { queue, leases: convert_all(body.leases), ..Default::default() };
+    let request = v1::AckRequest { queue, leases: convert_all(body.leases) };
     Ok(settled(caller.write(request).await?.lost))
 }
 
@@ -151,8 +150,7 @@ struct Nack {
 async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>) -> Result<Json<Settled>> {
     let Nack { leases, delay, reject, skip_delivery_count, reason } = body;
     let (leases, delay_ms) = (convert_all(leases), delay.map(Duration::ms));
-    let request =
-        v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_delivery_count, ..Default::default() };
+    let request = v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_delivery_count };
     Ok(settled(caller.write(request).await?.lost))
 }
 
@@ -172,6 +170,6 @@ struct Extend {
 )]
 async fn extend(caller: Caller, Path(queue): Path<String>, Json(body): Json<Extend>) -> Result<Json<Settled>> {
     let (leases, lease_timeout_ms) = (convert_all(body.leases), body.lease_timeout.map_or(0, Duration::ms));
-    let request = v1::ExtendRequest { queue, leases, lease_timeout_ms, ..Default::default() };
+    let request = v1::ExtendRequest { queue, leases, lease_timeout_ms };
     Ok(settled(caller.write_idempotent(request).await?.lost))
 }

@@ -114,9 +114,7 @@ async fn recall(
     Json(body): Json<Target>,
 ) -> Result<Json<Mutated>> {
     let target = Some(body.in_queue(queue)?);
-    key.write(&caller, |producer| v1::RecallRequest { target, producer, ..Default::default() }, |_| false)
-        .await
-        .map(mutated)
+    key.write(&caller, |producer| v1::RecallRequest { target, producer }, |_| false).await.map(mutated)
 }
 
 /// Reschedule messages
@@ -135,7 +133,7 @@ async fn reschedule(
     let Reschedule { id, sequences, revoke, after, delay, due_at } = body;
     let (target, time) =
         (Some(Target { id, sequences, revoke, after }.in_queue(queue)?), Some(new_time(delay, due_at)?));
-    let request = |producer| v1::RescheduleRequest { target, time, producer, ..Default::default() };
+    let request = |producer| v1::RescheduleRequest { target, time, producer };
     key.write(&caller, request, |_| false).await.map(mutated)
 }
 
@@ -153,7 +151,5 @@ async fn expire(
     Json(body): Json<Target>,
 ) -> Result<Json<Mutated>> {
     let target = Some(body.in_queue(queue)?);
-    key.write(&caller, |producer| v1::ExpireNowRequest { target, producer, ..Default::default() }, |_| false)
-        .await
-        .map(mutated)
+    key.write(&caller, |producer| v1::ExpireNowRequest { target, producer }, |_| false).await.map(mutated)
 }

@@ -154,7 +154,7 @@ async fn send<T: DeserializeOwned>(
 ) -> Result<Vec<Published>> {
     let body = JsonBody::receive(request, app.options.publish_bytes_max).await?;
     let (messages, _memory) = body.convert(convert).await?;
-    let request = |producer| v1::PublishRequest { messages, producer, ..Default::default() };
+    let request = |producer| v1::PublishRequest { messages, producer };
     let response = key.write(caller, request, stored_nothing).await?;
     Ok(response.results.into_iter().map(|result| Published::new(caller, result)).collect())
 }

@@ -170,7 +170,7 @@ async fn update_queue(caller: Caller, Path(queue): Path<String>, body: JsonBody)
     }
     omit_unchanged_immutables(&caller, &queue, &settings, &mut names).await?;
     let fields = names.into_keys().map(super::queue_settings::proto_field).collect();
-    let request = v1::UpdateQueueRequest { queue, settings: Some(settings), fields, ..Default::default() };
+    let request = v1::UpdateQueueRequest { queue, settings: Some(settings), fields };
     Ok(Declared { created: false, warnings: caller.write_idempotent(request).await?.warnings })
 }
 

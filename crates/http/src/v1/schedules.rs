@@ -128,7 +128,7 @@ async fn list_schedules(
     Query(ScheduleSearch { prefix }): Query<ScheduleSearch>,
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<SchedulePage>> {
-    let page = caller.read(v1::ListSchedulesRequest { prefix, page_size, page_token, ..Default::default() }).await?;
+    let page = caller.read(v1::ListSchedulesRequest { prefix, page_size, page_token }).await?;
     Ok(Json(SchedulePage { schedules: convert_all(page.schedules), next_page_token: present(page.next_page_token) }))
 }
 
@@ -182,7 +182,7 @@ async fn get_schedule(
     Query(query): Query<Upcoming>,
 ) -> Result<Json<ScheduleDetails>> {
     let next_max = query.upcoming.unwrap_or(UPCOMING_DEFAULT);
-    let found = caller.read(v1::DescribeScheduleRequest { schedule, next_max, ..Default::default() }).await?;
+    let found = caller.read(v1::DescribeScheduleRequest { schedule, next_max }).await?;
     Ok(Json(ScheduleDetails {
         revision: Revision(found.revision()),
         schedule: found.schedule.unwrap_or_default().into(),
@@ -215,7 +215,7 @@ async fn declare_schedule(
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Declared> {
     let (definition, if_revision) = (Some(body.try_into()?), if_revision.map(|revision| revision.0));
-    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, ..Default::default() };
+    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision };
     let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
     Ok(Declared { created, warnings })
 }
@@ -223,21 +223,21 @@ async fn declare_schedule(
 /// Delete a schedule
 #[utoipa::path(delete, path = "/schedules/{schedule}", tag = "Schedules", responses((status = 204)))]
 async fn delete_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<StatusCode> {
-    caller.write(v1::DeleteScheduleRequest { schedule, ..Default::default() }).await?;
+    caller.write(v1::DeleteScheduleRequest { schedule }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Pause a schedule
 #[utoipa::path(post, path = "/schedules/{schedule}/pause", tag = "Schedules", responses((status = 204)))]
 async fn pause_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<StatusCode> {
-    caller.write_idempotent(v1::PauseScheduleRequest { schedule, ..Default::default() }).await?;
+    caller.write_idempotent(v1::PauseScheduleRequest { schedule }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Resume a schedule
 #[utoipa::path(post, path = "/schedules/{schedule}/resume", tag = "Schedules", responses((status = 204)))]
 async fn resume_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<StatusCode> {
-    caller.write_idempotent(v1::ResumeScheduleRequest { schedule, ..Default::default() }).await?;
+    caller.write_idempotent(v1::ResumeScheduleRequest { schedule }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -249,7 +249,7 @@ async fn resume_schedule(caller: Caller, Path(schedule): Path<String>) -> Result
     responses((status = 200, body = Firing))
 )]
 async fn trigger_schedule(caller: Caller, Path(schedule): Path<String>) -> Result<Json<Firing>> {
-    let triggered = caller.write(v1::TriggerScheduleRequest { schedule, ..Default::default() }).await?;
+    let triggered = caller.write(v1::TriggerScheduleRequest { schedule }).await?;
     Ok(Json(triggered.firing.unwrap_or_default().into()))
 }
 

@@ -74,8 +74,7 @@ struct TimelineQueue {
 async fn get_timeline(caller: Caller, Query(query): Query<TimelineQuery>) -> Result<Json<Timeline>> {
     let TimelineQuery { queue, from, span, buckets } = query;
     let (from_ms, span_ms) = (from.map(Timestamp::ms), span.map_or(DAY_MS, Duration::ms));
-    let timeline =
-        caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, buckets, ..Default::default() }).await?;
+    let timeline = caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, buckets }).await?;
     Ok(Json(Timeline {
         now: Timestamp(timeline.now_ms),
         from: Timestamp(timeline.from_ms),
@@ -127,7 +126,7 @@ async fn get_forecast(
 ) -> Result<Json<Forecast>> {
     let requested = query.within.into_iter().map(Duration::ms).collect();
     let horizons_ms = present(requested).unwrap_or_else(|| vec![HOUR_MS, DAY_MS, 7 * DAY_MS]);
-    let forecast = caller.read(v1::ForecastRequest { queue, horizons_ms, ..Default::default() }).await?;
+    let forecast = caller.read(v1::ForecastRequest { queue, horizons_ms }).await?;
     let convert = |v1::Due { horizon_ms, messages, firings, exact }| DueWithin {
         within: Duration(horizon_ms),
         messages,

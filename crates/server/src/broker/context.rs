@@ -1,6 +1,5 @@
 //! The per-call context that is passed to request handlers.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use dwell_consensus::group::Consistency;
@@ -9,13 +8,10 @@ use dwell_consensus::types::NodeId;
 use dwell_machine::{Command, NamespaceRecord};
 use dwell_proto::metadata;
 use tokio::time::Instant;
-use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use super::validate;
 use crate::admission::principal::Principal;
 use crate::auth::{Caller, NODE_USER};
-use crate::broker::error::RequestError;
 use crate::broker::output::Encoding;
 
 /// The context of a call: the caller's identity and the request options.
@@ -46,13 +42,6 @@ pub struct AbsentReplica {
 }
 
 impl CallContext {
-    /// Checks that the user is allowed to make a request, and that the `namespace` field matches the namespace to which
-    /// the request was routed.
-    pub fn authorize(&self, request: &dyn Any) -> Result<(), Status> {
-        validate::namespace_field(request, self.caller.namespace()).map_err(RequestError::from)?;
-        self.caller.authorize(request)
-    }
-
     /// Returns the read consistency level that the client requested.
     pub fn consistency(&self) -> Consistency {
         match self.metadata.get(metadata::CONSISTENCY) {

@@ -120,7 +120,7 @@ pub fn is_multiplexed(path: &str) -> bool {
 
 fn authorized<M: 'static>(call: CallContext, requests: MessageStream<M>) -> MessageStream<M> {
     MessageStream::new(
-        requests.map(move |request| request.and_then(|request| call.authorize(&request).map(|()| request))),
+        requests.map(move |request| request.and_then(|request| call.caller.authorize(&request).map(|()| request))),
     )
 }
 

@@ -32,7 +32,7 @@ pub use inventory::{
     Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, timeline, wanted,
 };
 pub use membership::{add_member, node_id};
-pub use namespaces::{create_namespace, namespace_field, namespace_name, update_namespace};
+pub use namespaces::{create_namespace, namespace_name, update_namespace};
 pub use policies::{set_default_queue_type, set_policy};
 pub use publish::{producer, publish, transact};
 pub use scaling::{Scaling, scaled_namespace, scaling};

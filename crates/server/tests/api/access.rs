@@ -211,7 +211,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let selection = Some(v1::Selection { queue: q(), ..Default::default() });
     let definition = Some(v1::ScheduleDefinition { message: Some(message("q", "body")), ..Default::default() });
     let receive = v1::ReceiveRequest { queue: q(), messages_max: 1, ..Default::default() };
-    let schedule = v1::PauseScheduleRequest { schedule: "s".into(), ..Default::default() }.encode_to_vec();
+    let schedule = v1::PauseScheduleRequest { schedule: "s".into() }.encode_to_vec();
     let exchange = v1::DeclareExchangeRequest { exchange: "x".into(), ..Default::default() };
     let scaler_metadata = [("queue".to_owned(), "q".to_owned())].into();
     let scaled = ScaledObjectRef { name: "workers".into(), namespace: "default".into(), scaler_metadata };
@@ -229,16 +229,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Messages/Nack", v1::NackRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Extend", v1::ExtendRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Transact", transact.encode_to_vec(), "rw"),
-        (
-            "Messages/GetProducer",
-            v1::GetProducerRequest { producer_id: "p".into(), ..Default::default() }.encode_to_vec(),
-            "",
-        ),
-        (
-            "Messages/GetQueueCounts",
-            v1::GetQueueCountsRequest { queue: q(), ..Default::default() }.encode_to_vec(),
-            "r",
-        ),
+        ("Messages/GetProducer", v1::GetProducerRequest { producer_id: "p".into() }.encode_to_vec(), ""),
+        ("Messages/GetQueueCounts", v1::GetQueueCountsRequest { queue: q() }.encode_to_vec(), "r"),
         ("Queues/DeclareQueue", declare(None), "c"),
         ("Queues/DeclareQueue", declare(Some(settings)), "cw"),
         ("Queues/UpdateQueue", v1::UpdateQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "c"),
@@ -252,12 +244,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "cw",
         ),
         ("Exchanges/ListExchanges", list(), ""),
-        (
-            "Exchanges/Bind",
-            v1::BindRequest { binding: Some(binding.clone()), ..Default::default() }.encode_to_vec(),
-            "rw",
-        ),
-        ("Exchanges/Unbind", v1::UnbindRequest { binding: Some(binding), ..Default::default() }.encode_to_vec(), "rw"),
+        ("Exchanges/Bind", v1::BindRequest { binding: Some(binding.clone()) }.encode_to_vec(), "rw"),
+        ("Exchanges/Unbind", v1::UnbindRequest { binding: Some(binding) }.encode_to_vec(), "rw"),
         ("Exchanges/ListBindings", list(), ""),
         (
             "Exchanges/DeleteExchange",
@@ -451,7 +439,7 @@ async fn lists_and_totals_omit_the_queues_of_other_users() {
     let page = v1::ListQueuesResponse::decode(team.call(&path("Queues/ListQueues"), request).await.unwrap()).unwrap();
     assert_eq!((&*page.queues[0].name, &*page.next_page_token), ("own", ""));
     let policy = v1::Policy { name: "limits".into(), pattern: "secret".into(), ..Default::default() };
-    let set = v1::SetPolicyRequest { policy: Some(policy), ..Default::default() }.encode_to_vec();
+    let set = v1::SetPolicyRequest { policy: Some(policy) }.encode_to_vec();
     // The leader refuses policies until every member has announced its version.
     let is_set = async { while root.call(&path("Policies/SetPolicy"), set.clone()).await.is_err() {} };
     tokio::time::timeout(DEADLINE, is_set).await.unwrap();

@@ -192,7 +192,7 @@ impl Client {
     }
 
     pub async fn ack(&mut self, queue: &str, delivery: &v1::Delivery) {
-        let request = v1::AckRequest { queue: queue.into(), leases: vec![lease_of(delivery)], ..Default::default() };
+        let request = v1::AckRequest { queue: queue.into(), leases: vec![lease_of(delivery)] };
         assert_eq!(self.messages.ack(request).await.unwrap().into_inner().lost, []);
     }
 

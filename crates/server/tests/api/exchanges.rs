@@ -21,7 +21,7 @@ fn to_queue(queue: &str, routing_key: &str) -> v1::Binding {
 }
 
 fn bind(binding: v1::Binding) -> v1::BindRequest {
-    v1::BindRequest { binding: Some(binding), ..Default::default() }
+    v1::BindRequest { binding: Some(binding) }
 }
 
 fn logged(routing_key: &str, mandatory: bool) -> v1::PublishMessage {
@@ -56,7 +56,7 @@ async fn an_exchange_routes_messages_to_its_bound_queues() {
     assert_eq!((&*deliveries[0].exchange, &*deliveries[0].routing_key), ("logs", "app.error"));
     assert_eq!(&deliveries[0].message.as_ref().unwrap().body[..], b"line");
 
-    let unbind = v1::UnbindRequest { binding: Some(to_queue("all", "#")), ..Default::default() };
+    let unbind = v1::UnbindRequest { binding: Some(to_queue("all", "#")) };
     assert!(client.exchanges.unbind(unbind.clone()).await.unwrap().into_inner().existed);
     assert!(!client.exchanges.unbind(unbind).await.unwrap().into_inner().existed);
     let results = client.publish(vec![logged("app.info", false)]).await.unwrap();
@@ -114,7 +114,7 @@ async fn exchanges_and_bindings_are_listed_in_pages_and_deleted() {
     let page = client.exchanges.list_bindings(next).await.unwrap().into_inner();
     assert_eq!((&page.bindings[..], page.next_page_token), (&[to_queue("all", "c")][..], 0));
 
-    let delete = v1::DeleteExchangeRequest { exchange: "logs".into(), if_unused: true, ..Default::default() };
+    let delete = v1::DeleteExchangeRequest { exchange: "logs".into(), if_unused: true };
     let in_use = client.exchanges.delete_exchange(delete.clone()).await.unwrap_err();
     assert_eq!(in_use.code(), Code::FailedPrecondition);
     let delete = v1::DeleteExchangeRequest { if_unused: false, ..delete };

@@ -8,7 +8,7 @@ use tonic::Code;
 use crate::cluster::{Client, client_with_queue, lease_of, upsert};
 
 async fn history(client: &mut Client, queue: &str, id: &str, sequence: u64) -> Result<v1::GetHistoryResponse, Code> {
-    let request = v1::GetHistoryRequest { queue: queue.into(), message_id: id.into(), sequence, ..Default::default() };
+    let request = v1::GetHistoryRequest { queue: queue.into(), message_id: id.into(), sequence };
     client.inventory.get_history(request).await.map(tonic::Response::into_inner).map_err(|status| status.code())
 }
 

@@ -73,7 +73,7 @@ async fn recall_reschedule_and_expire_report_the_outcome_of_each_message() {
     let expire = v1::ExpireNowRequest { target: Some(revoke), ..Default::default() };
     assert_eq!(outcomes(&client.inventory.expire_now(expire).await.unwrap().into_inner()), [Revoked]);
     let leases = vec![lease_of(&held[0])];
-    let ack = v1::AckRequest { queue: "q".into(), leases: leases.clone(), ..Default::default() };
+    let ack = v1::AckRequest { queue: "q".into(), leases: leases.clone() };
     assert_eq!(client.messages.ack(ack).await.unwrap().into_inner().lost, leases);
 }
 
@@ -109,7 +109,7 @@ async fn a_recall_with_a_producer_sequence_is_idempotent() {
     let content = v1::Message { message_id: "a".into(), ..Default::default() };
     let timer = v1::PublishMessage { message: Some(content), dedupe_id: "a".into(), ..delayed("q", HOUR_MS) };
     client.publish(vec![timer.clone()]).await.unwrap();
-    let recall = |id, producer| v1::RecallRequest { target: by_id(id), producer, ..Default::default() };
+    let recall = |id, producer| v1::RecallRequest { target: by_id(id), producer };
     use v1::MutationOutcome::{Done, Recalled, Unknown};
     for is_repeated in [false, true] {
         let answer = client.inventory.recall(recall("a", number(1))).await.unwrap().into_inner();
@@ -128,7 +128,7 @@ async fn a_recall_with_a_producer_sequence_is_idempotent() {
     let again = client.publish(vec![timer]).await.unwrap();
     assert_eq!(again[0].outcome(), v1::PublishOutcome::Stored);
     assert_eq!(client.describe("q").await.counts.unwrap().scheduled, 1);
-    let expire = v1::ExpireNowRequest { target: by_id("a"), producer: number(3), ..Default::default() };
+    let expire = v1::ExpireNowRequest { target: by_id("a"), producer: number(3) };
     for is_repeated in [false, true] {
         let answer = client.inventory.expire_now(expire.clone()).await.unwrap().into_inner();
         assert_eq!((outcomes(&answer), answer.duplicate), (vec![Done], is_repeated));
@@ -400,7 +400,7 @@ async fn a_forecast_counts_messages_by_due_time() {
     client.declare("q", v1::QueueSettings::default()).await;
     client.publish(vec![delayed("q", HOUR_MS), delayed("q", 3 * HOUR_MS), message("q", "now")]).await.unwrap();
     let horizons_ms = vec![2 * HOUR_MS, 4 * HOUR_MS];
-    let request = v1::ForecastRequest { queue: "q".into(), horizons_ms, ..Default::default() };
+    let request = v1::ForecastRequest { queue: "q".into(), horizons_ms };
     let forecast = client.inventory.forecast(request).await.unwrap().into_inner();
     let counts = forecast.counts.unwrap();
     assert_eq!((counts.scheduled, counts.ready), (2, 1));

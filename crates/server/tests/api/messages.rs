@@ -59,7 +59,7 @@ async fn publish_as(
     body: &'static str,
 ) -> Result<v1::PublishResult, tonic::Status> {
     let producer = Some(v1::ProducerSequence { producer_id: "billing".into(), sequence, ..Default::default() });
-    let request = v1::PublishRequest { messages: vec![message("q", body)], producer, ..Default::default() };
+    let request = v1::PublishRequest { messages: vec![message("q", body)], producer };
     Ok(client.messages.publish(request).await?.into_inner().results.remove(0))
 }
 
@@ -69,7 +69,7 @@ async fn a_reused_producer_sequence_is_rejected_and_the_next_one_can_be_queried(
     client.declare("q", v1::QueueSettings::default()).await;
     client.remembers_outcomes("q").await;
     let next = async |client: &mut Client| {
-        let request = v1::GetProducerRequest { producer_id: "billing".into(), ..Default::default() };
+        let request = v1::GetProducerRequest { producer_id: "billing".into() };
         client.messages.get_producer(request).await.unwrap().into_inner()
     };
     let unknown = next(&mut client).await;
@@ -110,7 +110,7 @@ async fn a_repeated_dedupe_id_returns_the_original_handle() {
     let held = client.receive("q", 1).await;
     let once = || vec![v1::PublishMessage { dedupe_id: "order-1".into(), ..message("q", "once") }];
     assert_eq!(client.publish(once()).await.unwrap()[0].original_state(), v1::OriginalState::Leased);
-    let ack = v1::AckRequest { queue: "q".into(), leases: vec![lease_of(&held[0])], ..Default::default() };
+    let ack = v1::AckRequest { queue: "q".into(), leases: vec![lease_of(&held[0])] };
     client.messages.ack(ack).await.unwrap();
     assert_eq!(client.publish(once()).await.unwrap()[0].original_state(), v1::OriginalState::Gone);
 }

@@ -20,7 +20,7 @@ fn retry_policy() -> v1::Policy {
 }
 
 fn set(policy: v1::Policy) -> v1::SetPolicyRequest {
-    v1::SetPolicyRequest { policy: Some(policy), ..Default::default() }
+    v1::SetPolicyRequest { policy: Some(policy) }
 }
 
 #[tokio::test(flavor = "multi_thread")]

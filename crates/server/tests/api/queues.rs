@@ -7,7 +7,7 @@ use crate::cluster::{Client, bodies_of, client_of_a_follower, delayed, lease_of,
 
 fn update(settings: v1::QueueSettings, fields: &[&str]) -> v1::UpdateQueueRequest {
     let fields = fields.iter().map(|field| (*field).to_owned()).collect();
-    v1::UpdateQueueRequest { queue: "q".into(), settings: Some(settings), fields, ..Default::default() }
+    v1::UpdateQueueRequest { queue: "q".into(), settings: Some(settings), fields }
 }
 
 #[tokio::test(flavor = "multi_thread")]

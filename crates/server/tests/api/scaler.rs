@@ -106,7 +106,7 @@ async fn the_metric_includes_schedule_firings_within_the_lead_time() {
     assert!(is_active(&mut scaler, &[("queue", "q"), ("leadTime", "90m")]).await);
 
     let horizons_ms = vec![HOUR_MS / 2, HOUR_MS * 3 / 2];
-    let request = v1::ForecastRequest { queue: "q".into(), horizons_ms, ..Default::default() };
+    let request = v1::ForecastRequest { queue: "q".into(), horizons_ms };
     let due = client.inventory.forecast(request).await.unwrap().into_inner().due;
     let due: Vec<_> = due.iter().map(|due| (due.messages, due.firings, due.exact)).collect();
     assert_eq!(due, [(0, 0, true), (0, 1, true)]);
@@ -142,7 +142,7 @@ async fn a_stream_reports_the_initial_state_and_each_change() {
     client.publish(vec![message("q", "1")]).await.unwrap();
     assert!(change(&mut stream).await);
     let held = client.receive("q", 1).await;
-    let ack = v1::AckRequest { queue: "q".into(), leases: held.iter().map(lease_of).collect(), ..Default::default() };
+    let ack = v1::AckRequest { queue: "q".into(), leases: held.iter().map(lease_of).collect() };
     client.messages.ack(ack).await.unwrap();
     assert!(!change(&mut stream).await);
     let delete = v1::DeleteQueueRequest { queue: "q".into(), ..Default::default() };

@@ -22,7 +22,7 @@ fn declare(definition: v1::ScheduleDefinition, replace: bool) -> v1::DeclareSche
 }
 
 async fn describe(client: &mut Client, next_max: u32) -> v1::DescribeScheduleResponse {
-    let request = v1::DescribeScheduleRequest { schedule: "s".into(), next_max, ..Default::default() };
+    let request = v1::DescribeScheduleRequest { schedule: "s".into(), next_max };
     client.schedules.describe_schedule(request).await.unwrap().into_inner()
 }
 
@@ -52,7 +52,7 @@ async fn a_trigger_is_rejected_when_publishing_is_blocked() {
     client.schedules.declare_schedule(declare(every(3_600_000), false)).await.unwrap();
     let is_refused = async { while client.publish(vec![message("q", "until it has looked")]).await.is_ok() {} };
     tokio::time::timeout(std::time::Duration::from_secs(30), is_refused).await.unwrap();
-    let trigger = v1::TriggerScheduleRequest { schedule: "s".into(), ..Default::default() };
+    let trigger = v1::TriggerScheduleRequest { schedule: "s".into() };
     assert_eq!(client.schedules.trigger_schedule(trigger).await.unwrap_err().code(), Code::ResourceExhausted);
 }
 
@@ -69,7 +69,7 @@ async fn a_schedule_is_declared_again_paused_triggered_resumed_and_deleted() {
     assert_eq!(differs.code(), Code::AlreadyExists);
     client.schedules.declare_schedule(declare(cron("0 9 * * *", ""), true)).await.unwrap();
 
-    let pause = v1::PauseScheduleRequest { schedule: "s".into(), ..Default::default() };
+    let pause = v1::PauseScheduleRequest { schedule: "s".into() };
     client.schedules.pause_schedule(pause).await.unwrap();
     let described = describe(&mut client, 3).await;
     let schedule = described.schedule.unwrap();
@@ -77,16 +77,16 @@ async fn a_schedule_is_declared_again_paused_triggered_resumed_and_deleted() {
     let utc = v1::Cron { expression: "0 9 * * *".into(), time_zone: "UTC".into(), ..Default::default() };
     assert_eq!(schedule.definition.unwrap().recurrence, Some(Recurrence::Cron(utc)));
 
-    let trigger = v1::TriggerScheduleRequest { schedule: "s".into(), ..Default::default() };
+    let trigger = v1::TriggerScheduleRequest { schedule: "s".into() };
     let firing = client.schedules.trigger_schedule(trigger).await.unwrap().into_inner().firing.unwrap();
     assert_eq!((firing.due_ms, firing.sequences.len(), &*firing.problem), (0, 1, ""));
-    let resume = v1::ResumeScheduleRequest { schedule: "s".into(), ..Default::default() };
+    let resume = v1::ResumeScheduleRequest { schedule: "s".into() };
     client.schedules.resume_schedule(resume.clone()).await.unwrap();
     assert_eq!(describe(&mut client, 3).await.next_due_ms.len(), 3);
 
     let list = client.schedules.list_schedules(v1::ListSchedulesRequest::default()).await.unwrap().into_inner();
     assert_eq!((list.schedules.len(), &*list.schedules[0].name, list.next_page_token), (1, "s", String::new()));
-    let delete = v1::DeleteScheduleRequest { schedule: "s".into(), ..Default::default() };
+    let delete = v1::DeleteScheduleRequest { schedule: "s".into() };
     client.schedules.delete_schedule(delete).await.unwrap();
     assert_eq!(client.schedules.resume_schedule(resume).await.unwrap_err().code(), Code::NotFound);
 }
@@ -153,7 +153,7 @@ async fn the_outcome_of_a_firing_is_reported() {
     let once = v1::ScheduleDefinition { message: Some(once), ..every(3_600_000) };
     client.schedules.declare_schedule(declare(once, false)).await.unwrap();
     let trigger = async |client: &mut Client| {
-        let request = v1::TriggerScheduleRequest { schedule: "s".into(), ..Default::default() };
+        let request = v1::TriggerScheduleRequest { schedule: "s".into() };
         client.schedules.trigger_schedule(request).await.unwrap().into_inner().firing.unwrap().outcome()
     };
     assert_eq!(trigger(&mut client).await, v1::FiringOutcome::Stored);

@@ -29,7 +29,7 @@ export async function receive(context: Context, queue: string, options: ReceiveO
   const poll = async () => {
     const leftMs = Math.max(Math.ceil(deadline - performance.now()), 0);
     const waitMs = Math.min(leftMs, signal ? ABORTABLE_POLL_MAX_MS : POLL_MAX_MS);
-    const request = { namespace: "", queue, messagesMax: 1, waitMs: BigInt(waitMs), leaseTimeoutMs };
+    const request = { queue, messagesMax: 1, waitMs: BigInt(waitMs), leaseTimeoutMs };
     const limits = { waitMs, isAbandoned: () => signal?.aborted };
     const { deliveries } = await context.transport.invoke(MessagesService.receive, request, "read", limits);
     return deliveries[0] && new Lease(deliveries[0], settle);
@@ -62,7 +62,7 @@ export async function receive(context: Context, queue: string, options: ReceiveO
 
 async function settleUnary(transport: Transport, queue: string, lease: Lease, settlement: Settlement): Promise<void> {
   let maybeApplied = false;
-  const request = { namespace: "", queue, leases: [lease] };
+  const request = { queue, leases: [lease] };
   const options = {
     onUncertain() {
       maybeApplied = true;

@@ -167,7 +167,6 @@ export class Subscription {
         }
       });
       const attach = Attach.create({
-        namespace: this.transport.namespace,
         queue: this.queue,
         consumerId: this.#consumerId,
         credit: prefetch,

@@ -170,7 +170,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
 
   /** Reads the setting for each failure, because it can change while the worker runs. */
   #queueHasBackoff(): Promise<boolean> {
-    const request = { namespace: "", queue: this.#queue, renew: false };
+    const request = { queue: this.#queue, renew: false };
     return this.#context.transport.invoke(QueuesService.describeQueue, request, "read").then(
       ({ queue }) => queue?.settings?.backoff !== undefined,
       // The default delay would override a longer backoff.

@@ -100,7 +100,7 @@ export class Publisher {
       // Sending without time to wait for the response would turn a certain outcome into an unknown one.
       if (performance.now() >= deadline) throw new Unavailable("the publish timed out behind earlier publishes");
       const { results } = await this.producers.use((producer) =>
-        this.transport.invoke(MessagesService.publish, { namespace: "", messages, producer }, "idempotent", {
+        this.transport.invoke(MessagesService.publish, { messages, producer }, "idempotent", {
           deadline,
           isAbandoned: () => batch.every((entry) => entry.state === "aborted"),
         }),

@@ -40,13 +40,10 @@ const ATTEMPT_MIN_MS = 100;
 /** Unary calls with node selection, retries and deadlines. */
 export class Transport {
   readonly pool: Pool;
-  /** The value for the `namespace` field of requests. Servers without namespaces reject it unless it is empty. */
-  readonly namespace: string;
   #warnedAt = Number.NEGATIVE_INFINITY;
 
   constructor(readonly config: Config) {
     this.pool = new Pool(config);
-    this.namespace = config.namespace === "default" ? "" : config.namespace;
   }
 
   async invoke<Request extends object, Response>(
@@ -55,9 +52,6 @@ export class Transport {
     effect: Effect,
     { signal, waitMs = 0, deadline, onUncertain, isAbandoned }: InvokeOptions = {},
   ): Promise<Response> {
-    if (this.namespace && "namespace" in request && request.namespace === "") {
-      request = { ...request, namespace: this.namespace };
-    }
     const startedAt = performance.now();
     deadline ??= startedAt + this.config.timeoutMs + waitMs;
     let maybeApplied = false;

@@ -16,7 +16,7 @@ async fn cancel_many(client: &RawClient) {
     let calls: FuturesUnordered<_> = (0..CONCURRENT_CALLS)
         .map(|_| {
             let mut messages = client.messages.clone();
-            let request = GetQueueCountsRequest { queue: QUEUE.into(), ..Default::default() };
+            let request = GetQueueCountsRequest { queue: QUEUE.into() };
             async move { messages.get_queue_counts(request).await }
         })
         .collect();

@@ -96,7 +96,7 @@ async fn a_killed_consumers_messages_are_redelivered_after_the_session_timeout()
     let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
     assert_eq!(sequences(&leases), sequences(&held), "messages should be redelivered in their original order");
 
-    let stale = AckRequest { queue: QUEUE.to_owned(), leases: held.clone(), ..Default::default() };
+    let stale = AckRequest { queue: QUEUE.to_owned(), leases: held.clone() };
     assert_eq!(client.messages.ack(stale).await.unwrap().into_inner().lost, held, "old leases should be lost");
     assert_eq!(client.counts(QUEUE).await.unwrap().leased, 20, "stale acks should have no effect");
     assert_eq!(heir.ack(leases).await.unwrap().lost, []);

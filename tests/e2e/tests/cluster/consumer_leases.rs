@@ -128,7 +128,7 @@ async fn only_the_poison_message_is_dead_lettered() {
                 if dies {
                     break;
                 }
-                let ack = AckRequest { queue: QUEUE.into(), leases: vec![to_lease(&delivery)], ..Default::default() };
+                let ack = AckRequest { queue: QUEUE.into(), leases: vec![to_lease(&delivery)] };
                 assert_eq!(raw.messages.ack(ack).await.unwrap().into_inner().lost, []);
                 done += 1;
             }

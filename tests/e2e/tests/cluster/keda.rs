@@ -112,7 +112,7 @@ async fn a_follower_reports_work_before_it_is_due() {
     assert_eq!(scaler.messages("1m").await.unwrap(), 20.0);
     assert!(scaler.is_active("1m").await);
     let leases = held.iter().map(to_lease).collect();
-    client.messages.ack(AckRequest { queue: QUEUE.into(), leases, ..Default::default() }).await.unwrap();
+    client.messages.ack(AckRequest { queue: QUEUE.into(), leases }).await.unwrap();
     assert!(!change(&mut stream).await);
     scaler.until_messages("1m", 0.0).await;
 }

@@ -117,28 +117,24 @@ async fn a_full_namespace_refuses_new_publishes_but_confirms_retries() {
     shop.create_namespace(SHOP, NamespaceSettings::default().messages_max(3)).await.unwrap();
     shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let messages = raw(&cluster).await.messages;
-    let publish = async |queue: &str, namespace: &str, sequence: u64| {
+    let publish = async |queue: &str, sequence: u64| {
         let producer =
             (sequence > 0).then(|| v1::ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
-        let request =
-            v1::PublishRequest { namespace: namespace.into(), messages: vec![message(queue, "", None); 3], producer };
+        let request = v1::PublishRequest { messages: vec![message(queue, "", None); 3], producer };
         messages.clone().publish(in_shop(request)).await.map(|answer| answer.into_inner().results)
     };
-    let other = publish(QUEUE, "default", 0).await.unwrap_err();
-    assert_eq!(other.code(), Code::InvalidArgument);
-    assert!(other.message().starts_with("`namespace` is `default`, but the call is for namespace `shop`"), "{other}");
-    assert_eq!(publish(QUEUE, SHOP, 1).await.unwrap()[0].handle.as_ref().unwrap().namespace, SHOP);
+    assert_eq!(publish(QUEUE, 1).await.unwrap()[0].handle.as_ref().unwrap().namespace, SHOP);
 
     // Poll until the leader updates the quota usage. Publish to a nonexistent queue, so that polling does not store
     // more messages.
-    let is_full = async || publish("none", "", 0).await.unwrap_err().code() == Code::ResourceExhausted;
+    let is_full = async || publish("none", 0).await.unwrap_err().code() == Code::ResourceExhausted;
     until("the namespace is full", is_full).await;
-    let refused = publish(QUEUE, "", 2).await.unwrap_err();
+    let refused = publish(QUEUE, 2).await.unwrap_err();
     assert_eq!(
         refused.message(),
         "publishing blocked: namespace `shop` has reached its quota of messages (3 used, limit 3)"
     );
-    assert!(publish(QUEUE, "", 1).await.unwrap()[0].duplicate);
+    assert!(publish(QUEUE, 1).await.unwrap()[0].duplicate);
     let transaction = Transaction::new().publish(PublishMessage::new(QUEUE, ""));
     assert!(matches!(shop.transact(transaction).await, Err(Error::ResourceExhausted(_))));
     assert_eq!(metric_sum(&cluster, r#"dwell_quota_refusals_total{quota="messages"}"#).await, 3.0);

@@ -43,7 +43,7 @@ async fn receive(client: &mut RawClient) -> Delivery {
 
 async fn ack(client: &mut RawClient, delivery: &Delivery) {
     let leases = vec![to_lease(delivery)];
-    client.messages.ack(AckRequest { queue: QUEUE.into(), leases, ..Default::default() }).await.unwrap();
+    client.messages.ack(AckRequest { queue: QUEUE.into(), leases }).await.unwrap();
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {

@@ -21,8 +21,8 @@ impl Client {
         queue: impl Into<String>,
         message_id: impl Into<String>,
     ) -> Result<v1::GetHistoryResponse, Error> {
-        let (namespace, queue, message_id) = (self.core.scope.field(), queue.into(), message_id.into());
-        self.read(v1::GetHistoryRequest { namespace, queue, message_id, sequence: 0 }).await
+        let (queue, message_id) = (queue.into(), message_id.into());
+        self.read(v1::GetHistoryRequest { queue, message_id, sequence: 0 }).await
     }
 
     /// Like [`Client::history`], but returns the events of the one message that `handle` identifies.
@@ -32,7 +32,7 @@ impl Client {
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn history_by_handle(&self, handle: &v1::Handle) -> Result<v1::GetHistoryResponse, Error> {
         self.core.scope.check_handle(&handle.namespace)?;
-        let (namespace, queue, sequence) = (self.core.scope.field(), handle.queue.clone(), handle.sequence);
-        self.read(v1::GetHistoryRequest { namespace, queue, message_id: String::new(), sequence }).await
+        let (queue, sequence) = (handle.queue.clone(), handle.sequence);
+        self.read(v1::GetHistoryRequest { queue, message_id: String::new(), sequence }).await
     }
 }

@@ -97,11 +97,7 @@ impl Client {
     /// - [`Error::Unknown`] if the response was lost and the retry could not be deduplicated. This happens only after
     ///   the server has rejected the call's producer sequence number.
     pub async fn recall(&self, target: Target) -> Result<Mutation, Error> {
-        let message = v1::RecallRequest {
-            namespace: self.core.scope.field(),
-            target: Some(target.into_proto(&self.core.scope)?),
-            producer: None,
-        };
+        let message = v1::RecallRequest { target: Some(target.into_proto(&self.core.scope)?), producer: None };
         self.mutate(|producer| v1::RecallRequest { producer, ..message.clone() }).await
     }
 
@@ -112,7 +108,6 @@ impl Client {
     /// Returns the same errors as [`Client::recall`].
     pub async fn reschedule(&self, target: Target, time: NewTime) -> Result<Mutation, Error> {
         let message = v1::RescheduleRequest {
-            namespace: self.core.scope.field(),
             target: Some(target.into_proto(&self.core.scope)?),
             time: Some(time.into_proto()),
             producer: None,
@@ -126,11 +121,7 @@ impl Client {
     ///
     /// Returns the same errors as [`Client::recall`].
     pub async fn expire_now(&self, target: Target) -> Result<Mutation, Error> {
-        let message = v1::ExpireNowRequest {
-            namespace: self.core.scope.field(),
-            target: Some(target.into_proto(&self.core.scope)?),
-            producer: None,
-        };
+        let message = v1::ExpireNowRequest { target: Some(target.into_proto(&self.core.scope)?), producer: None };
         self.mutate(|producer| v1::ExpireNowRequest { producer, ..message.clone() }).await
     }
 
@@ -171,7 +162,7 @@ impl Client {
     /// - [`Error::InvalidArgument`] if the filter is empty and the selection is not `Selection::all`.
     pub async fn recall_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
         let (selection, count_only) = selection.into_proto();
-        let message = v1::RecallMatchingRequest { namespace: self.core.scope.field(), selection, count_only };
+        let message = v1::RecallMatchingRequest { selection, count_only };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 
@@ -179,14 +170,14 @@ impl Client {
     pub async fn reschedule_matching(&self, selection: Selection, time: NewTime) -> Result<BulkMutation, Error> {
         let (selection, count_only) = selection.into_proto();
         let time = Some(time.into_proto());
-        let message = v1::RescheduleMatchingRequest { namespace: self.core.scope.field(), selection, time, count_only };
+        let message = v1::RescheduleMatchingRequest { selection, time, count_only };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 
     /// Expires all selected messages immediately. See [`Client::recall_matching`] for progress and errors.
     pub async fn expire_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
         let (selection, count_only) = selection.into_proto();
-        let message = v1::ExpireMatchingRequest { namespace: self.core.scope.field(), selection, count_only };
+        let message = v1::ExpireMatchingRequest { selection, count_only };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 }
@@ -207,8 +198,7 @@ impl Client {
     pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<BulkMutation, Error> {
         let (selection, count_only) = selection.into_proto();
         let to_queue = to.unwrap_or_default().to_owned();
-        let message =
-            v1::RedriveMatchingRequest { namespace: self.core.scope.field(), selection, count_only, to_queue };
+        let message = v1::RedriveMatchingRequest { selection, count_only, to_queue };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 }

@@ -401,7 +401,7 @@ impl ConsumerStream {
         }
         // Only the attach request needs authorization. A consumer's later requests can affect only the queue that it
         // attached to, and the stream is closed if the user's permissions change.
-        if let Err(status) = self.call.authorize(&attach) {
+        if let Err(status) = self.call.caller.authorize(&attach) {
             self.end(number, failure_of(status));
             return Ok(());
         }

@@ -36,7 +36,6 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         exclusive_owner: attach.exclusive_owner,
         cancelled: attach.cancelled,
         supports_demand: attach.supports_demand,
-        ..Default::default()
     })
 }
 

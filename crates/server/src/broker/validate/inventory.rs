@@ -385,8 +385,7 @@ mod tests {
     fn a_message_is_looked_up_by_sequence_or_message_id() {
         let get = |sequence, message_id: &str| {
             let message_id = message_id.to_owned();
-            let request =
-                v1::GetMessageRequest { queue: "q".into(), sequence, message_id, after: 7, ..Default::default() };
+            let request = v1::GetMessageRequest { queue: "q".into(), sequence, message_id, after: 7 };
             wanted(&request).map_err(|error| error.to_string())
         };
         assert_eq!(get(5, ""), Ok(Wanted::Sequence(5)));
@@ -411,7 +410,7 @@ mod tests {
     #[test]
     fn a_forecast_has_100_horizons_at_most_and_none_in_the_past() {
         let with = |horizons_ms| {
-            let request = v1::ForecastRequest { queue: "q".into(), horizons_ms, ..Default::default() };
+            let request = v1::ForecastRequest { queue: "q".into(), horizons_ms };
             forecast(&request).map_err(|error| error.to_string())
         };
         assert_eq!(with(vec![0, 60_000]), Ok(vec![0, 60_000]));

@@ -1,15 +1,10 @@
-//! Validates namespace requests, and the `namespace` field of other requests.
-
-use std::any::{Any, TypeId};
-use std::sync::LazyLock;
+//! Validates namespace requests.
 
 use dwell_machine::limits::{NAMESPACE_NAME_BYTES_MAX, NAMESPACE_ZONES_MAX};
 use dwell_machine::{CreateNamespace, Quotas, UpdateNamespace};
-use dwell_proto::{metadata, v1};
-use rustc_hash::FxHashMap;
+use dwell_proto::v1;
 
 use super::{Checked, count, invalid};
-use crate::status::truncate;
 
 /// Checks a namespace name. The character set is restricted because the name is sent in gRPC metadata.
 pub fn namespace_name(field: &str, name: &str) -> Checked<()> {
@@ -68,99 +63,8 @@ fn check_replicas(replicas: u32) -> Checked<()> {
     }
 }
 
-/// Checks that a request's `namespace` field is empty or matches `served`, the namespace to which the request was
-/// routed. Requests without such a field always pass.
-pub fn namespace_field(request: &dyn Any, served: &str) -> Checked<()> {
-    let Some((field, named)) = FIELDS.get(&request.type_id()).and_then(|field_of| field_of(request)) else {
-        return Ok(());
-    };
-    if named.is_empty() || named == served {
-        return Ok(());
-    }
-    let (named, key) = (truncate(named, NAMESPACE_NAME_BYTES_MAX), metadata::NAMESPACE);
-    invalid(
-        field,
-        format!(
-            "is `{named}`, but the call is for namespace `{served}`; select the namespace with the `{key}` metadata, \
-             and leave the field empty or set it to the same name"
-        ),
-    )
-}
-
-/// A function that returns the path and value of a request's `namespace` field.
-type FieldOf = fn(&dyn Any) -> Option<(&'static str, &str)>;
-
-/// Builds the `FIELDS` entries for request types that have a top-level `namespace` field.
-macro_rules! own_fields {
-    ($($request:ident),* $(,)?) => {
-        [$(row::<v1::$request>(|it| Some(("namespace", &it.downcast_ref::<v1::$request>()?.namespace)))),*]
-    };
-}
-
-fn row<R: Any>(field_of: FieldOf) -> (TypeId, FieldOf) {
-    (TypeId::of::<R>(), field_of)
-}
-
-/// Maps each request type to a function that reads its `namespace` field. `SetPermissionRequest` is excluded, because
-/// its field specifies where the permission applies, not where the request is routed.
-static FIELDS: LazyLock<FxHashMap<TypeId, FieldOf>> = LazyLock::new(|| {
-    let own = own_fields![
-        DeclareExchangeRequest,
-        DeleteExchangeRequest,
-        ListExchangesRequest,
-        BindRequest,
-        UnbindRequest,
-        ListBindingsRequest,
-        RecallRequest,
-        RescheduleRequest,
-        ExpireNowRequest,
-        RecallMatchingRequest,
-        RescheduleMatchingRequest,
-        ExpireMatchingRequest,
-        RedriveMatchingRequest,
-        GetMessageRequest,
-        GetHistoryRequest,
-        BrowseMessagesRequest,
-        ForecastRequest,
-        GetTimelineRequest,
-        PublishRequest,
-        ReceiveRequest,
-        AckRequest,
-        NackRequest,
-        ExtendRequest,
-        GetProducerRequest,
-        GetQueueCountsRequest,
-        TransactRequest,
-        DeclareQueueRequest,
-        UpdateQueueRequest,
-        DeleteQueueRequest,
-        ListQueuesRequest,
-        DescribeQueueRequest,
-        SetPolicyRequest,
-        DeletePolicyRequest,
-        ListPoliciesRequest,
-        SetDefaultQueueTypeRequest,
-        DeclareScheduleRequest,
-        DeleteScheduleRequest,
-        PauseScheduleRequest,
-        ResumeScheduleRequest,
-        TriggerScheduleRequest,
-        DescribeScheduleRequest,
-        ListSchedulesRequest,
-    ];
-    let of_streams = [
-        row::<v1::Attach>(|it| Some(("attach.namespace", &it.downcast_ref::<v1::Attach>()?.namespace))),
-        row::<v1::PublishStreamRequest>(|it| {
-            Some(("publish.namespace", &it.downcast_ref::<v1::PublishStreamRequest>()?.publish.as_ref()?.namespace))
-        }),
-    ];
-    own.into_iter().chain(of_streams).collect()
-});
-
 #[cfg(test)]
 mod tests {
-    use prost::Message as _;
-
     use super::*;
 
     #[test]
@@ -200,26 +104,5 @@ mod tests {
         assert_eq!(create(&["b", "a", "b"]).unwrap().zones, ["a", "b"]);
         assert_eq!(create(&["a", ""]).unwrap_err().field, "zones[1]");
         assert_eq!(create(&["a"; 17]).unwrap_err().field, "zones");
-    }
-
-    #[test]
-    fn a_request_names_the_namespace_of_its_call_or_none() {
-        let publish = |namespace: &str| v1::PublishRequest { namespace: namespace.into(), ..Default::default() };
-        assert_eq!(["", "shop"].map(|named| namespace_field(&publish(named), "shop")), [Ok(()), Ok(())]);
-        let refused = namespace_field(&publish("default"), "shop").unwrap_err().to_string();
-        assert!(refused.starts_with("`namespace` is `default`, but the call is for namespace `shop`"), "{refused}");
-        let in_stream = v1::PublishStreamRequest { request_id: 1, publish: Some(publish("bank")) };
-        assert_eq!(namespace_field(&in_stream, "shop").unwrap_err().field, "publish.namespace");
-    }
-
-    #[test]
-    fn every_request_with_a_namespace_field_is_checked() {
-        let files = prost_types::FileDescriptorSet::decode(dwell_proto::FILE_DESCRIPTOR_SET).unwrap();
-        let messages =
-            files.file.iter().filter(|file| file.package() == "dwell.v1").flat_map(|file| &file.message_type);
-        let with_field = messages.filter(|message| message.field.iter().any(|field| field.name() == "namespace"));
-        let requests = with_field.map(|message| message.name()).filter(|name| name.ends_with("Request"));
-        let checked = requests.filter(|name| *name != "SetPermissionRequest").count();
-        assert_eq!(FIELDS.len(), checked + ["Attach", "PublishStreamRequest"].len());
     }
 }

@@ -289,16 +289,15 @@ fn definitions() -> Vec<v1::ScheduleDefinition> {
 pub fn requests() -> Vec<(Bytes, Convert)> {
     let mut requests: Vec<(Bytes, Convert)> = Vec::new();
     let mut add = |request: Vec<u8>, convert: Convert| requests.push((request.into(), convert));
-    let namespace = || "default".to_owned();
     let queue = || "q".to_owned();
     let leases = || vec![v1::Lease { sequence: 1, token: 1 }, v1::Lease { sequence: 2, token: 300 }];
     let on_conflict = Some(v1::OnConflict { action: 2, max_wait_ms: 5000 });
     let replacement = v1::PublishMessage { on_conflict, dedupe_id: String::new(), ..message() };
     let messages = vec![message(), replacement, v1::PublishMessage { routing_key: queue(), ..Default::default() }];
-    let published = v1::PublishRequest { namespace: namespace(), messages: messages.clone(), producer: producer() };
+    let published = v1::PublishRequest { messages: messages.clone(), producer: producer() };
     add(published.encode_to_vec(), as_publish);
     let acks = vec![v1::QueueLeases { queue: queue(), leases: leases() }];
-    let transaction = v1::TransactRequest { namespace: namespace(), acks, messages, producer: producer() };
+    let transaction = v1::TransactRequest { acks, messages, producer: producer() };
     add(transaction.encode_to_vec(), as_transact);
     use v1::consume_request::Request;
     for request in [
@@ -325,26 +324,15 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     ] {
         add(v1::ConsumeRequest { request: Some(request), consumer: 7, started: Some(3) }.encode_to_vec(), as_consume);
     }
-    let received = v1::ReceiveRequest {
-        queue: queue(),
-        messages_max: 3,
-        wait_ms: 10,
-        lease_timeout_ms: 500,
-        ..Default::default()
-    };
+    let received = v1::ReceiveRequest { queue: queue(), messages_max: 3, wait_ms: 10, lease_timeout_ms: 500 };
     add(received.encode_to_vec(), as_receive);
-    let declared = v1::DeclareQueueRequest {
-        namespace: namespace(),
-        queue: "r".to_owned(),
-        settings: Some(settings()),
-        declared_with: "classic".into(),
-    };
+    let declared =
+        v1::DeclareQueueRequest { queue: "r".to_owned(), settings: Some(settings()), declared_with: "classic".into() };
     add(declared.encode_to_vec(), as_declare_queue);
     let fields = ["attempts_max", "dead_letter", "backoff", "aging_ms"].map(str::to_owned).into();
-    let updated = v1::UpdateQueueRequest { namespace: namespace(), queue: queue(), settings: Some(settings()), fields };
+    let updated = v1::UpdateQueueRequest { queue: queue(), settings: Some(settings()), fields };
     add(updated.encode_to_vec(), as_update_queue);
     let exchange = v1::DeclareExchangeRequest {
-        namespace: namespace(),
         exchange: "e".to_owned(),
         kind: 5,
         hash_header: "h".to_owned(),
@@ -365,7 +353,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         declared_with: "digest".into(),
         header_types: BTreeMap::from([("k".to_owned(), 1)]),
     };
-    add(v1::BindRequest { binding: Some(binding), ..Default::default() }.encode_to_vec(), as_bind);
+    add(v1::BindRequest { binding: Some(binding) }.encode_to_vec(), as_bind);
     let time = || Some(v1::NewTime { visible: Some(v1::new_time::Visible::DeliverAtMs(SOON_MS)) });
     for by in [
         v1::target::By::Sequences(v1::Sequences { sequences: vec![1, 2, 300] }),
@@ -390,7 +378,6 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         page_token: sample_page_token(),
         with_bodies: true,
         filter: Some(v1::Filter { states: vec![1], ..filter.clone() }),
-        ..Default::default()
     };
     add(browsed.encode_to_vec(), as_browse);
     let selection = Some(v1::Selection { queue: queue(), filter: Some(filter), revoke: true, all: false });
@@ -405,25 +392,19 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     add(counted.encode_to_vec(), as_redrive);
     for (sequence, message_id) in [(3, ""), (0, "m")] {
         let message_id = message_id.to_owned();
-        let got = v1::GetMessageRequest { queue: queue(), sequence, message_id, after: 1, ..Default::default() };
+        let got = v1::GetMessageRequest { queue: queue(), sequence, message_id, after: 1 };
         add(got.encode_to_vec(), as_get);
     }
     let history = v1::GetHistoryRequest { queue: queue(), message_id: "m".to_owned(), ..Default::default() };
     add(history.encode_to_vec(), as_history);
-    let foreseen = v1::ForecastRequest { queue: queue(), horizons_ms: vec![0, 60_000], ..Default::default() };
+    let foreseen = v1::ForecastRequest { queue: queue(), horizons_ms: vec![0, 60_000] };
     add(foreseen.encode_to_vec(), as_forecast);
     for definition in definitions() {
         let definition = Some(definition);
         let previewed = v1::PreviewScheduleRequest { definition: definition.clone(), next_max: 5 };
         add(previewed.encode_to_vec(), as_preview);
         let schedule = "s".to_owned();
-        let declared = v1::DeclareScheduleRequest {
-            namespace: namespace(),
-            schedule,
-            definition,
-            replace: true,
-            if_revision: Some(1),
-        };
+        let declared = v1::DeclareScheduleRequest { schedule, definition, replace: true, if_revision: Some(1) };
         add(declared.encode_to_vec(), as_declare_schedule);
     }
     let member = v1::AddMemberRequest {

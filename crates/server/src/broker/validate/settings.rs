@@ -230,8 +230,7 @@ mod tests {
 
     fn updated(settings: v1::QueueSettings, fields: &[&str]) -> Result<machine::UpdateQueue, String> {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
-        let request =
-            v1::UpdateQueueRequest { queue: "q".into(), settings: Some(settings), fields, ..Default::default() };
+        let request = v1::UpdateQueueRequest { queue: "q".into(), settings: Some(settings), fields };
         update_queue(request).map_err(|error| error.to_string())
     }
 

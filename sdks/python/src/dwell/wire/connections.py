@@ -34,8 +34,7 @@ class Connection:
         self.opened_at = time.monotonic()
         self._directory = directory
         self._login = options.login
-        self._namespace = "" if options.namespace == DEFAULT_NAMESPACE else options.namespace
-        self._routing = (("dwell-namespace", self._namespace),) if self._namespace else ()
+        self._routing = () if options.namespace == DEFAULT_NAMESPACE else (("dwell-namespace", options.namespace),)
         self._calls: dict[str, Any] = {}
         self._blocking: Any = None
         self._publish_blocking: Any = None
@@ -73,7 +72,6 @@ class Connection:
 
     def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
         """Starts a unary call."""
-        self.set_namespace(request)
         return self._stub(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
 
     def prepare_blocking(self) -> bool:
@@ -101,7 +99,6 @@ class Connection:
 
         Raises `grpc.RpcError` if the call fails or the connection is closed.
         """
-        self.set_namespace(request)
         metadata = self._metadata()
         try:
             response, call = self._publish_blocking.with_call(request, timeout_s, metadata)
@@ -114,21 +111,11 @@ class Connection:
 
     def read(self, method: Method[Request, Response], request: Request) -> Any:
         """Starts a server-streaming call."""
-        self.set_namespace(request)
         return self._stub(self._channel.unary_stream, method)(request, metadata=self._metadata())
 
     def stream(self, method: Method[Request, Response]) -> Any:
         """Opens a bidirectional stream."""
         return self._stub(self._channel.stream_stream, method)(metadata=self._metadata())
-
-    def set_namespace(self, request: Any) -> None:
-        """Sets the request's namespace field, if it has one.
-
-        A server without namespace support would ignore the namespace in the gRPC metadata and apply the request to
-        `default`. Setting this field makes such a server reject the request instead.
-        """
-        if self._namespace and hasattr(request, "namespace"):
-            request.namespace = self._namespace
 
     async def close(self) -> None:
         """Closes the connection and cancels in-flight calls."""

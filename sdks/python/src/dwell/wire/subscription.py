@@ -297,7 +297,6 @@ class Subscription:
         writer = None
         try:
             first = self._attach()
-            connection.set_namespace(first.attach)
             # If the stream has already failed, the read below reports the cause.
             with contextlib.suppress(asyncio.InvalidStateError):
                 await call.write(first)

@@ -63,8 +63,6 @@ fn wrong_batches() -> Vec<InvalidRequest> {
         PublishRequest { messages: vec![good(); 1001], ..Default::default() },
         "messages",
     ));
-    let namespace = PublishRequest { namespace: "another".to_owned(), ..one(good()) };
-    wrong.push(invalid("another namespace", namespace, "namespace"));
     let unknown = |messages| PublishRequest { messages, ..Default::default() };
     let not_found =
         |what: &str, request| InvalidRequest { what: what.into(), request, code: Code::NotFound, names: UNKNOWN };
@@ -187,7 +185,6 @@ async fn sequences(checks: &mut Checks, client: &mut RawClient) {
     let numbered = |sequence| PublishRequest {
         messages: vec![message(queue, "x", None)],
         producer: Some(ProducerSequence { producer_id: producer_id.clone(), sequence, ..Default::default() }),
-        ..Default::default()
     };
     let mut last = Vec::new();
     for sequence in 1..=300 {

@@ -24,14 +24,13 @@ pub async fn check(checks: &mut Checks, client: &mut RawClient) {
 async fn names(checks: &mut Checks, client: &mut RawClient) {
     let code = Code::InvalidArgument;
     for (wrong, queue) in wrong_names() {
-        let namespace = String::new;
         let request = DeclareQueueRequest { queue: queue.clone(), ..Default::default() };
         checks.refused(&format!("declare, {wrong}"), client.queues.declare_queue(request).await, code, "queue");
         let request = DeleteQueueRequest { queue: queue.clone(), ..Default::default() };
         checks.refused(&format!("delete, {wrong}"), client.queues.delete_queue(request).await, code, "queue");
-        let request = DescribeQueueRequest { queue: queue.clone(), namespace: namespace(), renew: false };
+        let request = DescribeQueueRequest { queue: queue.clone(), renew: false };
         checks.refused(&format!("describe, {wrong}"), client.queues.describe_queue(request).await, code, "queue");
-        let request = GetQueueCountsRequest { queue, namespace: namespace() };
+        let request = GetQueueCountsRequest { queue };
         checks.refused(&format!("counts, {wrong}"), client.messages.get_queue_counts(request).await, code, "queue");
     }
 }
@@ -42,7 +41,7 @@ async fn unknown_queue(checks: &mut Checks, client: &mut RawClient) {
     checks.refused("delete, unknown queue", client.queues.delete_queue(request).await, code, UNKNOWN);
     let request = DescribeQueueRequest { queue: queue.clone(), ..Default::default() };
     checks.refused("describe, unknown queue", client.queues.describe_queue(request).await, code, UNKNOWN);
-    let request = GetQueueCountsRequest { queue, ..Default::default() };
+    let request = GetQueueCountsRequest { queue };
     checks.refused("counts, unknown queue", client.messages.get_queue_counts(request).await, code, UNKNOWN);
 }
 

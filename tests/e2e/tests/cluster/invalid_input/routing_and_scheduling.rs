@@ -50,7 +50,7 @@ async fn routing(checks: &mut Checks, client: &mut RawClient) {
     for (exchange, queue) in [("fixed", UNKNOWN), (UNKNOWN, UNTOUCHED)] {
         let destination = Some(binding::Destination::Queue(queue.to_owned()));
         let binding = Some(Binding { exchange: exchange.to_owned(), destination, ..Default::default() });
-        let result = client.exchanges.bind(BindRequest { binding, ..Default::default() }).await;
+        let result = client.exchanges.bind(BindRequest { binding }).await;
         checks.refused(&format!("bind {queue} to {exchange}"), result, Code::NotFound, UNKNOWN);
     }
     let mut mandatory = message("nobody.listens", "x", None);
@@ -96,7 +96,7 @@ async fn updates(checks: &mut Checks, client: &mut RawClient) {
     ] {
         let fields = fields.into_iter().map(str::to_owned).collect();
         let settings = Some(QueueSettings { paused: true, ..Default::default() });
-        let request = UpdateQueueRequest { queue: queue.to_owned(), settings, fields, ..Default::default() };
+        let request = UpdateQueueRequest { queue: queue.to_owned(), settings, fields };
         checks.refused("update", client.queues.update_queue(request).await, code, names);
     }
 }
@@ -130,7 +130,7 @@ async fn mutations(checks: &mut Checks, client: &mut RawClient) {
         checks.refused(what, client.inventory.recall_matching(request).await, INVALID, names);
     }
     let selection = Some(Selection { all: true, ..any() });
-    let request = RecallMatchingRequest { count_only: selection.clone(), selection, ..Default::default() };
+    let request = RecallMatchingRequest { count_only: selection.clone(), selection };
     checks.refused("recall and count", client.inventory.recall_matching(request).await, INVALID, "count_only");
 }
 
@@ -168,7 +168,7 @@ async fn queries(checks: &mut Checks, client: &mut RawClient) {
         checks.refused(what, client.inventory.get_message(request).await, code, names);
     }
     for horizons_ms in [vec![-1], vec![1; 101]] {
-        let request = ForecastRequest { queue: UNTOUCHED.to_owned(), horizons_ms, ..Default::default() };
+        let request = ForecastRequest { queue: UNTOUCHED.to_owned(), horizons_ms };
         checks.refused("forecast", client.inventory.forecast(request).await, INVALID, "horizons_ms");
     }
 }
@@ -202,7 +202,7 @@ async fn schedules(checks: &mut Checks, client: &mut RawClient) {
         let request = DeclareScheduleRequest { schedule: "never-made".to_owned(), definition, ..Default::default() };
         checks.refused("a schedule", client.schedules.declare_schedule(request).await, INVALID, names);
     }
-    let request = DeleteScheduleRequest { schedule: UNKNOWN.to_owned(), ..Default::default() };
+    let request = DeleteScheduleRequest { schedule: UNKNOWN.to_owned() };
     checks.refused("an unknown schedule", client.schedules.delete_schedule(request).await, Code::NotFound, UNKNOWN);
 }
 

@@ -24,19 +24,19 @@ const CALLS: [Call; 3] = [Call::Ack, Call::Nack { delay_ms: 0 }, Call::Extend { 
 impl Call {
     /// Sends the request and returns the leases that the server reports as lost.
     async fn make(self, client: &mut RawClient, queue: &str, leases: Vec<Lease>) -> Result<Vec<Lease>, Status> {
-        let (namespace, queue) = (String::new(), queue.to_owned());
+        let queue = queue.to_owned();
         let messages = &mut client.messages;
         Ok(match self {
-            Call::Ack => messages.ack(AckRequest { namespace, queue, leases }).await?.into_inner().lost,
+            Call::Ack => messages.ack(AckRequest { queue, leases }).await?.into_inner().lost,
             Call::Nack { delay_ms } => {
                 messages
-                    .nack(NackRequest { namespace, queue, leases, delay_ms: Some(delay_ms), ..Default::default() })
+                    .nack(NackRequest { queue, leases, delay_ms: Some(delay_ms), ..Default::default() })
                     .await?
                     .into_inner()
                     .lost
             }
             Call::Extend { lease_timeout_ms } => {
-                let request = ExtendRequest { namespace, queue, leases, lease_timeout_ms };
+                let request = ExtendRequest { queue, leases, lease_timeout_ms };
                 messages.extend(request).await?.into_inner().lost
             }
         })

@@ -133,7 +133,7 @@ impl PublishHandler {
         request: v1::PublishStreamRequest,
     ) -> Result<(impl Future<Output = Result<v1::PublishStreamResponse, Status>> + use<>, usize), Status> {
         let request_id = request.request_id;
-        call.authorize(&request)?;
+        call.caller.authorize(&request)?;
         let publish = request.publish.unwrap_or_default();
         let publishing = self.traces.start_publish(self.namespace.name(), &publish.messages);
         let (command, routing_keys, in_flight) = match self.publish_command(&call.principal, publish).await {
