@@ -27,3 +27,4 @@ mod server;
 pub use self::backend::{Account, Backend, Reservation};
 pub use self::server::{DEFAULT_PORT, Server};
 pub use self::state::Options;
+pub use self::v1::resources;

@@ -21,6 +21,7 @@ mod schedules;
 mod namespaces;
 mod cluster;
 mod session;
+pub mod resources;
 
 use std::sync::LazyLock;
 

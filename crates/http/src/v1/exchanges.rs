@@ -48,8 +48,9 @@ struct ExchangeSettings {
     hash_header: Option<String>,
 }
 
+/// An exchange with its settings.
 #[derive(Serialize, ToSchema)]
-struct Exchange {
+pub struct Exchange {
     name: String,
     settings: ExchangeSettings,
     /// Configuration problems that can cause messages to be lost.
@@ -138,7 +139,7 @@ async fn delete_exchange(caller: Caller, Path(exchange): Path<String>) -> Result
 /// A rule that routes messages to either `queue` or `to_exchange`.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Binding {
+pub struct Binding {
     queue: Option<String>,
     to_exchange: Option<String>,
     /// The key to match, the pattern for a topic exchange, or the weight for a consistent-hash exchange.

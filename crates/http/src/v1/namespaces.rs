@@ -22,8 +22,9 @@ pub fn routes() -> OpenApiRouter<AppState> {
     ))
 }
 
+/// A namespace with its placement, quotas and usage.
 #[derive(Serialize, ToSchema)]
-struct Namespace {
+pub struct Namespace {
     name: String,
     /// The desired number of replicas.
     replicas: u32,

@@ -31,7 +31,7 @@ pub fn routes() -> OpenApiRouter<AppState> {
 
 /// A queue with its effective settings and statistics.
 #[derive(Serialize, ToSchema)]
-struct Queue {
+pub struct Queue {
     name: String,
     counts: QueueCounts,
     totals: QueueTotals,
@@ -52,11 +52,17 @@ struct Queue {
 }
 
 impl Queue {
-    fn new(app: &AppState, caller: &Caller, queue: v1::Queue) -> Queue {
+    fn with_rates(app: &AppState, caller: &Caller, queue: v1::Queue) -> Queue {
+        Queue { rates: app.rates.observe(caller.namespace(), &queue, Instant::now()), ..queue.into() }
+    }
+}
+
+impl From<v1::Queue> for Queue {
+    fn from(queue: v1::Queue) -> Queue {
         let v1::QueueTotals { published, delivered, acknowledged, returned, expired, recalled, dead_lettered, .. } =
             queue.totals.unwrap_or_default();
         Queue {
-            rates: app.rates.observe(caller.namespace(), &queue, Instant::now()),
+            rates: None,
             name: queue.name,
             counts: queue.counts.into(),
             totals: QueueTotals { published, delivered, acknowledged, returned, expired, recalled, dead_lettered },
@@ -131,7 +137,7 @@ async fn list_queues(
 ) -> Result<Json<QueuePage>> {
     let request = v1::ListQueuesRequest { name_contains: query.search, page_size, page_token, ..Default::default() };
     let page = caller.read(request).await?;
-    let queues = page.queues.into_iter().map(|queue| Queue::new(&app, &caller, queue)).collect();
+    let queues = page.queues.into_iter().map(|queue| Queue::with_rates(&app, &caller, queue)).collect();
     Ok(Json(QueuePage { queues, next_page_token: present(page.next_page_token) }))
 }
 
@@ -139,7 +145,7 @@ async fn list_queues(
 #[utoipa::path(get, path = "/queues/{queue}", tag = "Queues", responses((status = 200, body = Queue)))]
 async fn get_queue(State(app): State<AppState>, caller: Caller, Path(queue): Path<String>) -> Result<Json<Queue>> {
     let found = caller.read(v1::DescribeQueueRequest { queue, ..Default::default() }).await?;
-    Ok(Json(Queue::new(&app, &caller, found.queue.unwrap_or_default())))
+    Ok(Json(Queue::with_rates(&app, &caller, found.queue.unwrap_or_default())))
 }
 
 /// Create a queue

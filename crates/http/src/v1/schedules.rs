@@ -27,8 +27,9 @@ pub fn routes() -> OpenApiRouter<AppState> {
         .routes(routes!(preview_schedule))
 }
 
+/// A schedule with its definition and progress.
 #[derive(Serialize, ToSchema)]
-struct Schedule {
+pub struct Schedule {
     name: String,
     definition: ScheduleDefinition,
     paused: bool,
@@ -65,8 +66,9 @@ proto_enum! {
     FiringOutcome { Stored, Duplicate, Unroutable, Rejected, Skipped, Overlapped }
 }
 
+/// The outcome of one due time or trigger of a schedule.
 #[derive(Serialize, ToSchema)]
-struct Firing {
+pub struct Firing {
     /// Null if the schedule was triggered manually.
     due_at: Option<Timestamp>,
     fired_at: Timestamp,
@@ -161,14 +163,26 @@ impl From<Revision> for String {
     }
 }
 
+/// A schedule with its recent firings and upcoming due times.
 #[derive(Serialize, ToSchema)]
-struct ScheduleDetails {
+pub struct ScheduleDetails {
     #[serde(flatten)]
     schedule: Schedule,
     revision: Revision,
     /// The latest 20 firings, oldest first.
     history: Vec<Firing>,
     upcoming: Vec<DueTime>,
+}
+
+impl From<v1::DescribeScheduleResponse> for ScheduleDetails {
+    fn from(found: v1::DescribeScheduleResponse) -> ScheduleDetails {
+        ScheduleDetails {
+            revision: Revision(found.revision()),
+            schedule: found.schedule.unwrap_or_default().into(),
+            history: convert_all(found.history),
+            upcoming: convert_all(found.next_due),
+        }
+    }
 }
 
 /// Get a schedule
@@ -183,12 +197,7 @@ async fn get_schedule(
 ) -> Result<Json<ScheduleDetails>> {
     let next_max = query.upcoming.unwrap_or(UPCOMING_DEFAULT);
     let found = caller.read(v1::DescribeScheduleRequest { schedule, next_max }).await?;
-    Ok(Json(ScheduleDetails {
-        revision: Revision(found.revision()),
-        schedule: found.schedule.unwrap_or_default().into(),
-        history: convert_all(found.history),
-        upcoming: convert_all(found.next_due),
-    }))
+    Ok(Json(found.into()))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -253,8 +262,9 @@ async fn trigger_schedule(caller: Caller, Path(schedule): Path<String>) -> Resul
     Ok(Json(triggered.firing.unwrap_or_default().into()))
 }
 
+/// The server's interpretation of a schedule definition.
 #[derive(Serialize, ToSchema)]
-struct SchedulePreview {
+pub struct SchedulePreview {
     /// The meaning of the definition, in English.
     description: String,
     /// The cron expression in canonical form.
@@ -262,6 +272,13 @@ struct SchedulePreview {
     /// Signs that the cron expression may not mean what its author intended.
     warnings: Vec<String>,
     upcoming: Vec<DueTime>,
+}
+
+impl From<v1::PreviewScheduleResponse> for SchedulePreview {
+    fn from(preview: v1::PreviewScheduleResponse) -> SchedulePreview {
+        let v1::PreviewScheduleResponse { description, expression, warnings, next_due, .. } = preview;
+        SchedulePreview { description, cron: present(expression), warnings, upcoming: convert_all(next_due) }
+    }
 }
 
 /// Preview a schedule
@@ -277,7 +294,5 @@ async fn preview_schedule(
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Json<SchedulePreview>> {
     let (definition, next_max) = (Some(body.try_into()?), query.upcoming.unwrap_or(UPCOMING_DEFAULT));
-    let v1::PreviewScheduleResponse { description, expression, warnings, next_due, .. } =
-        caller.read(v1::PreviewScheduleRequest { definition, next_max }).await?;
-    Ok(Json(SchedulePreview { description, cron: present(expression), warnings, upcoming: convert_all(next_due) }))
+    Ok(Json(caller.read(v1::PreviewScheduleRequest { definition, next_max }).await?.into()))
 }

@@ -35,8 +35,9 @@ struct TimelineQuery {
     buckets: u32,
 }
 
+/// A histogram of the messages and schedules that become due.
 #[derive(Serialize, ToSchema)]
-struct Timeline {
+pub struct Timeline {
     /// The current cluster time.
     now: Timestamp,
     /// The start of the first bucket.
@@ -57,6 +58,26 @@ struct Timeline {
     truncated: bool,
 }
 
+impl From<v1::GetTimelineResponse> for Timeline {
+    fn from(timeline: v1::GetTimelineResponse) -> Timeline {
+        Timeline {
+            now: Timestamp(timeline.now_ms),
+            from: Timestamp(timeline.from_ms),
+            bucket_ms: timeline.bucket_ms,
+            messages: timeline.buckets.iter().map(|bucket| bucket.messages).collect(),
+            firings: timeline.buckets.iter().map(|bucket| bucket.firings).collect(),
+            queues: timeline
+                .queues
+                .into_iter()
+                .map(|it| TimelineQueue { name: it.name, messages: it.messages })
+                .collect(),
+            counts: timeline.counts.into(),
+            firings_estimated: timeline.firings_estimated,
+            truncated: timeline.truncated,
+        }
+    }
+}
+
 #[derive(Serialize, ToSchema)]
 struct TimelineQueue {
     name: String,
@@ -75,17 +96,7 @@ async fn get_timeline(caller: Caller, Query(query): Query<TimelineQuery>) -> Res
     let TimelineQuery { queue, from, span, buckets } = query;
     let (from_ms, span_ms) = (from.map(Timestamp::ms), span.map_or(DAY_MS, Duration::ms));
     let timeline = caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, buckets }).await?;
-    Ok(Json(Timeline {
-        now: Timestamp(timeline.now_ms),
-        from: Timestamp(timeline.from_ms),
-        bucket_ms: timeline.bucket_ms,
-        messages: timeline.buckets.iter().map(|bucket| bucket.messages).collect(),
-        firings: timeline.buckets.iter().map(|bucket| bucket.firings).collect(),
-        queues: timeline.queues.into_iter().map(|it| TimelineQueue { name: it.name, messages: it.messages }).collect(),
-        counts: timeline.counts.into(),
-        firings_estimated: timeline.firings_estimated,
-        truncated: timeline.truncated,
-    }))
+    Ok(Json(timeline.into()))
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -96,11 +107,25 @@ struct ForecastQuery {
     within: Vec<Duration>,
 }
 
+/// The number of messages that become due within given periods.
 #[derive(Serialize, ToSchema)]
-struct Forecast {
+pub struct Forecast {
     now: Timestamp,
     counts: QueueCounts,
     due: Vec<DueWithin>,
+}
+
+impl From<v1::ForecastResponse> for Forecast {
+    fn from(forecast: v1::ForecastResponse) -> Forecast {
+        let convert = |v1::Due { horizon_ms, messages, firings, exact }| DueWithin {
+            within: Duration(horizon_ms),
+            messages,
+            firings,
+            exact,
+        };
+        let due = forecast.due.into_iter().map(convert).collect();
+        Forecast { now: Timestamp(forecast.now_ms), counts: forecast.counts.into(), due }
+    }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -127,12 +152,5 @@ async fn get_forecast(
     let requested = query.within.into_iter().map(Duration::ms).collect();
     let horizons_ms = present(requested).unwrap_or_else(|| vec![HOUR_MS, DAY_MS, 7 * DAY_MS]);
     let forecast = caller.read(v1::ForecastRequest { queue, horizons_ms }).await?;
-    let convert = |v1::Due { horizon_ms, messages, firings, exact }| DueWithin {
-        within: Duration(horizon_ms),
-        messages,
-        firings,
-        exact,
-    };
-    let due = forecast.due.into_iter().map(convert).collect();
-    Ok(Json(Forecast { now: Timestamp(forecast.now_ms), counts: forecast.counts.into(), due }))
+    Ok(Json(forecast.into()))
 }

@@ -1,0 +1,10 @@
+//! The JSON representations of the API's resources, each of which converts from its protobuf message.
+//!
+//! `dwell --output json` prints the same types, so that a script can read either source.
+
+pub use super::exchanges::{Binding, Exchange};
+pub use super::message::Message;
+pub use super::namespaces::Namespace;
+pub use super::queues::Queue;
+pub use super::schedules::{Firing, Schedule, ScheduleDetails, SchedulePreview};
+pub use super::timeline::{Forecast, Timeline};
