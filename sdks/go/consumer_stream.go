@@ -150,9 +150,6 @@ func (c *Consumer) attachRequest() *pb.ConsumeRequest {
 		Queue: c.queue.name, ConsumerId: c.id, Credit: uint32(c.options.Prefetch), Paused: c.stopped,
 		SessionTimeoutMs: millis(c.options.SessionTimeout), SupportsDemand: !c.options.AlwaysPrefetch,
 	}
-	if namespace := c.queue.client.pool.namespace; namespace != defaultNamespace {
-		attach.Namespace = namespace
-	}
 	for _, m := range c.held {
 		attach.Holding = append(attach.Holding, m.lease.proto())
 	}

@@ -2,7 +2,6 @@ package dwell
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	pb "dwell.example/dwell/dwellv1"

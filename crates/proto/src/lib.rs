@@ -56,8 +56,6 @@ pub mod metadata {
     /// The header that accompanies [`CALLER`] and carries the client's address.
     pub const CALLER_ADDRESS: &str = "dwell-caller-address";
     /// The header on forwarded calls that carries the ID of the forwarding node.
-    ///
-    /// The header keeps its v0.1.0 name, because it is part of the peer protocol.
     pub const FORWARDED_BY: &str = "dwell-passed-on-by";
     /// The header that carries a cluster ID. A node rejects a request that names another cluster with `UNAVAILABLE`.
     ///

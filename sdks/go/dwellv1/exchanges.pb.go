@@ -324,8 +324,6 @@ func (x *Exchange) GetPolicyAlternate() string {
 // Request message for `Exchanges.DeclareExchange`.
 type DeclareExchangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the exchange: 1 to 255 bytes, without control characters.
 	Exchange string `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	// The routing algorithm.
@@ -388,13 +386,6 @@ func (x *DeclareExchangeRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeclareExchangeRequest.ProtoReflect.Descriptor instead.
 func (*DeclareExchangeRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_exchanges_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *DeclareExchangeRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeclareExchangeRequest) GetExchange() string {
@@ -518,8 +509,6 @@ func (x *DeclareExchangeResponse) GetWarnings() []string {
 // Request message for `Exchanges.DeleteExchange`.
 type DeleteExchangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the exchange.
 	Exchange string `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	// If true, the call fails if the exchange has any bindings.
@@ -556,13 +545,6 @@ func (x *DeleteExchangeRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteExchangeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteExchangeRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_exchanges_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *DeleteExchangeRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeleteExchangeRequest) GetExchange() string {
@@ -619,8 +601,6 @@ func (*DeleteExchangeResponse) Descriptor() ([]byte, []int) {
 // Request message for `Exchanges.ListExchanges`.
 type ListExchangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// If set, only names that start with this prefix are returned.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// The maximum number of results to return, up to 1,000. If 0, the default of 100 is used.
@@ -662,13 +642,6 @@ func (x *ListExchangesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListExchangesRequest.ProtoReflect.Descriptor instead.
 func (*ListExchangesRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_exchanges_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *ListExchangesRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ListExchangesRequest) GetPrefix() string {
@@ -901,8 +874,6 @@ func (*Binding_ToExchange) isBinding_Destination() {}
 // Request message for `Exchanges.Bind`.
 type BindRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The binding to create.
 	Binding       *Binding `protobuf:"bytes,2,opt,name=binding,proto3" json:"binding,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -937,13 +908,6 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_exchanges_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *BindRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *BindRequest) GetBinding() *Binding {
@@ -1011,8 +975,6 @@ func (x *BindResponse) GetWarnings() []string {
 // Request message for `Exchanges.Unbind`.
 type UnbindRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The binding to remove, exactly as it was created.
 	Binding       *Binding `protobuf:"bytes,2,opt,name=binding,proto3" json:"binding,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1047,13 +1009,6 @@ func (x *UnbindRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use UnbindRequest.ProtoReflect.Descriptor instead.
 func (*UnbindRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_exchanges_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *UnbindRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *UnbindRequest) GetBinding() *Binding {
@@ -1112,8 +1067,6 @@ func (x *UnbindResponse) GetExisted() bool {
 // Request message for `Exchanges.ListBindings`.
 type ListBindingsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// If set, only the bindings from this exchange are returned.
 	Exchange string `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	// The maximum number of results to return, up to 1,000. If 0, the default of 100 is used. A page ends early when it
@@ -1153,13 +1106,6 @@ func (x *ListBindingsRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListBindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListBindingsRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_exchanges_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *ListBindingsRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ListBindingsRequest) GetExchange() string {
@@ -1261,9 +1207,8 @@ const file_dwell_v1_exchanges_proto_rawDesc = "" +
 	"hashHeader\x12;\n" +
 	"\rhash_property\x18\x15 \x01(\x0e2\x16.dwell.v1.HashPropertyR\fhashProperty\x12\x16\n" +
 	"\x06policy\x18\x16 \x01(\tR\x06policy\x12)\n" +
-	"\x10policy_alternate\x18\x17 \x01(\tR\x0fpolicyAlternate\"\x84\x03\n" +
-	"\x16DeclareExchangeRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
+	"\x10policy_alternate\x18\x17 \x01(\tR\x0fpolicyAlternate\"\xec\x02\n" +
+	"\x16DeclareExchangeRequest\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\tR\bexchange\x12*\n" +
 	"\x04kind\x18\x03 \x01(\x0e2\x16.dwell.v1.ExchangeKindR\x04kind\x12\x1c\n" +
 	"\talternate\x18\x04 \x01(\tR\talternate\x12\x1f\n" +
@@ -1275,22 +1220,20 @@ const file_dwell_v1_exchanges_proto_rawDesc = "" +
 	"\vhash_header\x18\t \x01(\tR\n" +
 	"hashHeader\x12;\n" +
 	"\rhash_property\x18\n" +
-	" \x01(\x0e2\x16.dwell.v1.HashPropertyR\fhashProperty\"O\n" +
+	" \x01(\x0e2\x16.dwell.v1.HashPropertyR\fhashPropertyJ\x04\b\x01\x10\x02\"O\n" +
 	"\x17DeclareExchangeResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"n\n" +
-	"\x15DeleteExchangeRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"V\n" +
+	"\x15DeleteExchangeRequest\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\tR\bexchange\x12\x1b\n" +
-	"\tif_unused\x18\x03 \x01(\bR\bifUnused\"\x18\n" +
-	"\x16DeleteExchangeResponse\"\x9e\x01\n" +
-	"\x14ListExchangesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
+	"\tif_unused\x18\x03 \x01(\bR\bifUnusedJ\x04\b\x01\x10\x02\"\x18\n" +
+	"\x16DeleteExchangeResponse\"\x86\x01\n" +
+	"\x14ListExchangesRequest\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05exact\x18\x05 \x01(\bR\x05exact\"q\n" +
+	"\x05exact\x18\x05 \x01(\bR\x05exactJ\x04\b\x01\x10\x02\"q\n" +
 	"\x15ListExchangesResponse\x120\n" +
 	"\texchanges\x18\x01 \x03(\v2\x12.dwell.v1.ExchangeR\texchanges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xe5\x03\n" +
@@ -1311,24 +1254,21 @@ const file_dwell_v1_exchanges_proto_rawDesc = "" +
 	"\x10HeaderTypesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\x0e2\x14.dwell.v1.HeaderTypeR\x05value:\x028\x01B\r\n" +
-	"\vdestination\"X\n" +
-	"\vBindRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12+\n" +
-	"\abinding\x18\x02 \x01(\v2\x11.dwell.v1.BindingR\abinding\"D\n" +
+	"\vdestination\"@\n" +
+	"\vBindRequest\x12+\n" +
+	"\abinding\x18\x02 \x01(\v2\x11.dwell.v1.BindingR\abindingJ\x04\b\x01\x10\x02\"D\n" +
 	"\fBindResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"Z\n" +
-	"\rUnbindRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12+\n" +
-	"\abinding\x18\x02 \x01(\v2\x11.dwell.v1.BindingR\abinding\"*\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"B\n" +
+	"\rUnbindRequest\x12+\n" +
+	"\abinding\x18\x02 \x01(\v2\x11.dwell.v1.BindingR\abindingJ\x04\b\x01\x10\x02\"*\n" +
 	"\x0eUnbindResponse\x12\x18\n" +
-	"\aexisted\x18\x01 \x01(\bR\aexisted\"\x8b\x01\n" +
-	"\x13ListBindingsRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
+	"\aexisted\x18\x01 \x01(\bR\aexisted\"s\n" +
+	"\x13ListBindingsRequest\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\tR\bexchange\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\x04R\tpageToken\"m\n" +
+	"page_token\x18\x04 \x01(\x04R\tpageTokenJ\x04\b\x01\x10\x02\"m\n" +
 	"\x14ListBindingsResponse\x12-\n" +
 	"\bbindings\x18\x01 \x03(\v2\x11.dwell.v1.BindingR\bbindings\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken*\xb8\x01\n" +

@@ -491,8 +491,7 @@ type Filter struct {
 	PriorityMin uint32 `protobuf:"varint,5,opt,name=priority_min,json=priorityMin,proto3" json:"priority_min,omitempty"`
 	// The maximum priority, inclusive. Defaults to 255.
 	PriorityMax *uint32 `protobuf:"varint,6,opt,name=priority_max,json=priorityMax,proto3,oneof" json:"priority_max,omitempty"`
-	// The names of the headers that a message must not have. Version 0.1.0 ignores this condition, so do not set it until
-	// every node is upgraded.
+	// The names of the headers that a message must not have.
 	AbsentHeaders []string `protobuf:"bytes,7,rep,name=absent_headers,json=absentHeaders,proto3" json:"absent_headers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -667,8 +666,6 @@ func (*NewTime_DeliverAtMs) isNewTime_Visible() {}
 // Request message for `Inventory.Recall`.
 type RecallRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to recall.
 	Target *Target `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	// Optional. A producer ID and sequence number, which make the request idempotent.
@@ -707,13 +704,6 @@ func (*RecallRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *RecallRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *RecallRequest) GetTarget() *Target {
 	if x != nil {
 		return x.Target
@@ -731,8 +721,6 @@ func (x *RecallRequest) GetProducer() *ProducerSequence {
 // Request message for `Inventory.Reschedule`.
 type RescheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to reschedule.
 	Target *Target `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	// The new due time.
@@ -773,13 +761,6 @@ func (*RescheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *RescheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *RescheduleRequest) GetTarget() *Target {
 	if x != nil {
 		return x.Target
@@ -804,8 +785,6 @@ func (x *RescheduleRequest) GetProducer() *ProducerSequence {
 // Request message for `Inventory.ExpireNow`.
 type ExpireNowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to expire.
 	Target *Target `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	// Optional. A producer ID and sequence number, which make the request idempotent.
@@ -844,13 +823,6 @@ func (*ExpireNowRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *ExpireNowRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *ExpireNowRequest) GetTarget() *Target {
 	if x != nil {
 		return x.Target
@@ -868,8 +840,6 @@ func (x *ExpireNowRequest) GetProducer() *ProducerSequence {
 // Request message for `Inventory.RecallMatching`.
 type RecallMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to recall.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The messages to count in a dry run, which changes nothing. Set this instead of `selection`.
@@ -908,13 +878,6 @@ func (*RecallMatchingRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{8}
 }
 
-func (x *RecallMatchingRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *RecallMatchingRequest) GetSelection() *Selection {
 	if x != nil {
 		return x.Selection
@@ -932,8 +895,6 @@ func (x *RecallMatchingRequest) GetCountOnly() *Selection {
 // Request message for `Inventory.RescheduleMatching`.
 type RescheduleMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to reschedule.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The new due time.
@@ -974,13 +935,6 @@ func (*RescheduleMatchingRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *RescheduleMatchingRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *RescheduleMatchingRequest) GetSelection() *Selection {
 	if x != nil {
 		return x.Selection
@@ -1005,8 +959,6 @@ func (x *RescheduleMatchingRequest) GetCountOnly() *Selection {
 // Request message for `Inventory.ExpireMatching`.
 type ExpireMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to expire.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The selection for a dry run. Set this instead of `selection` to count the matching messages without changing them.
@@ -1045,13 +997,6 @@ func (*ExpireMatchingRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *ExpireMatchingRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *ExpireMatchingRequest) GetSelection() *Selection {
 	if x != nil {
 		return x.Selection
@@ -1069,8 +1014,6 @@ func (x *ExpireMatchingRequest) GetCountOnly() *Selection {
 // Request message for `Inventory.RedriveMatching`.
 type RedriveMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to move. Setting `all` selects all ready messages. The `revoke` option is not supported, so leased
 	// messages stay with their consumers.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
@@ -1112,13 +1055,6 @@ func (x *RedriveMatchingRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RedriveMatchingRequest.ProtoReflect.Descriptor instead.
 func (*RedriveMatchingRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *RedriveMatchingRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *RedriveMatchingRequest) GetSelection() *Selection {
@@ -1578,8 +1514,6 @@ func (x *StoredMessage) GetDeaths() []*Death {
 // Request message for `Inventory.GetMessage`.
 type GetMessageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The message's `Handle.sequence`. Set either this or `message_id`.
@@ -1621,13 +1555,6 @@ func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetMessageRequest.ProtoReflect.Descriptor instead.
 func (*GetMessageRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *GetMessageRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *GetMessageRequest) GetQueue() string {
@@ -1726,8 +1653,6 @@ func (x *GetMessageResponse) GetHasMore() bool {
 // Request message for `Inventory.GetHistory`.
 type GetHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The `Message.message_id` to look up. Set either this or `sequence`.
@@ -1766,13 +1691,6 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
-}
-
-func (x *GetHistoryRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *GetHistoryRequest) GetQueue() string {
@@ -1981,8 +1899,6 @@ func (x *HistoryEvent) GetDeadLettered() bool {
 // Request message for `Inventory.BrowseMessages`.
 type BrowseMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The state of the messages to list. Either set this field, or put exactly one state in `filter.states`.
@@ -2030,13 +1946,6 @@ func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use BrowseMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
-}
-
-func (x *BrowseMessagesRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *BrowseMessagesRequest) GetQueue() string {
@@ -2142,8 +2051,6 @@ func (x *BrowseMessagesResponse) GetNextPageToken() []byte {
 // Request message for `Inventory.Forecast`.
 type ForecastRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The time horizons to forecast, in milliseconds from now. At most 100 entries.
@@ -2180,13 +2087,6 @@ func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ForecastRequest.ProtoReflect.Descriptor instead.
 func (*ForecastRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
-}
-
-func (x *ForecastRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ForecastRequest) GetQueue() string {
@@ -2348,8 +2248,6 @@ func (x *Due) GetFirings() uint64 {
 // Request message for `Inventory.GetTimeline`.
 type GetTimelineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue, or empty for all queues.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The start of the range, in milliseconds since the Unix epoch and within 10 years of now. Defaults to now.
@@ -2391,13 +2289,6 @@ func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetTimelineRequest.ProtoReflect.Descriptor instead.
 func (*GetTimelineRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
-}
-
-func (x *GetTimelineRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *GetTimelineRequest) GetQueue() string {
@@ -2684,45 +2575,38 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\aNewTime\x12\x1b\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12$\n" +
 	"\rdeliver_at_ms\x18\x02 \x01(\x03H\x00R\vdeliverAtMsB\t\n" +
-	"\avisible\"\x8f\x01\n" +
-	"\rRecallRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12(\n" +
+	"\avisible\"w\n" +
+	"\rRecallRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducer\"\xba\x01\n" +
-	"\x11RescheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12(\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\xa2\x01\n" +
+	"\x11RescheduleRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x12%\n" +
 	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04time\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducer\"\x92\x01\n" +
-	"\x10ExpireNowRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12(\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"z\n" +
+	"\x10ExpireNowRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducer\"\x9c\x01\n" +
-	"\x15RecallMatchingRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x121\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\x84\x01\n" +
+	"\x15RecallMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x122\n" +
 	"\n" +
-	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnly\"\xc7\x01\n" +
-	"\x19RescheduleMatchingRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x121\n" +
+	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnlyJ\x04\b\x01\x10\x02\"\xaf\x01\n" +
+	"\x19RescheduleMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12%\n" +
 	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04time\x122\n" +
 	"\n" +
-	"count_only\x18\x04 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnly\"\x9c\x01\n" +
-	"\x15ExpireMatchingRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x121\n" +
+	"count_only\x18\x04 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnlyJ\x04\b\x01\x10\x02\"\x84\x01\n" +
+	"\x15ExpireMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x122\n" +
 	"\n" +
-	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnly\"\xb8\x01\n" +
-	"\x16RedriveMatchingRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x121\n" +
+	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnlyJ\x04\b\x01\x10\x02\"\xa0\x01\n" +
+	"\x16RedriveMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x122\n" +
 	"\n" +
 	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnly\x12\x19\n" +
-	"\bto_queue\x18\x04 \x01(\tR\atoQueue\"\x9f\x01\n" +
+	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02\"\x9f\x01\n" +
 	"\x10MutationResponse\x122\n" +
 	"\amutated\x18\x01 \x03(\v2\x18.dwell.v1.MutationResultR\amutated\x12\x19\n" +
 	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x12\x1c\n" +
@@ -2765,26 +2649,24 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\vrouting_key\x18\f \x01(\tR\n" +
 	"routingKey\x12\x14\n" +
 	"\x05group\x18\r \x01(\tR\x05group\x12'\n" +
-	"\x06deaths\x18\x0e \x03(\v2\x0f.dwell.v1.DeathR\x06deaths\"\x98\x01\n" +
-	"\x11GetMessageRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x06deaths\x18\x0e \x03(\v2\x0f.dwell.v1.DeathR\x06deaths\"\x80\x01\n" +
+	"\x11GetMessageRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x04 \x01(\tR\tmessageId\x12\x14\n" +
-	"\x05after\x18\x05 \x01(\x04R\x05after\"\x9b\x01\n" +
+	"\x05after\x18\x05 \x01(\x04R\x05afterJ\x04\b\x01\x10\x02\"\x9b\x01\n" +
 	"\x12GetMessageResponse\x121\n" +
 	"\amessage\x18\x01 \x01(\v2\x17.dwell.v1.StoredMessageR\amessage\x127\n" +
 	"\n" +
 	"additional\x18\x02 \x03(\v2\x17.dwell.v1.StoredMessageR\n" +
 	"additional\x12\x19\n" +
-	"\bhas_more\x18\x03 \x01(\bR\ahasMore\"\x82\x01\n" +
-	"\x11GetHistoryRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\bhas_more\x18\x03 \x01(\bR\ahasMore\"j\n" +
+	"\x11GetHistoryRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x03 \x01(\tR\tmessageId\x12\x1a\n" +
-	"\bsequence\x18\x04 \x01(\x04R\bsequence\"\xb8\x01\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequenceJ\x04\b\x01\x10\x02\"\xb8\x01\n" +
 	"\x12GetHistoryResponse\x12.\n" +
 	"\x06events\x18\x01 \x03(\v2\x16.dwell.v1.HistoryEventR\x06events\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
@@ -2798,9 +2680,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12\x1a\n" +
 	"\tdue_at_ms\x18\x05 \x01(\x03R\adueAtMs\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12#\n" +
-	"\rdead_lettered\x18\a \x01(\bR\fdeadLettered\"\x80\x02\n" +
-	"\x15BrowseMessagesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\rdead_lettered\x18\a \x01(\bR\fdeadLettered\"\xe8\x01\n" +
+	"\x15BrowseMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12,\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1b\n" +
 	"\tpage_size\x18\x04 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -2808,15 +2689,14 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"page_token\x18\x05 \x01(\fR\tpageToken\x12\x1f\n" +
 	"\vwith_bodies\x18\x06 \x01(\bR\n" +
 	"withBodies\x12(\n" +
-	"\x06filter\x18\a \x01(\v2\x10.dwell.v1.FilterR\x06filter\"u\n" +
+	"\x06filter\x18\a \x01(\v2\x10.dwell.v1.FilterR\x06filterJ\x04\b\x01\x10\x02\"u\n" +
 	"\x16BrowseMessagesResponse\x123\n" +
 	"\bmessages\x18\x01 \x03(\v2\x17.dwell.v1.StoredMessageR\bmessages\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"f\n" +
-	"\x0fForecastRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"N\n" +
+	"\x0fForecastRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vhorizons_ms\x18\x03 \x03(\x03R\n" +
-	"horizonsMs\"y\n" +
+	"horizonsMsJ\x04\b\x01\x10\x02\"y\n" +
 	"\x10ForecastResponse\x12-\n" +
 	"\x06counts\x18\x01 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\x12\x1f\n" +
 	"\x03due\x18\x02 \x03(\v2\r.dwell.v1.DueR\x03due\x12\x15\n" +
@@ -2826,15 +2706,14 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"horizon_ms\x18\x01 \x01(\x03R\thorizonMs\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05exact\x18\x03 \x01(\bR\x05exact\x12\x18\n" +
-	"\afirings\x18\x04 \x01(\x04R\afirings\"\xa5\x01\n" +
-	"\x12GetTimelineRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\afirings\x18\x04 \x01(\x04R\afirings\"\x8d\x01\n" +
+	"\x12GetTimelineRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1c\n" +
 	"\afrom_ms\x18\x03 \x01(\x03H\x00R\x06fromMs\x88\x01\x01\x12\x17\n" +
 	"\aspan_ms\x18\x04 \x01(\x03R\x06spanMs\x12\x18\n" +
 	"\abuckets\x18\x05 \x01(\rR\abucketsB\n" +
 	"\n" +
-	"\b_from_ms\"\xc1\x02\n" +
+	"\b_from_msJ\x04\b\x01\x10\x02\"\xc1\x02\n" +
 	"\x13GetTimelineResponse\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x17\n" +
 	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x1b\n" +

@@ -702,8 +702,6 @@ func (x *ProducerSequence) GetCloseOnError() bool {
 // Request message for `Messages.Publish`.
 type PublishRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The messages to publish (1 to 1,000). If the request is larger than `request_bytes_max` (a server setting, 32 MiB
 	// by default), the server rejects it with `OUT_OF_RANGE` without reading it.
 	Messages []*PublishMessage `protobuf:"bytes,2,rep,name=messages,proto3" json:"messages,omitempty"`
@@ -742,13 +740,6 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *PublishRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *PublishRequest) GetMessages() []*PublishMessage {
@@ -1410,8 +1401,6 @@ func (*ConsumeRequest_Demand) isConsumeRequest_Request() {}
 // A request to open or resume a consumer.
 type Attach struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The consumer ID, which is used to resume the session after a disconnect. It must be unique within the queue and at
@@ -1495,13 +1484,6 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *Attach) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *Attach) GetQueue() string {
@@ -1870,7 +1852,7 @@ type SetCredit struct {
 	Cancel bool `protobuf:"varint,3,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// Credit in addition to `credit`, at most 240,000, for a consumer that leaves many messages unacknowledged. It does
 	// not count toward the stream's total credit, so it should cover only messages that the client has already received.
-	// The server ends a stream that falls too far behind. Ignored while any node runs Dwell 0.1.0.
+	// The server ends a stream that falls too far behind.
 	ExtraCredit   uint32 `protobuf:"varint,4,opt,name=extra_credit,json=extraCredit,proto3" json:"extra_credit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2578,8 +2560,6 @@ func (x *Settled) GetRefused() *Failure {
 // Request message for `Messages.Receive`.
 type ReceiveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The maximum number of messages to return, from 1 to 1,000. Fewer may be returned if the bodies are large.
@@ -2621,13 +2601,6 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
-}
-
-func (x *ReceiveRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ReceiveRequest) GetQueue() string {
@@ -2707,8 +2680,6 @@ func (x *ReceiveResponse) GetDeliveries() []*Delivery {
 // Request message for `Messages.Ack`.
 type AckRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The leases to acknowledge. Must contain 1 to 10,000 entries.
@@ -2745,13 +2716,6 @@ func (x *AckRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use AckRequest.ProtoReflect.Descriptor instead.
 func (*AckRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
-}
-
-func (x *AckRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *AckRequest) GetQueue() string {
@@ -2817,8 +2781,6 @@ func (x *AckResponse) GetLost() []*Lease {
 // Request message for `Messages.Nack`.
 type NackRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The leases of the messages to requeue or reject. Must contain 1 to 10,000 entries.
@@ -2868,13 +2830,6 @@ func (x *NackRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use NackRequest.ProtoReflect.Descriptor instead.
 func (*NackRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *NackRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *NackRequest) GetQueue() string {
@@ -2968,8 +2923,6 @@ func (x *NackResponse) GetLost() []*Lease {
 // Request message for `Messages.Extend`.
 type ExtendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The leases to extend. Must contain 1 to 10,000 entries.
@@ -3009,13 +2962,6 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
-}
-
-func (x *ExtendRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ExtendRequest) GetQueue() string {
@@ -3088,8 +3034,6 @@ func (x *ExtendResponse) GetLost() []*Lease {
 // Request message for `Messages.GetProducer`.
 type GetProducerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The producer ID. Must be 1 to 255 bytes.
 	ProducerId    string `protobuf:"bytes,2,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3124,13 +3068,6 @@ func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetProducerRequest.ProtoReflect.Descriptor instead.
 func (*GetProducerRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
-}
-
-func (x *GetProducerRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *GetProducerRequest) GetProducerId() string {
@@ -3217,8 +3154,6 @@ func (x *GetProducerResponse) GetHasEnded() bool {
 // Request message for `Messages.GetQueueCounts`.
 type GetQueueCountsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue         string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3253,13 +3188,6 @@ func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetQueueCountsRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *GetQueueCountsRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *GetQueueCountsRequest) GetQueue() string {
@@ -3456,8 +3384,6 @@ func (x *QueueLeases) GetLeases() []*Lease {
 // Request message for `Messages.Transact`.
 type TransactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The leases to acknowledge: at most 10,000 leases, across at most 100 queues.
 	Acks []*QueueLeases `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
 	// The messages to publish, at most 1,000. At least one of `acks` and `messages` must be nonempty.
@@ -3496,13 +3422,6 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
-}
-
-func (x *TransactRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *TransactRequest) GetAcks() []*QueueLeases {
@@ -3605,11 +3524,10 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\vproducer_id\x18\x01 \x01(\tR\n" +
 	"producerId\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12$\n" +
-	"\x0eclose_on_error\x18\x03 \x01(\bR\fcloseOnError\"\x9c\x01\n" +
-	"\x0ePublishRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
+	"\x0eclose_on_error\x18\x03 \x01(\bR\fcloseOnError\"\x84\x01\n" +
+	"\x0ePublishRequest\x124\n" +
 	"\bmessages\x18\x02 \x03(\v2\x18.dwell.v1.PublishMessageR\bmessages\x126\n" +
-	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducer\"\xd9\x02\n" +
+	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\xd9\x02\n" +
 	"\rPublishResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x122\n" +
@@ -3655,9 +3573,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\astarted\x18\t \x01(\x04H\x01R\astarted\x88\x01\x01B\t\n" +
 	"\arequestB\n" +
 	"\n" +
-	"\b_started\"\xbe\x03\n" +
-	"\x06Attach\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\b_started\"\xa6\x03\n" +
+	"\x06Attach\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vconsumer_id\x18\x03 \x01(\tR\n" +
 	"consumerId\x12\x16\n" +
@@ -3671,7 +3588,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	" \x01(\bR\tcancelled\x12,\n" +
 	"\x12exclusive_owner_id\x18\v \x01(\tR\x10exclusiveOwnerId\x12\x16\n" +
 	"\x06paused\x18\f \x01(\bR\x06paused\x12'\n" +
-	"\x0fsupports_demand\x18\r \x01(\bR\x0esupportsDemand\"\x1e\n" +
+	"\x0fsupports_demand\x18\r \x01(\bR\x0esupportsDemandJ\x04\b\x01\x10\x02\"\x1e\n" +
 	"\x06Demand\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"S\n" +
 	"\tSettleAck\x12\x1d\n" +
@@ -3738,26 +3655,23 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12#\n" +
 	"\x04lost\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\x12+\n" +
-	"\arefused\x18\x03 \x01(\v2\x11.dwell.v1.FailureR\arefused\"\xaa\x01\n" +
-	"\x0eReceiveRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\arefused\x18\x03 \x01(\v2\x11.dwell.v1.FailureR\arefused\"\x92\x01\n" +
+	"\x0eReceiveRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12!\n" +
 	"\fmessages_max\x18\x03 \x01(\rR\vmessagesMax\x12\x17\n" +
 	"\await_ms\x18\x04 \x01(\x03R\x06waitMs\x12(\n" +
-	"\x10lease_timeout_ms\x18\x05 \x01(\x03R\x0eleaseTimeoutMs\"E\n" +
+	"\x10lease_timeout_ms\x18\x05 \x01(\x03R\x0eleaseTimeoutMsJ\x04\b\x01\x10\x02\"E\n" +
 	"\x0fReceiveResponse\x122\n" +
 	"\n" +
 	"deliveries\x18\x01 \x03(\v2\x12.dwell.v1.DeliveryR\n" +
-	"deliveries\"i\n" +
+	"deliveries\"Q\n" +
 	"\n" +
-	"AckRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"AckRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
-	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"2\n" +
+	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leasesJ\x04\b\x01\x10\x02\"2\n" +
 	"\vAckResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xf7\x01\n" +
-	"\vNackRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xdf\x01\n" +
+	"\vNackRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
 	"\bdelay_ms\x18\x04 \x01(\x03H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
@@ -3765,28 +3679,25 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12.\n" +
 	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCountB\v\n" +
-	"\t_delay_ms\"3\n" +
+	"\t_delay_msJ\x04\b\x01\x10\x02\"3\n" +
 	"\fNackResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\x96\x01\n" +
-	"\rExtendRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"~\n" +
+	"\rExtendRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12(\n" +
-	"\x10lease_timeout_ms\x18\x04 \x01(\x03R\x0eleaseTimeoutMs\"5\n" +
+	"\x10lease_timeout_ms\x18\x04 \x01(\x03R\x0eleaseTimeoutMsJ\x04\b\x01\x10\x02\"5\n" +
 	"\x0eExtendResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"S\n" +
-	"\x12GetProducerRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\";\n" +
+	"\x12GetProducerRequest\x12\x1f\n" +
 	"\vproducer_id\x18\x02 \x01(\tR\n" +
-	"producerId\"\xa7\x01\n" +
+	"producerIdJ\x04\b\x01\x10\x02\"\xa7\x01\n" +
 	"\x13GetProducerResponse\x12#\n" +
 	"\rnext_sequence\x18\x01 \x01(\x04R\fnextSequence\x12'\n" +
 	"\x0foldest_sequence\x18\x02 \x01(\x04R\x0eoldestSequence\x12%\n" +
 	"\x0flast_seen_at_ms\x18\x03 \x01(\x03R\flastSeenAtMs\x12\x1b\n" +
-	"\thas_ended\x18\x04 \x01(\bR\bhasEnded\"K\n" +
-	"\x15GetQueueCountsRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05queue\x18\x02 \x01(\tR\x05queue\"G\n" +
+	"\thas_ended\x18\x04 \x01(\bR\bhasEnded\"3\n" +
+	"\x15GetQueueCountsRequest\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queueJ\x04\b\x01\x10\x02\"G\n" +
 	"\x16GetQueueCountsResponse\x12-\n" +
 	"\x06counts\x18\x01 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\"\x8b\x01\n" +
 	"\vQueueCounts\x12\x1c\n" +
@@ -3797,12 +3708,11 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\bretained\x18\x05 \x01(\x04R\bretained\"L\n" +
 	"\vQueueLeases\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12'\n" +
-	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xc8\x01\n" +
-	"\x0fTransactRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12)\n" +
+	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xb0\x01\n" +
+	"\x0fTransactRequest\x12)\n" +
 	"\x04acks\x18\x02 \x03(\v2\x15.dwell.v1.QueueLeasesR\x04acks\x124\n" +
 	"\bmessages\x18\x03 \x03(\v2\x18.dwell.v1.PublishMessageR\bmessages\x126\n" +
-	"\bproducer\x18\x04 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducer\"E\n" +
+	"\bproducer\x18\x04 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"E\n" +
 	"\x10TransactResponse\x121\n" +
 	"\aresults\x18\x01 \x03(\v2\x17.dwell.v1.PublishResultR\aresults*\xb0\x01\n" +
 	"\x0eConflictAction\x12\x1f\n" +

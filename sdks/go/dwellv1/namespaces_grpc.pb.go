@@ -38,8 +38,7 @@ const (
 // Manages namespaces and their placement on nodes.
 //
 // A namespace is a Raft group with its own queues, exchanges and schedules. Calls to other services select a namespace
-// with the `dwell-namespace` metadata, which defaults to `default`. A request's `namespace` field must be empty or
-// match that metadata.
+// with the `dwell-namespace` metadata, which defaults to `default`.
 //
 // Any node accepts calls to this service and forwards them to the cluster leader, regardless of the namespace.
 //
@@ -203,8 +202,7 @@ func (c *namespacesClient) GetPlacement(ctx context.Context, in *GetPlacementReq
 // Manages namespaces and their placement on nodes.
 //
 // A namespace is a Raft group with its own queues, exchanges and schedules. Calls to other services select a namespace
-// with the `dwell-namespace` metadata, which defaults to `default`. A request's `namespace` field must be empty or
-// match that metadata.
+// with the `dwell-namespace` metadata, which defaults to `default`.
 //
 // Any node accepts calls to this service and forwards them to the cluster leader, regardless of the namespace.
 //

@@ -333,8 +333,6 @@ func (x *PolicySettings) GetDefaultDeliveryLimit() uint32 {
 // Request message for `Policies.SetPolicy`.
 type SetPolicyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Required. The policy to create or replace.
 	Policy        *Policy `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -369,13 +367,6 @@ func (x *SetPolicyRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*SetPolicyRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_policies_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *SetPolicyRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *SetPolicyRequest) GetPolicy() *Policy {
@@ -425,8 +416,6 @@ func (*SetPolicyResponse) Descriptor() ([]byte, []int) {
 // Request message for `Policies.DeletePolicy`.
 type DeletePolicyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the policy.
 	Policy string `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"`
 	// If true, the operator policy with this name is deleted instead of the regular policy.
@@ -463,13 +452,6 @@ func (x *DeletePolicyRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeletePolicyRequest.ProtoReflect.Descriptor instead.
 func (*DeletePolicyRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_policies_proto_rawDescGZIP(), []int{4}
-}
-
-func (x *DeletePolicyRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeletePolicyRequest) GetPolicy() string {
@@ -525,9 +507,7 @@ func (*DeletePolicyResponse) Descriptor() ([]byte, []int) {
 
 // Request message for `Policies.ListPolicies`.
 type ListPoliciesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace     string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -560,13 +540,6 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_policies_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *ListPoliciesRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 // Response message for `Policies.ListPolicies`.
@@ -636,8 +609,6 @@ func (x *ListPoliciesResponse) GetApplying() bool {
 // Request message for `Policies.SetDefaultQueueType`.
 type SetDefaultQueueTypeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The new default. If unspecified, it is classic.
 	QueueType     QueueType `protobuf:"varint,2,opt,name=queue_type,json=queueType,proto3,enum=dwell.v1.QueueType" json:"queue_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -672,13 +643,6 @@ func (x *SetDefaultQueueTypeRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SetDefaultQueueTypeRequest.ProtoReflect.Descriptor instead.
 func (*SetDefaultQueueTypeRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_policies_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *SetDefaultQueueTypeRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *SetDefaultQueueTypeRequest) GetQueueType() QueueType {
@@ -760,26 +724,22 @@ const file_dwell_v1_policies_proto_rawDesc = "" +
 	"\x0f_delivery_limitB\x12\n" +
 	"\x10_work_timeout_msB\x15\n" +
 	"\x13_alternate_exchangeB\x19\n" +
-	"\x17_default_delivery_limit\"Z\n" +
-	"\x10SetPolicyRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12(\n" +
-	"\x06policy\x18\x02 \x01(\v2\x10.dwell.v1.PolicyR\x06policy\"\x13\n" +
-	"\x11SetPolicyResponse\"g\n" +
-	"\x13DeletePolicyRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
+	"\x17_default_delivery_limit\"B\n" +
+	"\x10SetPolicyRequest\x12(\n" +
+	"\x06policy\x18\x02 \x01(\v2\x10.dwell.v1.PolicyR\x06policyJ\x04\b\x01\x10\x02\"\x13\n" +
+	"\x11SetPolicyResponse\"O\n" +
+	"\x13DeletePolicyRequest\x12\x16\n" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1a\n" +
-	"\boperator\x18\x03 \x01(\bR\boperator\"\x16\n" +
-	"\x14DeletePolicyResponse\"3\n" +
-	"\x13ListPoliciesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xa3\x01\n" +
+	"\boperator\x18\x03 \x01(\bR\boperatorJ\x04\b\x01\x10\x02\"\x16\n" +
+	"\x14DeletePolicyResponse\"\x1b\n" +
+	"\x13ListPoliciesRequestJ\x04\b\x01\x10\x02\"\xa3\x01\n" +
 	"\x14ListPoliciesResponse\x12,\n" +
 	"\bpolicies\x18\x01 \x03(\v2\x10.dwell.v1.PolicyR\bpolicies\x12A\n" +
 	"\x12default_queue_type\x18\x02 \x01(\x0e2\x13.dwell.v1.QueueTypeR\x10defaultQueueType\x12\x1a\n" +
-	"\bapplying\x18\x03 \x01(\bR\bapplying\"n\n" +
-	"\x1aSetDefaultQueueTypeRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x122\n" +
+	"\bapplying\x18\x03 \x01(\bR\bapplying\"V\n" +
+	"\x1aSetDefaultQueueTypeRequest\x122\n" +
 	"\n" +
-	"queue_type\x18\x02 \x01(\x0e2\x13.dwell.v1.QueueTypeR\tqueueType\"\x1d\n" +
+	"queue_type\x18\x02 \x01(\x0e2\x13.dwell.v1.QueueTypeR\tqueueTypeJ\x04\b\x01\x10\x02\"\x1d\n" +
 	"\x1bSetDefaultQueueTypeResponse*\xbe\x01\n" +
 	"\fPolicyTarget\x12\x1d\n" +
 	"\x19POLICY_TARGET_UNSPECIFIED\x10\x00\x12\x15\n" +

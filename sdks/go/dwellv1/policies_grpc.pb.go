@@ -33,8 +33,7 @@ const (
 //
 // Manages a namespace's policies and its default queue type. Only administrators can change them.
 //
-// Any node accepts these calls and forwards them to the leader. Changes fail with `FAILED_PRECONDITION` until all nodes
-// run Dwell 0.2.0 or later.
+// Any node accepts these calls and forwards them to the leader.
 type PoliciesClient interface {
 	// Creates or replaces a policy. It applies to existing queues and exchanges, and to those that are declared later. In
 	// a large namespace, existing ones are updated in the background. See `ListPoliciesResponse.applying`.
@@ -112,8 +111,7 @@ func (c *policiesClient) SetDefaultQueueType(ctx context.Context, in *SetDefault
 //
 // Manages a namespace's policies and its default queue type. Only administrators can change them.
 //
-// Any node accepts these calls and forwards them to the leader. Changes fail with `FAILED_PRECONDITION` until all nodes
-// run Dwell 0.2.0 or later.
+// Any node accepts these calls and forwards them to the leader.
 type PoliciesServer interface {
 	// Creates or replaces a policy. It applies to existing queues and exchanges, and to those that are declared later. In
 	// a large namespace, existing ones are updated in the background. See `ListPoliciesResponse.applying`.

@@ -361,9 +361,6 @@ type QueueSettings struct {
 	// The timeout for acknowledging a message leased with `Messages.Receive`, from 100 ms to 24 hours. After the timeout,
 	// the message is requeued. If 0, the default of 30 seconds is used. For streaming consumers, see `work_timeout_ms`.
 	LeaseTimeoutMs int64 `protobuf:"varint,1,opt,name=lease_timeout_ms,json=leaseTimeoutMs,proto3" json:"lease_timeout_ms,omitempty"`
-	// The maximum number of redeliveries before a message is dead-lettered, up to 2,147,483,647. For example, 2 allows
-	// three attempts. If 0, there is no limit. `attempts_max` is an alternative way to set this limit.
-	DeliveryLimit uint32 `protobuf:"varint,2,opt,name=delivery_limit,json=deliveryLimit,proto3" json:"delivery_limit,omitempty"`
 	// The delay for messages published without a delay or due time. At most 10 years.
 	DefaultDelayMs int64 `protobuf:"varint,3,opt,name=default_delay_ms,json=defaultDelayMs,proto3" json:"default_delay_ms,omitempty"`
 	// The time to live (TTL) of ready messages, at most 10 years. If a message has its own TTL, the shorter TTL applies.
@@ -405,9 +402,8 @@ type QueueSettings struct {
 	// times out.
 	WorkTimeoutMs int64 `protobuf:"varint,16,opt,name=work_timeout_ms,json=workTimeoutMs,proto3" json:"work_timeout_ms,omitempty"`
 	// The maximum number of delivery attempts before a message is dead-lettered, up to 2,147,483,648. A value of 1
-	// disables retries, and 0 means unlimited. If `delivery_limit` is also set, this value must equal `delivery_limit`
-	// plus 1. A delivery does not count as an attempt if the message is requeued because its consumer closes or detaches
-	// cleanly.
+	// disables retries, and 0 means unlimited. A delivery does not count as an attempt if the message is requeued
+	// because its consumer closes or detaches cleanly.
 	AttemptsMax uint32 `protobuf:"varint,17,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`
 	// If true, the queue and its messages are deleted when the last consumer closes its session or the session times out.
 	// A queue that has never had a consumer is not deleted.
@@ -478,13 +474,6 @@ func (*QueueSettings) Descriptor() ([]byte, []int) {
 func (x *QueueSettings) GetLeaseTimeoutMs() int64 {
 	if x != nil {
 		return x.LeaseTimeoutMs
-	}
-	return 0
-}
-
-func (x *QueueSettings) GetDeliveryLimit() uint32 {
-	if x != nil {
-		return x.DeliveryLimit
 	}
 	return 0
 }
@@ -1479,8 +1468,6 @@ func (x *Queue) GetOldestReadyAtMs() int64 {
 // Request message for `Queues.DeclareQueue`.
 type DeclareQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue: 1 to 255 bytes, without control characters.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The settings of the queue.
@@ -1521,13 +1508,6 @@ func (x *DeclareQueueRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeclareQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeclareQueueRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *DeclareQueueRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeclareQueueRequest) GetQueue() string {
@@ -1609,8 +1589,6 @@ func (x *DeclareQueueResponse) GetWarnings() []string {
 // Request message for `Queues.UpdateQueue`.
 type UpdateQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The new settings. Values not listed in `fields` are ignored.
@@ -1649,13 +1627,6 @@ func (x *UpdateQueueRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use UpdateQueueRequest.ProtoReflect.Descriptor instead.
 func (*UpdateQueueRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *UpdateQueueRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *UpdateQueueRequest) GetQueue() string {
@@ -1728,8 +1699,6 @@ func (x *UpdateQueueResponse) GetWarnings() []string {
 // Request message for `Queues.DeleteQueue`.
 type DeleteQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// If true, the call fails if the queue contains any messages.
@@ -1770,13 +1739,6 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *DeleteQueueRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeleteQueueRequest) GetQueue() string {
@@ -1856,15 +1818,13 @@ func (x *DeleteQueueResponse) GetMessages() uint64 {
 // Request message for `Queues.ListQueues`.
 type ListQueuesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// If set, only names that start with this prefix are returned.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// The maximum number of results to return, up to 1,000. If 0, the default of 100 is used.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` from the previous response, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// If set, only names that contain this text are returned. Dwell 0.1.0 ignores this field.
+	// If set, only names that contain this text are returned.
 	NameContains  string `protobuf:"bytes,5,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1898,13 +1858,6 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *ListQueuesRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ListQueuesRequest) GetPrefix() string {
@@ -1993,8 +1946,6 @@ func (x *ListQueuesResponse) GetNextPageToken() string {
 // Request message for `Queues.DescribeQueue`.
 type DescribeQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// If true, the call also restarts the queue's idle TTL, like a passive declaration in AMQP. It then requires any
@@ -2032,13 +1983,6 @@ func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *DescribeQueueRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DescribeQueueRequest) GetQueue() string {
@@ -2105,10 +2049,9 @@ var File_dwell_v1_queues_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xee\t\n" +
+	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xcd\t\n" +
 	"\rQueueSettings\x12(\n" +
-	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12%\n" +
-	"\x0edelivery_limit\x18\x02 \x01(\rR\rdeliveryLimit\x12(\n" +
+	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12(\n" +
 	"\x10default_delay_ms\x18\x03 \x01(\x03R\x0edefaultDelayMs\x12$\n" +
 	"\x0emessage_ttl_ms\x18\x04 \x01(\x03R\fmessageTtlMs\x12\x1e\n" +
 	"\vidle_ttl_ms\x18\x05 \x01(\x03R\tidleTtlMs\x12!\n" +
@@ -2141,7 +2084,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\vround_robin\x18\x1c \x01(\bR\n" +
 	"roundRobin\x123\n" +
 	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistoryB\x0f\n" +
-	"\r_priority_max\"X\n" +
+	"\r_priority_maxJ\x04\b\x02\x10\x03\"X\n" +
 	"\tRateLimit\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
@@ -2219,44 +2162,39 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x11original_settings\x18\x19 \x01(\v2\x17.dwell.v1.QueueSettingsR\x10originalSettings\x12\x1c\n" +
 	"\tstartable\x18\x1a \x01(\x04R\tstartable\x12#\n" +
 	"\rhistory_bytes\x18\x1b \x01(\x04R\fhistoryBytes\x12+\n" +
-	"\x12oldest_ready_at_ms\x18\x1c \x01(\x03R\x0foldestReadyAtMs\"\xa3\x01\n" +
-	"\x13DeclareQueueRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x12oldest_ready_at_ms\x18\x1c \x01(\x03R\x0foldestReadyAtMs\"\x8b\x01\n" +
+	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
-	"\rdeclared_with\x18\x04 \x01(\tR\fdeclaredWith\"L\n" +
+	"\rdeclared_with\x18\x04 \x01(\tR\fdeclaredWithJ\x04\b\x01\x10\x02\"L\n" +
 	"\x14DeclareQueueResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x95\x01\n" +
-	"\x12UpdateQueueRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"}\n" +
+	"\x12UpdateQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12\x16\n" +
-	"\x06fields\x18\x04 \x03(\tR\x06fields\"1\n" +
+	"\x06fields\x18\x04 \x03(\tR\x06fieldsJ\x04\b\x01\x10\x02\"1\n" +
 	"\x13UpdateQueueResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\xa5\x01\n" +
-	"\x12DeleteQueueRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\x8d\x01\n" +
+	"\x12DeleteQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x19\n" +
 	"\bif_empty\x18\x03 \x01(\bR\aifEmpty\x12\x1b\n" +
 	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x12#\n" +
-	"\rignore_leased\x18\x05 \x01(\bR\fignoreLeased\"1\n" +
+	"\rignore_leased\x18\x05 \x01(\bR\fignoreLeasedJ\x04\b\x01\x10\x02\"1\n" +
 	"\x13DeleteQueueResponse\x12\x1a\n" +
-	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\xaa\x01\n" +
-	"\x11ListQueuesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
+	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\x92\x01\n" +
+	"\x11ListQueuesRequest\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12#\n" +
-	"\rname_contains\x18\x05 \x01(\tR\fnameContains\"e\n" +
+	"\rname_contains\x18\x05 \x01(\tR\fnameContainsJ\x04\b\x01\x10\x02\"e\n" +
 	"\x12ListQueuesResponse\x12'\n" +
 	"\x06queues\x18\x01 \x03(\v2\x0f.dwell.v1.QueueR\x06queues\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"`\n" +
-	"\x14DescribeQueueRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"H\n" +
+	"\x14DescribeQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x14\n" +
-	"\x05renew\x18\x03 \x01(\bR\x05renew\">\n" +
+	"\x05renew\x18\x03 \x01(\bR\x05renewJ\x04\b\x01\x10\x02\">\n" +
 	"\x15DescribeQueueResponse\x12%\n" +
 	"\x05queue\x18\x01 \x01(\v2\x0f.dwell.v1.QueueR\x05queue*\x89\x01\n" +
 	"\x12DeadLetterStrategy\x12$\n" +

@@ -1003,8 +1003,6 @@ func (x *Schedule) GetFiringsLeft() uint32 {
 // Request message for `Schedules.DeclareSchedule`.
 type DeclareScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the schedule: 1 to 255 bytes, without control characters.
 	Schedule string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// The schedule's recurrence and message.
@@ -1047,13 +1045,6 @@ func (x *DeclareScheduleRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeclareScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeclareScheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *DeclareScheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeclareScheduleRequest) GetSchedule() string {
@@ -1170,8 +1161,6 @@ func (x *DeclareScheduleResponse) GetNextDue() []*DueTime {
 // Request message for `Schedules.DeleteSchedule`.
 type DeleteScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the schedule.
 	Schedule      string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1206,13 +1195,6 @@ func (x *DeleteScheduleRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteScheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *DeleteScheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *DeleteScheduleRequest) GetSchedule() string {
@@ -1262,8 +1244,6 @@ func (*DeleteScheduleResponse) Descriptor() ([]byte, []int) {
 // Request message for `Schedules.PauseSchedule`.
 type PauseScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the schedule.
 	Schedule      string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1298,13 +1278,6 @@ func (x *PauseScheduleRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use PauseScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PauseScheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *PauseScheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *PauseScheduleRequest) GetSchedule() string {
@@ -1354,8 +1327,6 @@ func (*PauseScheduleResponse) Descriptor() ([]byte, []int) {
 // Request message for `Schedules.ResumeSchedule`.
 type ResumeScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the schedule.
 	Schedule      string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1390,13 +1361,6 @@ func (x *ResumeScheduleRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ResumeScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeScheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{14}
-}
-
-func (x *ResumeScheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ResumeScheduleRequest) GetSchedule() string {
@@ -1446,8 +1410,6 @@ func (*ResumeScheduleResponse) Descriptor() ([]byte, []int) {
 // Request message for `Schedules.TriggerSchedule`.
 type TriggerScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the schedule.
 	Schedule      string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1482,13 +1444,6 @@ func (x *TriggerScheduleRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use TriggerScheduleRequest.ProtoReflect.Descriptor instead.
 func (*TriggerScheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{16}
-}
-
-func (x *TriggerScheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *TriggerScheduleRequest) GetSchedule() string {
@@ -1547,8 +1502,6 @@ func (x *TriggerScheduleResponse) GetFiring() *Firing {
 // Request message for `Schedules.DescribeSchedule`.
 type DescribeScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The name of the schedule.
 	Schedule string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// The maximum number of upcoming due times to return. The limit is 1,000.
@@ -1587,13 +1540,6 @@ func (*DescribeScheduleRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{18}
 }
 
-func (x *DescribeScheduleRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
-}
-
 func (x *DescribeScheduleRequest) GetSchedule() string {
 	if x != nil {
 		return x.Schedule
@@ -1619,7 +1565,7 @@ type DescribeScheduleResponse struct {
 	NextDueMs []int64 `protobuf:"varint,3,rep,packed,name=next_due_ms,json=nextDueMs,proto3" json:"next_due_ms,omitempty"`
 	// The upcoming due times with their UTC offsets.
 	NextDue []*DueTime `protobuf:"bytes,4,rep,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
-	// A hash of the definition, for `DeclareScheduleRequest.if_revision`. Unset if the leader runs version 0.1.0.
+	// A hash of the definition, for `DeclareScheduleRequest.if_revision`.
 	Revision      *uint64 `protobuf:"fixed64,5,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1693,8 +1639,6 @@ func (x *DescribeScheduleResponse) GetRevision() uint64 {
 // Request message for `Schedules.ListSchedules`.
 type ListSchedulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The namespace. Must be empty or match the `dwell-namespace` metadata, which defaults to `default`.
-	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// If set, only names that start with this prefix are returned.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// The maximum number of results to return, up to 1,000. If 0, the default of 100 is used. A page ends early when it
@@ -1734,13 +1678,6 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{20}
-}
-
-func (x *ListSchedulesRequest) GetNamespace() string {
-	if x != nil {
-		return x.Namespace
-	}
-	return ""
 }
 
 func (x *ListSchedulesRequest) GetPrefix() string {
@@ -1883,8 +1820,7 @@ type PreviewScheduleResponse struct {
 	NextDue []*DueTime `protobuf:"bytes,2,rep,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
 	// For a cron schedule, the expression in canonical form.
 	Expression string `protobuf:"bytes,3,opt,name=expression,proto3" json:"expression,omitempty"`
-	// The server's interpretation of the definition, in English. Empty only from Dwell 0.1.0, which ignores `dialect`,
-	// `firings_max` and `overlap`.
+	// The server's interpretation of the definition, in English.
 	Description string `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
 	// Warnings about a cron expression that may not mean what its author intended.
 	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
@@ -2027,9 +1963,8 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	" \x03(\tR\bproblems\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12&\n" +
 	"\ffirings_left\x18\f \x01(\rH\x00R\vfiringsLeft\x88\x01\x01B\x0f\n" +
-	"\r_firings_left\"\xe0\x01\n" +
-	"\x16DeclareScheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
+	"\r_firings_left\"\xc8\x01\n" +
+	"\x16DeclareScheduleRequest\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12<\n" +
 	"\n" +
 	"definition\x18\x03 \x01(\v2\x1c.dwell.v1.ScheduleDefinitionR\n" +
@@ -2037,7 +1972,7 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12$\n" +
 	"\vif_revision\x18\x05 \x01(\x06H\x00R\n" +
 	"ifRevision\x88\x01\x01B\x0e\n" +
-	"\f_if_revision\"\xbf\x01\n" +
+	"\f_if_revisionJ\x04\b\x01\x10\x02\"\xbf\x01\n" +
 	"\x17DeclareScheduleResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12 \n" +
@@ -2045,41 +1980,35 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\n" +
 	"expression\x18\x04 \x01(\tR\n" +
 	"expression\x12,\n" +
-	"\bnext_due\x18\x05 \x03(\v2\x11.dwell.v1.DueTimeR\anextDue\"Q\n" +
-	"\x15DeleteScheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bschedule\x18\x02 \x01(\tR\bschedule\"\x18\n" +
-	"\x16DeleteScheduleResponse\"P\n" +
-	"\x14PauseScheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bschedule\x18\x02 \x01(\tR\bschedule\"\x17\n" +
-	"\x15PauseScheduleResponse\"Q\n" +
-	"\x15ResumeScheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bschedule\x18\x02 \x01(\tR\bschedule\"\x18\n" +
-	"\x16ResumeScheduleResponse\"R\n" +
-	"\x16TriggerScheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bschedule\x18\x02 \x01(\tR\bschedule\"C\n" +
+	"\bnext_due\x18\x05 \x03(\v2\x11.dwell.v1.DueTimeR\anextDue\"9\n" +
+	"\x15DeleteScheduleRequest\x12\x1a\n" +
+	"\bschedule\x18\x02 \x01(\tR\bscheduleJ\x04\b\x01\x10\x02\"\x18\n" +
+	"\x16DeleteScheduleResponse\"8\n" +
+	"\x14PauseScheduleRequest\x12\x1a\n" +
+	"\bschedule\x18\x02 \x01(\tR\bscheduleJ\x04\b\x01\x10\x02\"\x17\n" +
+	"\x15PauseScheduleResponse\"9\n" +
+	"\x15ResumeScheduleRequest\x12\x1a\n" +
+	"\bschedule\x18\x02 \x01(\tR\bscheduleJ\x04\b\x01\x10\x02\"\x18\n" +
+	"\x16ResumeScheduleResponse\":\n" +
+	"\x16TriggerScheduleRequest\x12\x1a\n" +
+	"\bschedule\x18\x02 \x01(\tR\bscheduleJ\x04\b\x01\x10\x02\"C\n" +
 	"\x17TriggerScheduleResponse\x12(\n" +
-	"\x06firing\x18\x01 \x01(\v2\x10.dwell.v1.FiringR\x06firing\"n\n" +
-	"\x17DescribeScheduleRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
+	"\x06firing\x18\x01 \x01(\v2\x10.dwell.v1.FiringR\x06firing\"V\n" +
+	"\x17DescribeScheduleRequest\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12\x19\n" +
-	"\bnext_max\x18\x03 \x01(\rR\anextMax\"\xf2\x01\n" +
+	"\bnext_max\x18\x03 \x01(\rR\anextMaxJ\x04\b\x01\x10\x02\"\xf2\x01\n" +
 	"\x18DescribeScheduleResponse\x12.\n" +
 	"\bschedule\x18\x01 \x01(\v2\x12.dwell.v1.ScheduleR\bschedule\x12*\n" +
 	"\ahistory\x18\x02 \x03(\v2\x10.dwell.v1.FiringR\ahistory\x12\x1e\n" +
 	"\vnext_due_ms\x18\x03 \x03(\x03R\tnextDueMs\x12,\n" +
 	"\bnext_due\x18\x04 \x03(\v2\x11.dwell.v1.DueTimeR\anextDue\x12\x1f\n" +
 	"\brevision\x18\x05 \x01(\x06H\x00R\brevision\x88\x01\x01B\v\n" +
-	"\t_revision\"\x88\x01\n" +
-	"\x14ListSchedulesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
+	"\t_revision\"p\n" +
+	"\x14ListSchedulesRequest\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"q\n" +
+	"page_token\x18\x04 \x01(\tR\tpageTokenJ\x04\b\x01\x10\x02\"q\n" +
 	"\x15ListSchedulesResponse\x120\n" +
 	"\tschedules\x18\x01 \x03(\v2\x12.dwell.v1.ScheduleR\tschedules\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"q\n" +

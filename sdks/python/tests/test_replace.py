@@ -6,10 +6,7 @@ import pytest
 from background import receive
 
 import dwell
-from dwell.outcomes import published
-from dwell.outgoing import outgoing
 from dwell.testing import TestServer
-from dwell.v1 import message_pb2, messages_pb2
 
 
 @pytest.mark.parametrize(

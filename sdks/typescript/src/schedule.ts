@@ -1,6 +1,6 @@
 import type { Context } from "./context.js";
 import { type EnumName, enumName, enumValue, integer, text } from "./convert.js";
-import { InvalidArgument, ServerError } from "./errors.js";
+import { InvalidArgument } from "./errors.js";
 import {
   Firing,
   FiringOutcome,

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Literal, TypeAlias, cast
 
 from dwell.enums import word
-from dwell.errors import QueueFull, ServerError, Unroutable
+from dwell.errors import QueueFull, Unroutable
 from dwell.received import Handle, handle_from_proto
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2
@@ -81,9 +81,7 @@ class Published:
         return self.handles[0]
 
 
-def published(
-    result: messages_pb2.PublishResult, *, mandatory: bool = True
-) -> Published:
+def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> Published:
     """Converts the protobuf result of a publish.
 
     Raises `QueueFull` if the message was rejected, and `Unroutable` if it is mandatory and matched no queue.

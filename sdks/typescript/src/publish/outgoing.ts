@@ -1,7 +1,7 @@
 // The options and results of publishing, and their protobuf forms.
 
 import { type EnumName, enumName, enumValue, integer, kindOf, record, rejectUnknown, text } from "../convert.js";
-import { InvalidArgument, QueueFull, ServerError, Unroutable } from "../errors.js";
+import { InvalidArgument, QueueFull, Unroutable } from "../errors.js";
 import type * as proto from "../generated/dwell/v1/message.js";
 import {
   ConflictAction,

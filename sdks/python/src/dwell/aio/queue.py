@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
@@ -13,7 +12,7 @@ from typing_extensions import Self, Unpack
 
 from dwell.aio.consumer import Consumer
 from dwell.aio.message import Message
-from dwell.errors import InvalidArgument, PermissionDenied, ServerError
+from dwell.errors import InvalidArgument
 from dwell.history import History, history_from_proto
 from dwell.outcomes import Mutation, Progress, Published, mutation, progress, published
 from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing
@@ -125,7 +124,7 @@ class Queue:
         stored: list[Published] = []
         for some in chunks(bodies):
             messages = [outgoing("", self.name, body, **options) for body in some]
-            stored += map(published, messages, await self._session.publisher.publish_all(messages))
+            stored += map(published, await self._session.publisher.publish_all(messages))
         return stored
 
     async def call(self, body: Body, *, timeout: Duration = 10, **options: Unpack[MessageOptions]) -> Received:

@@ -6,7 +6,6 @@ from datetime import datetime
 
 from typing_extensions import Self, Unpack
 
-from dwell.errors import FailedPrecondition
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.schedules import (
     Firing,

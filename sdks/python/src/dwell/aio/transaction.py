@@ -91,4 +91,4 @@ class Transaction:
         response = await self._session.producers.number(call)
         for message in self._acknowledged:
             message.mark_settled()
-        self.published = list(map(published, self._messages, response.results))
+        self.published = list(map(published, response.results))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing_extensions import Self
 
-from dwell.options import DEFAULT_NAMESPACE
 from dwell.users import permission
 from dwell.v1 import users_pb2
 from dwell.wire import methods
