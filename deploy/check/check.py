@@ -76,7 +76,6 @@ REFUSED = [
     ({"api": API_WITH_INGRESS, "tls": {"existingSecret": "x"}}, "client_tls_certificate_required"),
     ({"lifecycle": {"terminationGracePeriodSeconds": 20}}, "terminationGracePeriodSeconds"),
     ({"config": {"shutdown_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
-    ({"config": {"shutdown_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
     ({"tls": {"enabled": False}}, "insecure: true"),
     ({"authentication": {"enabled": False}}, "insecure: true"),
     ({"insecure": True, "tls": {"enabled": False}}, "tls.enabled"),
