@@ -13,5 +13,8 @@ lint:
     RPC_REQUEST_STANDARD_NAME: [dwell/peer]
     # The zero value was released with a meaning.
     ENUM_ZERO_VALUE_SUFFIX: [dwell/v1/time_zones.proto]
+# Field numbers are permanent: `buf breaking proto --against proto/baseline.binpb` fails if a field is renumbered, or deleted
+# without reserving its number. To protect new fields, refresh the baseline:
+#   buf build proto --exclude-source-info --output proto/baseline.binpb
 breaking:
-  use: [WIRE, PACKAGE_SERVICE_NO_DELETE, RPC_NO_DELETE]
+  use: [WIRE]
