@@ -11,8 +11,8 @@ def create_dependent_namespace(release):
     for number in range(10):
         release.dwell("namespace", "create", f"tenant-{number}", "--replicas=3")
         for row in release.query("namespace", "list"):
-            if row["namespace"].startswith("tenant-") and departing <= set(row["node_ids"]):
-                return row["namespace"]
+            if row["name"].startswith("tenant-") and departing <= set(row["node_ids"]):
+                return row["name"]
     raise AssertionError("no namespace was placed on both pods")
 
 

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 pub enum OutputFormat {
     /// Human-readable text and tables
     Table,
-    /// One JSON value per line
+    /// One JSON value per line; queues, messages and other resources have the same fields as in the HTTP API
     Json,
 }
 
@@ -151,14 +151,6 @@ pub fn body_text(body: &[u8]) -> String {
     }
 }
 
-/// Converts a body to JSON, as text if it is valid UTF-8 and as hexadecimal otherwise.
-pub fn body_json(body: &[u8]) -> Value {
-    match std::str::from_utf8(body) {
-        Ok(text) => json!({ "text": text }),
-        Err(_) => json!({ "hex": hex(body) }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,12 +165,6 @@ mod tests {
     fn a_body_takes_one_line() {
         assert_eq!(body_text(b"say \"hi\"\nthere"), "say \"hi\"\\nthere");
         assert_eq!(body_text(&[0xff, 0xfe]), "<2 bytes>");
-    }
-
-    #[test]
-    fn binary_bodies_are_hex_encoded() {
-        assert_eq!(body_json(&[0xff, 0x01]), json!({ "hex": "ff01" }));
-        assert_eq!(body_json(b"text"), json!({ "text": "text" }));
     }
 
     #[test]

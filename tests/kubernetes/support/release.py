@@ -155,7 +155,7 @@ class Release:
             assert all(row.get("role") in ("leader", "follower") for row in members.values()), members
             nodes = {row["node_id"] for row in members.values()}
             for row in self.query("namespace", "list"):
-                assert row["leader_id"] in nodes and not row["move"], row
+                assert row["leader_id"] in nodes and not row["moving"], row
                 assert set(row["node_ids"]) <= nodes and len(row["node_ids"]) == row["replicas"], row
             return True
 

@@ -1,14 +1,13 @@
 //! `dwell binding`: adds, removes and lists exchange bindings.
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
 use dwell_client::{Binding, Destination, HeaderType};
+use dwell_http::resources;
 use serde_json::{Value, json};
 
 use crate::arguments::message::parse_header;
 use crate::arguments::{GlobalArguments, ReadArguments};
-use crate::output::{self, Listed, json_fields};
+use crate::output::{self, Listed};
 
 #[derive(Debug, Subcommand)]
 pub enum BindingCommand {
@@ -102,18 +101,10 @@ impl Listed<4> for Binding {
     }
 
     fn to_json(&self) -> Value {
-        let (queue, to_exchange) = match &self.destination {
-            Destination::Queue(queue) => (Some(queue), None),
-            Destination::Exchange(exchange) => (None, Some(exchange)),
-        };
-        let header_types: BTreeMap<_, _> =
-            self.header_types.iter().map(|(key, kind)| (key, type_name(*kind))).collect();
-        json_fields! {
-            self => exchange, routing_key, headers, match_any;
-            "queue": queue,
-            "to_exchange": to_exchange,
-            "header_types": header_types,
-        }
+        let mut value = json!(resources::Binding::from(dwell_proto::v1::Binding::from(self.clone())));
+        // The HTTP API has the exchange in the request's path.
+        value["exchange"] = json!(self.exchange);
+        value
     }
 }
 

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 use dwell_client::{BrowseOptions, Forecast, MessageState, StoredMessage};
+use dwell_http::resources;
 use futures::StreamExt;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::arguments::filter::{ConditionArguments, StateArgument};
 use crate::arguments::{GlobalArguments, ReadArguments};
-use crate::output::render::{add_counts, deaths_text, headers_text, state_name, stored_json};
+use crate::output::render::{deaths_text, headers_text, state_name};
 use crate::output::{self, OutputFormat};
 use crate::time::{format_duration_ms, format_time_ms, parse_duration};
 
@@ -56,7 +57,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
         let stored = stored?;
         left -= 1;
         match global.output {
-            OutputFormat::Json => output::line(stored_json(&stored, arguments.bodies))?,
+            OutputFormat::Json => output::line(json!(resources::Message::from(stored)))?,
             OutputFormat::Table => shown.push(stored),
         }
     }
@@ -120,7 +121,7 @@ pub struct ForecastArguments {
 
 pub async fn forecast(global: &GlobalArguments, arguments: ForecastArguments) -> anyhow::Result<()> {
     let forecast = arguments.read.client(global)?.forecast(&arguments.queue, &arguments.within).await?;
-    output::record(global.output, &forecast_rows(&forecast), forecast_json(&arguments.queue, &forecast))
+    output::record(global.output, &forecast_rows(&forecast), json!(resources::Forecast::from(forecast)))
 }
 
 fn forecast_rows(forecast: &Forecast) -> Vec<(String, String)> {
@@ -141,16 +142,6 @@ fn forecast_rows(forecast: &Forecast) -> Vec<(String, String)> {
     rows
 }
 
-fn forecast_json(queue: &str, forecast: &Forecast) -> Value {
-    let due = forecast.due.iter().map(|due| {
-        let (messages, firings) = (due.messages, due.firings);
-        json!({ "horizon_ms": due.horizon_ms, "messages": messages, "firings": firings, "exact": due.exact })
-    });
-    let mut value = json!({ "queue": queue, "now_ms": forecast.now_ms, "due": due.collect::<Vec<_>>() });
-    add_counts(&mut value, &forecast.counts.unwrap_or_default());
-    value
-}
-
 #[cfg(test)]
 mod tests {
     use dwell_client::{Due, Handle, Message, QueueCounts};
@@ -168,8 +159,6 @@ mod tests {
         let rows = forecast_rows(&forecast);
         assert_eq!(rows[3], ("due within 1m".to_owned(), "5, plus 2 from schedules".to_owned()));
         assert_eq!(rows[4], ("due within 1h".to_owned(), "about 100000".to_owned()));
-        let value = forecast_json("q", &forecast);
-        assert_eq!((&value["due"][1]["exact"], &value["scheduled"]), (&json!(false), &json!(200_000)));
     }
 
     #[test]

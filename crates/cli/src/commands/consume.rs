@@ -6,12 +6,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use dwell_client::{ConsumeOptions, Consumer, Delivery, Error};
+use dwell_http::resources;
+use serde_json::json;
 use tokio::task::JoinSet;
 
 use crate::arguments::GlobalArguments;
 use crate::arguments::settle::SettleArguments;
-use crate::output::render::{add_message, deaths_json, deaths_text};
-use crate::output::{self, OutputFormat, json_fields};
+use crate::output::render::deaths_text;
+use crate::output::{self, OutputFormat};
 use crate::process::signals::shutdown_signal;
 use crate::time::{format_time_ms, parse_duration, since_epoch_ms};
 
@@ -169,15 +171,19 @@ pub fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
             handle.sequence
         ));
     }
-    let mut value = json_fields! {
-        delivery => delivery_count, published_at_ms, ready_at_ms, lease_deadline_ms, exchange, routing_key, group;
-        "namespace": handle.namespace,
-        "queue": handle.queue,
-        "sequence": handle.sequence,
-        "received_at_ms": received_at_ms,
-        "deaths": deaths_json(&delivery.deaths),
-        "body": output::body_json(&message.body),
-    };
-    add_message(&mut value, message);
+    let mut value = json!(resources::Message::from(dwell_proto::v1::Delivery {
+        handle: Some(handle.clone()),
+        message: Some(message.clone()),
+        delivery_count: delivery.delivery_count,
+        published_at_ms: delivery.published_at_ms,
+        ready_at_ms: delivery.ready_at_ms,
+        lease_deadline_ms: delivery.lease_deadline_ms,
+        exchange: delivery.exchange.clone(),
+        routing_key: delivery.routing_key.clone(),
+        group: delivery.group.clone(),
+        deaths: delivery.deaths.clone(),
+        ..Default::default()
+    }));
+    value["received_at"] = json!(format_time_ms(received_at_ms));
     output::line(value)
 }

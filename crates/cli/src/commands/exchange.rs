@@ -2,10 +2,11 @@
 
 use clap::{Subcommand, ValueEnum};
 use dwell_client::{Exchange, ExchangeKind, ExchangeSettings, HashProperty};
+use dwell_http::resources;
 use serde_json::{Value, json};
 
 use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome as _};
-use crate::output::{self, Listed, json_fields};
+use crate::output::{self, Listed};
 use crate::time::format_time_ms;
 
 #[derive(Debug, Subcommand)]
@@ -158,15 +159,7 @@ impl Listed<6> for Exchange {
     }
 
     fn to_json(&self) -> Value {
-        json_fields! {
-            self => alternate, auto_delete, internal, routes_when_due, bindings, created_at_ms, problems, owner;
-            "exchange": self.name,
-            "policy": self.policy,
-            "policy_alternate": self.policy_alternate,
-            "kind": kind_name(self.kind()),
-            "hash_header": self.hash_header,
-            "hash_property": property_name(self.hash_property()),
-        }
+        json!(resources::Exchange::from(self.clone()))
     }
 }
 

@@ -5,12 +5,13 @@ mod restore;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use dwell_client::{Client, Namespace, NamespaceSettings};
+use dwell_http::resources;
 use serde_json::{Value, json};
 
 use self::restore::Source;
 use crate::arguments::{GlobalArguments, parse_bytes};
-use crate::output::render::{amount_text, move_json, nodes_text};
-use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
+use crate::output::render::{amount_text, nodes_text};
+use crate::output::{self, Listed, OutputFormat, bytes_text};
 use crate::time::format_time_ms;
 
 #[derive(Debug, Subcommand)]
@@ -162,17 +163,7 @@ impl Listed<7> for Namespace {
     }
 
     fn to_json(&self) -> Value {
-        let quotas = self.quotas.unwrap_or_default();
-        let [queues, messages, bytes] = usage(self);
-        json_fields! {
-            self => group_id, replicas, zones, node_ids, leader_id, usage_hidden;
-            "namespace": self.name,
-            "queues": queues,
-            "messages": messages,
-            "bytes": bytes,
-            "quotas": json_fields!(quotas => queues, messages, bytes, connections),
-            "move": self.r#move.as_ref().map(move_json),
-        }
+        json!(resources::Namespace::from(self.clone()))
     }
 }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use dwell_client::{Timeline, TimelineBucket, TimelineOptions};
-use serde_json::Value;
+use dwell_client::{Timeline, TimelineOptions};
+use dwell_http::resources;
+use serde_json::json;
 
 use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome};
-use crate::output::render::add_counts;
-use crate::output::{self, OutputFormat, json_fields};
+use crate::output::{self, OutputFormat};
 use crate::time::{format_duration_ms, format_time_ms, parse_duration, parse_time_ms};
 
 /// The length of the longest bar, in characters.
@@ -39,7 +39,7 @@ pub async fn run(global: &GlobalArguments, arguments: TimelineArguments) -> anyh
     let timeline = arguments.read.client(global)?.timeline(arguments.span, options).await?;
     match global.output {
         OutputFormat::Table => print_histogram(&timeline),
-        OutputFormat::Json => output::line(to_json(&timeline)),
+        OutputFormat::Json => output::line(json!(resources::Timeline::from(timeline))),
     }
 }
 
@@ -59,33 +59,17 @@ fn print_histogram(timeline: &Timeline) -> anyhow::Result<()> {
 
 fn rows(timeline: &Timeline) -> impl Iterator<Item = [String; 4]> {
     let peak = timeline.buckets.iter().map(|bucket| bucket.messages).fold(1, u64::max);
-    buckets(timeline).map(move |(from_ms, bucket)| {
+    (0_i64..).zip(&timeline.buckets).map(move |(index, bucket)| {
+        let from_ms = timeline.from_ms + index * timeline.bucket_ms;
         // Round up, so that only an empty bucket has no bar.
         let bar = "#".repeat((bucket.messages * BAR_WIDTH).div_ceil(peak) as usize);
         [format_time_ms(from_ms), bucket.firings.to_string(), bucket.messages.to_string(), bar]
     })
 }
 
-fn to_json(timeline: &Timeline) -> Value {
-    let buckets = buckets(timeline).map(|(at_ms, bucket)| json_fields!(bucket => messages, firings; "from_ms": at_ms));
-    let queues = timeline.queues.iter().map(|queue| json_fields!(queue => messages; "queue": queue.name));
-    let mut value = json_fields! {
-        timeline => now_ms, from_ms, bucket_ms, firings_estimated, truncated;
-        "buckets": buckets.collect::<Vec<_>>(),
-        "queues": queues.collect::<Vec<_>>(),
-    };
-    add_counts(&mut value, &timeline.counts.unwrap_or_default());
-    value
-}
-
-/// Returns each bucket with its start time.
-fn buckets(timeline: &Timeline) -> impl Iterator<Item = (i64, &TimelineBucket)> {
-    (0_i64..).map(|index| timeline.from_ms + index * timeline.bucket_ms).zip(&timeline.buckets)
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use dwell_client::TimelineBucket;
 
     use super::*;
 
@@ -99,10 +83,5 @@ mod tests {
         let widths = |timeline: Timeline| -> Vec<usize> { rows(&timeline).map(|row| row[3].len()).collect() };
         assert_eq!(widths(timeline(&[1000, 500, 1, 0])), [30, 15, 1, 0]);
         assert_eq!(widths(timeline(&[0, 0])), [0, 0]);
-    }
-
-    #[test]
-    fn json_buckets_have_start_times() {
-        assert_eq!(to_json(&timeline(&[5, 7]))["buckets"][1], json!({ "from_ms": 8192, "messages": 7, "firings": 2 }));
     }
 }

@@ -1,9 +1,8 @@
-//! Text and JSON representations that several commands share.
+//! Text representations that several commands share.
 
-use dwell_client::{Death, DeathReason, Handle, Message, MessageState, Move, QueueCounts, StoredMessage};
-use serde_json::Value;
+use dwell_client::{Death, DeathReason, Handle, Message, MessageState, StoredMessage};
 
-use crate::output::{self, add_fields, json_fields};
+use crate::output;
 use crate::time::format_time_ms;
 
 /// Formats a handle as `NAMESPACE/QUEUE/SEQUENCE`, the form that commands accept.
@@ -49,44 +48,6 @@ pub fn deaths_text(deaths: &[Death]) -> String {
     deaths.iter().map(death).collect::<Vec<_>>().join("; ")
 }
 
-/// Converts a dead-letter history to JSON.
-pub fn deaths_json(deaths: &[Death]) -> Value {
-    deaths
-        .iter()
-        .map(|death| {
-            json_fields! {
-                death => queue, exchange, routing_key, count, first_at_ms, last_at_ms, explanation, redriven;
-                "reason": reason_name(death.reason()),
-            }
-        })
-        .collect()
-}
-
-/// Adds a message's application-defined properties to a JSON object. The body is not included.
-pub fn add_message(value: &mut Value, message: &Message) {
-    add_fields!(value, message => priority, headers, content_type, correlation_id, reply_to, message_id);
-}
-
-/// Converts a stored message and its state to JSON.
-pub fn stored_json(stored: &StoredMessage, with_body: bool) -> Value {
-    let handle = stored.handle.clone().unwrap_or_default();
-    let mut value = json_fields! {
-        stored => body_bytes, delivery_count, published_at_ms, ready_at_ms, expires_at_ms, lease_deadline_ms,
-            consumer_id, exchange, routing_key, group;
-        "namespace": handle.namespace,
-        "queue": handle.queue,
-        "sequence": handle.sequence,
-        "state": state_name(stored.state()),
-        "deaths": deaths_json(&stored.deaths),
-    };
-    let message = stored.message.clone().unwrap_or_default();
-    add_message(&mut value, &message);
-    if with_body {
-        value["body"] = output::body_json(&message.body);
-    }
-    value
-}
-
 /// Returns the non-empty fields of a stored message as name-value pairs.
 pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
     let message = stored.message.clone().unwrap_or_default();
@@ -117,11 +78,6 @@ pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
     rows
 }
 
-/// Adds a queue's message and byte counts to a JSON object.
-pub fn add_counts(value: &mut Value, counts: &QueueCounts) {
-    add_fields!(value, counts => scheduled, ready, leased, retained, bytes);
-}
-
 /// Formats node IDs as a comma-separated list.
 pub fn nodes_text(node_ids: &[u64]) -> String {
     if node_ids.is_empty() {
@@ -136,15 +92,9 @@ pub fn amount_text(amount: Option<u64>, show: fn(u64) -> String) -> String {
     amount.map_or("unknown".to_owned(), show)
 }
 
-/// Converts a replica move to JSON.
-pub fn move_json(moved: &Move) -> Value {
-    json_fields!(moved => namespace, from_node_ids, to_node_ids, started_at_ms, bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn death(reason: DeathReason, queue: &str, count: u64) -> Death {
         Death { queue: queue.into(), reason: reason.into(), count, ..Default::default() }
@@ -157,7 +107,6 @@ mod tests {
         let rejected = Death { explanation: "no order in it".into(), ..death(DeathReason::Rejected, "orders", 1) };
         assert_eq!(deaths_text(&[rejected]), "rejected in orders (no order in it)");
         assert_eq!(deaths_text(&[]), "");
-        assert_eq!(deaths_json(&deaths)[0]["reason"], "delivery-limit");
     }
 
     #[test]
@@ -173,8 +122,5 @@ mod tests {
         assert_eq!(rows[0], ("handle", "default/q/7".to_owned()));
         assert!(rows.contains(&("ready at", "1970-01-01T00:00:01.500Z".to_owned())));
         assert!(rows.iter().all(|(name, _)| *name != "leased until" && *name != "dead-lettered"));
-        let value = stored_json(&stored, false);
-        assert_eq!((&value["state"], value.get("body")), (&json!("scheduled"), None));
-        assert_eq!(stored_json(&stored, true)["body"], json!({ "text": "hello" }));
     }
 }

@@ -1,6 +1,7 @@
 //! The CLI's options for jobs: replacing by ID, delivery limits, history, snoozing and revocation.
 
 use dwell_test_support::environment::TestCluster;
+use futures::StreamExt as _;
 use serde_json::json;
 
 use crate::command_line::Shell;
@@ -14,10 +15,11 @@ async fn start(settings: &str) -> (TestCluster, Shell) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publish_reports_the_due_time_and_the_conflict_outcome() {
-    let (_cluster, shell) = start("--default-delay 1h").await;
+    let (cluster, shell) = start("--default-delay 1h").await;
     let publish = "publish jobs --body x --message-id a";
     let due = shell.query(publish).await[0]["due_at_ms"].clone();
-    assert_eq!(shell.query("get jobs --message-id a").await[0]["ready_at_ms"], due);
+    let stored = cluster.client().messages_by_id("jobs", "a").next().await.unwrap().unwrap();
+    assert_eq!(due, stored.ready_at_ms);
     for (action, outcome) in [("keep", "kept"), ("replace-body", "replaced")] {
         let published = shell.query(&format!("{publish} --delay 2h --on-conflict {action}")).await.remove(0);
         assert_eq!((&published["conflict"]["outcome"], &published["due_at_ms"]), (&json!(outcome), &due));
@@ -65,12 +67,12 @@ async fn an_update_keeps_the_rest_of_a_limit_and_can_clear_it() {
     let (_cluster, shell) = start("--rate-limit 100/s --rate-burst 5 --history-bytes-max 10MB").await;
     shell.run_ok("queue update jobs --rate-limit 10/5m --history all").await;
     let queue = shell.query("queue describe jobs").await.remove(0);
-    assert_eq!(queue["rate_limit"], json!({ "count": 10, "interval_ms": 300_000, "burst": 5 }));
-    assert_eq!(queue["history"]["bytes_max"], 10_000_000);
+    assert_eq!(queue["settings"]["rate_limit"], json!({ "count": 10, "interval": "5m", "burst": 5 }));
+    assert_eq!(queue["settings"]["history"]["bytes_max"], 10_000_000);
     assert!(shell.run_ok("queue describe jobs").await.contains("10/5m, burst 5"));
 
     shell.run_failing("queue update jobs --rate-burst 2000000", "--rate-burst").await;
     shell.run_ok("queue update jobs --rate-limit none --history none").await;
-    assert!(shell.query("queue describe jobs").await[0]["rate_limit"].is_null());
+    assert!(shell.query("queue describe jobs").await[0]["settings"]["rate_limit"].is_null());
     shell.run_failing("get jobs --message-id a", "history is disabled").await;
 }

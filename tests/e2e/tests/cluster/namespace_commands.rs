@@ -36,7 +36,7 @@ async fn a_namespace_can_be_created_used_updated_and_deleted() {
     shell.run_failing("namespace create shop --replicas 2", "replicas").await;
     assert!(shell.run_ok("namespace create shop --replicas 3 --max-queues 7").await.contains("shop: created"));
     assert_eq!(shell.query("namespace create shop --replicas 3").await[0]["created"], false);
-    let names: Vec<Value> = shell.query("namespace list").await.iter().map(|one| one["namespace"].clone()).collect();
+    let names: Vec<Value> = shell.query("namespace list").await.iter().map(|one| one["name"].clone()).collect();
     assert_eq!(names, ["default", "shop"]);
 
     shell.run_ok("queue declare orders --namespace shop").await;
@@ -50,7 +50,7 @@ async fn a_namespace_can_be_created_used_updated_and_deleted() {
     shell.run_ok("cluster digest --namespace shop").await;
 
     shell.run_ok("namespace update shop --max-messages 100").await;
-    let quotas = json!({ "queues": 7, "messages": 100, "bytes": 0, "connections": 0 });
+    let quotas = json!({ "queues": 7, "messages": 100, "bytes": null, "connections": null });
     assert_eq!(shell.query("namespace describe shop").await[0]["quotas"], quotas);
     assert!(shell.run_ok("namespace describe shop").await.contains("(limit 100)"));
 
@@ -134,7 +134,7 @@ async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
     assert_eq!((code, &row["role"]), (Some(1), &json!("unreachable")));
     let lost = json!({ "namespace": "shop", "state": "majority_lost", "voter_ids": [node], "missing_ids": [node] });
     assert_eq!(row["at_risk"], json!([lost]));
-    assert_eq!(shell.query("namespace describe shop").await[0]["messages"], Value::Null);
+    assert_eq!(shell.query("namespace describe shop").await[0]["usage"], Value::Null);
     assert!(shell.run_ok("namespace list").await.contains("unknown"));
     let counts = async |leaderless| {
         let line = format!("\ndwell_cluster_leaderless {leaderless}\n");
@@ -146,7 +146,7 @@ async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
     cluster.node(node).unwrap().start().unwrap();
     until("the namespace no longer counts as leaderless", async || counts(0).await).await;
     until("the message count is reported again", async || {
-        shell.query("namespace describe shop").await[0]["messages"] == 1
+        shell.query("namespace describe shop").await[0]["usage"]["messages"] == 1
     })
     .await;
 }

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use dwell_admin::{MoveTimeout, drain};
-use dwell_client::{PlacedNode, Placement};
+use dwell_client::{Move, PlacedNode, Placement};
 use serde_json::{Value, json};
 
 use crate::arguments::GlobalArguments;
-use crate::output::render::{amount_text, move_json, nodes_text};
+use crate::output::render::{amount_text, nodes_text};
 use crate::output::{self, OutputFormat, bytes_text, json_fields};
 use crate::time::format_time_ms;
 
@@ -95,4 +95,8 @@ fn print(placement: &Placement) -> anyhow::Result<()> {
 
 fn node_json(node: &PlacedNode) -> Value {
     json_fields!(node => node_id, zone, reachable, draining, replicas, leaders, bytes)
+}
+
+fn move_json(moved: &Move) -> Value {
+    json_fields!(moved => namespace, from_node_ids, to_node_ids, started_at_ms, bytes)
 }

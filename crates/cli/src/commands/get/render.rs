@@ -1,9 +1,10 @@
 //! Table and JSON output for a message and its history.
 
 use dwell_client::{Handle, History, HistoryEvent, HistoryEventKind as Kind, StoredMessage};
+use dwell_http::resources;
 use serde_json::{Value, json};
 
-use crate::output::render::{handle_text, stored_json, stored_rows};
+use crate::output::render::{handle_text, stored_rows};
 use crate::output::{body_text, json_fields};
 use crate::time::format_time_ms;
 
@@ -46,8 +47,8 @@ impl Report<'_> {
 
     pub fn to_json(&self) -> Value {
         let mut value = match &self.stored {
-            Some(stored) => stored_json(stored, true),
-            None => json_fields!(self.handle => namespace, queue, sequence; "state": self.final_state()),
+            Some(stored) => json!(resources::Message::from(StoredMessage::clone(stored))),
+            None => json_fields!(self.handle => queue, sequence; "state": self.final_state()),
         };
         value["ending"] = json!(self.ending().map(event_json));
         value["last_error"] = json!(self.last_error());

@@ -4,10 +4,10 @@ use dwell_client::{
     AmqpOverflow, BackoffKind, DeadLetterStrategy, DeclaredQueueSettings, DeclaredRateLimit, ExclusiveOwner, Overflow,
     Queue, QueueType, rate,
 };
+use dwell_http::resources;
 use serde_json::{Value, json};
 
-use crate::output::render::add_counts;
-use crate::output::{self, Listed, OutputFormat, add_fields, json_fields};
+use crate::output::{self, Listed, OutputFormat};
 use crate::time::{format_duration_ms, format_time_ms};
 
 /// The largest valid backoff cap (10 years). A queue with this cap is displayed as having no cap.
@@ -35,21 +35,7 @@ impl Listed<9> for Queue {
     }
 
     fn to_json(&self) -> Value {
-        let mut value = json_fields! {
-            self => consumers, created_at_ms, problems, owner, declared_with, policy, operator_policy, startable,
-                history_bytes, oldest_ready_at_ms;
-            "queue": self.name,
-            "exclusive_owner": exclusive_owner_name(self),
-        };
-        add_counts(&mut value, &self.counts.unwrap_or_default());
-        add_settings(&mut value, &self.settings.clone().unwrap_or_default());
-        let totals = self.totals.unwrap_or_default();
-        value["totals"] = json_fields! {
-            totals => published, delivered, acknowledged, returned, expired, exhausted, rejected, overflowed, recalled,
-                dead_lettered, refused, deduplicated, dead_letters_lost, requeued, redriven, routed, unroutable,
-                delays_ignored, replaced, revoked, snoozed
-        };
-        value
+        json!(resources::Queue::from(self.clone()))
     }
 }
 
@@ -246,38 +232,6 @@ fn amqp_overflow_name(overflow: AmqpOverflow) -> Option<&'static str> {
     }
 }
 
-fn add_settings(value: &mut Value, settings: &DeclaredQueueSettings) {
-    add_fields!(value, settings => lease_timeout_ms, attempts_max, default_delay_ms, message_ttl_ms,
-        idle_ttl_ms, messages_max, bytes_max, dedupe_window_ms, single_active_consumer, paused);
-    value["overflow"] = json!(overflow_name(settings.overflow()));
-    value["dead_letter"] = settings.dead_letter.as_ref().map_or(
-        Value::Null,
-        |dead_letter| json!({ "exchange": dead_letter.exchange, "routing_key": dead_letter.routing_key }),
-    );
-    value["priority_max"] = json!(settings.priority_max.unwrap_or(255));
-    value["backoff"] = settings.backoff.as_ref().map_or(Value::Null, |backoff| {
-        json_fields! {
-            backoff => base_ms, cap_ms, jitter_percent;
-            "kind": backoff_name(backoff.kind()),
-        }
-    });
-    add_fields!(value, settings => aging_ms, work_timeout_ms, auto_delete, idle_discards, limits_ready,
-        ready_bytes_max, concurrency_max, group_concurrency_max, round_robin);
-    for (name, limit) in [("rate_limit", settings.rate_limit), ("group_rate_limit", settings.group_rate_limit)] {
-        value[name] = limit.map_or(Value::Null, |limit| json_fields!(limit => count, interval_ms, burst));
-    }
-    let history = settings.history.unwrap_or_default();
-    value["history"] = json_fields!(history => disabled, all_messages, retention_ms, bytes_max);
-    value["dead_letter_strategy"] = json!(strategy_name(settings));
-    value["amqp"] = settings.amqp.as_ref().map_or(Value::Null, |amqp| {
-        json_fields! {
-            amqp => ignores_priority, zero_ttl, zero_length, unlimited_deliveries;
-            "queue_type": queue_type_name(amqp.queue_type()),
-            "overflow": amqp_overflow_name(amqp.overflow()),
-        }
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -311,8 +265,6 @@ mod tests {
         assert!(rows.contains(&("max attempts", "4".to_owned())));
         assert!(rows.contains(&("paused", "yes".to_owned())));
         assert!(rows.iter().all(|(name, _)| !["overflow", "max priority", "backoff", "published"].contains(name)));
-        let value = queue.to_json();
-        assert_eq!((&value["paused"], &value["backoff"]), (&json!(true), &Value::Null));
-        assert_eq!(value["overflow"], "reject");
+        assert_eq!(queue.to_json()["settings"]["attempts_max"], 4);
     }
 }

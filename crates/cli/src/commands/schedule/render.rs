@@ -2,12 +2,13 @@
 
 use anyhow::bail;
 use dwell_client::{
-    DeclaredScheduleDefinition, DueTime, Firing, FiringOutcome, Misfire, Overlap, Recurrence, Schedule,
-    ScheduleDeclared, SchedulePreview, ScheduleReport,
+    DeclaredScheduleDefinition, DueTime, Firing, Misfire, Overlap, Recurrence, Schedule, ScheduleDeclared,
+    SchedulePreview, ScheduleReport,
 };
+use dwell_http::resources;
 use serde_json::{Value, json};
 
-use crate::output::{self, Listed, OutputFormat, json_fields};
+use crate::output::{self, Listed, OutputFormat};
 use crate::time::{format_duration_ms, format_offset, format_time_ms, format_wall_time};
 
 /// The reason shown when a schedule fires but every destination queue discards the message as a duplicate.
@@ -30,41 +31,7 @@ impl Listed<6> for Schedule {
     }
 
     fn to_json(&self) -> Value {
-        let definition = self.definition.clone().unwrap_or_default();
-        let recurrence = match &definition.recurrence {
-            Some(Recurrence::Cron(cron)) => json!({ "cron": cron.expression, "time_zone": cron.time_zone }),
-            Some(Recurrence::Interval(interval)) => {
-                json!({ "every_ms": interval.every_ms, "anchor_ms": interval.anchor_ms })
-            }
-            Some(Recurrence::CalendarInterval(interval)) => json!({
-                "every_days": interval.days,
-                "every_months": interval.months,
-                "anchor_ms": interval.anchor_ms,
-                "time_zone": interval.time_zone,
-            }),
-            Some(Recurrence::Dates(dates)) => json!({ "dates_ms": dates.at_ms }),
-            None => Value::Null,
-        };
-        let message = definition.message.clone().unwrap_or_default();
-        let content = message.message.unwrap_or_default();
-        json_fields! {
-            self => paused, next_due_ms, fired, firings_left, created_at_ms, problems, owner;
-            "schedule": self.name,
-            "recurrence": recurrence,
-            "start_at_ms": definition.start_at_ms,
-            "end_at_ms": definition.end_at_ms,
-            "firings_max": definition.firings_max,
-            "overlap": overlap_name(definition.overlap()),
-            "jitter_ms": definition.jitter_ms,
-            "misfire": misfire_name(definition.misfire()),
-            "misfires_max": definition.misfires_max,
-            "misfire_after_ms": definition.misfire_after_ms,
-            "exchange": message.exchange,
-            "routing_key": message.routing_key,
-            "headers": content.headers,
-            "priority": content.priority,
-            "body": output::body_json(&content.body),
-        }
+        json!(resources::Schedule::from(self.clone()))
     }
 }
 
@@ -76,7 +43,6 @@ pub fn print_declared(
     declared: &ScheduleDeclared,
     time_zone: Option<&str>,
 ) -> anyhow::Result<()> {
-    let next_due_ms: Vec<i64> = declared.next_due.iter().map(|due| due.at_ms).collect();
     let mut lines = vec![format!("schedule {schedule}: {state}")];
     lines.push(interpretation(&declared.description, &declared.expression));
     // One line per due time, without the markers for offset changes.
@@ -85,11 +51,11 @@ pub fn print_declared(
         let time = if is_local { local_due_line(due) } else { format_time_ms(due.at_ms) };
         format!("next: {time}")
     }));
-    let value = json_fields! {
-        declared => created, description, expression;
-        "schedule": schedule,
-        "next_due_ms": next_due_ms,
-    };
+    let ScheduleDeclared { created, description, expression, next_due, .. } = declared.clone();
+    let preview = SchedulePreview { description, expression, next_due, ..Default::default() };
+    let mut value = json!(resources::SchedulePreview::from(preview));
+    value["schedule"] = json!(schedule);
+    value["created"] = json!(created);
     output::print_declared(format, &lines.join("\n"), value, &declared.warnings)
 }
 
@@ -100,13 +66,10 @@ fn interpretation(description: &str, expression: &str) -> String {
 }
 
 pub fn print_report(format: OutputFormat, report: &ScheduleReport) -> anyhow::Result<()> {
-    let schedule = report.schedule.clone().unwrap_or_default();
     if format == OutputFormat::Json {
-        let mut value = schedule.to_json();
-        value["next_dues_ms"] = json!(report.next_due_ms);
-        value["history"] = report.history.iter().map(firing_json).collect();
-        return output::line(value);
+        return output::line(json!(resources::ScheduleDetails::from(report.clone())));
     }
+    let schedule = report.schedule.clone().unwrap_or_default();
     output::rows(&rows(&schedule))?;
     let definition = schedule.definition.unwrap_or_default();
     let dues = due_lines(&report.next_due_ms, &report.next_due, time_zone(&definition));
@@ -141,7 +104,7 @@ fn history_line(firing: &Firing) -> String {
 /// Prints the result of a manual trigger. Fails if the message was not stored.
 pub fn print_firing(format: OutputFormat, schedule: &str, firing: &Firing) -> anyhow::Result<()> {
     if format == OutputFormat::Json {
-        output::line(firing_json(firing))?;
+        output::line(json!(resources::Firing::from(firing.clone())))?;
     }
     if !firing.problem.is_empty() {
         bail!("schedule {schedule} fired, but its message was not stored: {}", firing.problem);
@@ -221,14 +184,6 @@ fn misfire(definition: &DeclaredScheduleDefinition) -> String {
     }
 }
 
-fn misfire_name(misfire: Misfire) -> &'static str {
-    match misfire {
-        Misfire::Skip => "skip",
-        Misfire::Once | Misfire::Unspecified => "once",
-        Misfire::All => "all",
-    }
-}
-
 fn overlap_name(overlap: Overlap) -> &'static str {
     match overlap {
         Overlap::Allow | Overlap::Unspecified => "allow",
@@ -251,31 +206,10 @@ fn firing_text(firing: &Firing) -> String {
     format!("{}, {due}: {outcome}", format_time_ms(firing.fired_ms))
 }
 
-fn outcome_name(firing: &Firing) -> &'static str {
-    match firing.outcome() {
-        FiringOutcome::Stored => "stored",
-        FiringOutcome::Duplicate => "duplicate",
-        FiringOutcome::Unroutable => "unroutable",
-        FiringOutcome::Rejected => "rejected",
-        FiringOutcome::Skipped => "skipped",
-        FiringOutcome::Overlapped => "overlapped",
-        FiringOutcome::Unspecified => "unknown",
-    }
-}
-
 /// Prints the due times of a schedule definition in UTC and local time.
 pub fn print_preview(format: OutputFormat, preview: &SchedulePreview, time_zone: Option<&str>) -> anyhow::Result<()> {
     if format == OutputFormat::Json {
-        let due = preview.next_due.iter();
-        let walls: Vec<String> = due.map(|due| format_wall_time(due.at_ms, due.utc_offset_s)).collect();
-        let mut value = json_fields! {
-            preview => next_due_ms, description, warnings;
-            "next_due_wall": walls,
-        };
-        if !preview.expression.is_empty() {
-            value["expression"] = json!(preview.expression);
-        }
-        return output::line(value);
+        return output::line(json!(resources::SchedulePreview::from(preview.clone())));
     }
     // Notices go to standard error, so that scripts can read the due times from standard output.
     let warnings = preview.warnings.iter().map(|warning| format!("warning: {warning}"));
@@ -317,13 +251,6 @@ fn shows_local_time(next_due: &[DueTime], time_zone: Option<&str>) -> bool {
 
 fn local_due_line(due: &DueTime) -> String {
     format!("{}  {}", format_time_ms(due.at_ms), format_wall_time(due.at_ms, due.utc_offset_s))
-}
-
-fn firing_json(firing: &Firing) -> Value {
-    json_fields! {
-        firing => due_ms, fired_ms, sequences, problem, skipped;
-        "outcome": outcome_name(firing),
-    }
 }
 
 #[cfg(test)]
@@ -386,7 +313,6 @@ mod tests {
         let schedule = Schedule { name: "s".into(), ..Default::default() };
         assert_eq!(next(&schedule), "never");
         assert_eq!(next(&Schedule { paused: true, ..schedule.clone() }), "paused");
-        assert_eq!(schedule.to_json()["recurrence"], Value::Null);
     }
 
     #[test]
@@ -394,6 +320,6 @@ mod tests {
         let problems = vec!["queue `q` does not exist".to_owned()];
         let schedule = Schedule { name: "s".into(), problems, ..Default::default() };
         assert!(rows(&schedule).contains(&("problem", "queue `q` does not exist".to_owned())));
-        assert_eq!(schedule.to_json()["problems"][0], "queue `q` does not exist");
+        assert_eq!(schedule.to_json()["warnings"][0], "queue `q` does not exist");
     }
 }
