@@ -11,7 +11,7 @@ use std::time::Duration;
 use dwell_client::{Client, ConsumeOptions, QueueSettings};
 use dwell_transport::{Connection, Incoming, Tcp, Transport};
 use fake::consume::{attached, deliver, lease, next};
-use fake::{FakeNode, cluster_status, dead_address, delivery, long_timeouts};
+use fake::{FakeNode, cluster_status, delivery, long_timeouts};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 

@@ -36,6 +36,7 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         exclusive_owner: attach.exclusive_owner,
         cancelled: attach.cancelled,
         supports_demand: attach.supports_demand,
+        ..Default::default()
     })
 }
 
