@@ -10,9 +10,10 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
+use dwell_checker::checkers::Report;
+use dwell_checker::history::History;
+
 pub use self::error::ReportError;
-use crate::checkers::Report;
-use crate::history::History;
 
 pub use self::tables::text;
 

@@ -16,13 +16,13 @@ pub mod unsent;
 
 use std::time::Duration;
 
+use dwell_checker::history::Recorder;
 use dwell_client::{Client, Error};
 use futures::FutureExt as _;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::spec::Workload;
-use crate::history::Recorder;
 
 /// The first process number for AMQP clients. All other processes have lower numbers.
 const AMQP_PROCESSES: u32 = 10_000;

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use dwell_checker::history::amqp::Verdict;
 use dwell_proto::DEFAULT_NAMESPACE;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
@@ -11,7 +12,6 @@ use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::{Connection, ConnectionProperties};
 
 use crate::harness::cluster::Cluster;
-use crate::history::amqp::Verdict;
 use crate::workload::amqp::{Arrival, Channel, Envelope, Gateways, HEARTBEAT_S, PREFETCH, Purpose};
 
 /// The AMQP gateways of the current cluster members.

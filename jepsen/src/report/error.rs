@@ -1,6 +1,6 @@
 //! The error type for report generation.
 
-use crate::history::HistoryError;
+use dwell_checker::history::HistoryError;
 
 /// An error from writing a report.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! The intervals in which faults were active.
 
-use crate::history::{ClusterEvent, History, Value};
+use dwell_checker::history::{ClusterEvent, History, Value};
 
 /// The interval during which one fault was active.
 #[derive(Debug, Clone, PartialEq)]

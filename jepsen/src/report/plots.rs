@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::ops::Range;
 
+use dwell_checker::facts::{CallFacts, Facts};
+use dwell_checker::history::{Function, History, Kind};
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
 use super::error::ReportError;
 use super::fault_bands::{Band, bands};
-use crate::facts::{CallFacts, Facts};
-use crate::history::{Function, History, Kind};
 
 const SIZE: (u32, u32) = (1200, 500);
 /// Maximum number of points per series. Larger series are downsampled.

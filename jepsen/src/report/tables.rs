@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::checkers::{Distribution, Invariant, Report};
+use dwell_checker::checkers::{Distribution, Invariant, Report};
 
 /// Maximum number of violations printed per invariant.
 const WRITTEN_MAX: usize = 20;

@@ -1,9 +1,9 @@
+use dwell_checker::checkers::check_all;
+use dwell_checker::history::{Answer, Call, Publication, Recorder, Settlement, Stored, StoredCopy, Topology};
 use tokio::time::Instant;
 
 use super::fault_bands::bands;
 use super::*;
-use crate::checkers::check_all;
-use crate::history::{Answer, Call, Publication, Recorder, Settlement, Stored, StoredCopy, Topology};
 
 fn recorded() -> History {
     let recorder = Recorder::new(Instant::now());
@@ -25,7 +25,7 @@ fn recorded() -> History {
             recorder.fault_started("kill", "n2", ["n2"]);
         }
     }
-    let lease = crate::history::Lease { queue: "<work>".into(), sequence: 1, token: 1 };
+    let lease = dwell_checker::history::Lease { queue: "<work>".into(), sequence: 1, token: 1 };
     let _never_answered = recorder.invoke(1, Call::Settle { lease, settlement: Settlement::Ack });
     let mut history = recorder.history();
     for event in &mut history.events {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use dwell_checker::checkers::Report;
+use dwell_checker::facts::Facts;
+use dwell_checker::history::{History, Kind, Process};
+
 use super::fault_bands::bands;
-use crate::checkers::Report;
-use crate::facts::Facts;
-use crate::history::{History, Kind, Process};
 
 /// Vertical scale of the timeline, in pixels per second.
 const SECOND_PIXELS: f64 = 120.0;

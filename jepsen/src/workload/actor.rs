@@ -4,14 +4,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use dwell_checker::history::{
+    Answer, Call, Delivered, Lease, Mutated, Mutation, Publication, Recorder, Settlement, Stored, StoredCopy,
+};
 use dwell_client::{Client, Delivery, Error, PublishMessage, PublishOutcome, Publisher, Target, Transaction};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
-
-use crate::history::{
-    Answer, Call, Delivered, Lease, Mutated, Mutation, Publication, Recorder, Settlement, Stored, StoredCopy,
-};
 
 /// The name of the header that selects the messages for a bulk recall.
 pub(super) const BATCH_HEADER: &str = "batch";

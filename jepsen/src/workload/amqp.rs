@@ -10,6 +10,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Buf as _;
+use dwell_checker::history::amqp::{
+    AmqpCall, COPIES, DELAYED, HOLDING, PARKING, PublishMode, REJECTED, Route, Verdict, WORK,
+};
+use dwell_checker::history::{Answer, Call};
 use dwell_client::{Binding, Client, Error, ExchangeSettings, MutationOutcome, QueueSettings, Target};
 use futures::future::join_all;
 use lapin::BasicProperties;
@@ -19,8 +23,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub use self::client::{Arrival, Channel, Envelope, Gateways, HEARTBEAT_S, PREFETCH, Purpose};
 use super::actor::{Actor, body};
-use crate::history::amqp::{AmqpCall, COPIES, DELAYED, HOLDING, PARKING, PublishMode, REJECTED, Route, Verdict, WORK};
-use crate::history::{Answer, Call};
 
 /// The role of each AMQP process.
 pub(super) const PURPOSES: [Purpose; 8] = [

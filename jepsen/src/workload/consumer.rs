@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dwell_checker::history::{Answer, Call, Publication, Settlement};
 use dwell_client::{ConsumeOptions, Consumer, Delivery, Error};
 use rand::RngExt;
 use tokio::task::JoinSet;
@@ -9,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::actor::{Actor, delivered};
 use super::topology::{CONSUMED, FAN_QUEUES, INCOMING, OUTGOING, queues};
-use crate::history::{Answer, Call, Publication, Settlement};
 
 /// Timeout for opening or closing a consumer.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);

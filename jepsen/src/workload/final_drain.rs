@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dwell_checker::history::{Answer, Call, Found, Publication, Recorder, Settlement, State};
 use dwell_client::{BrowseOptions, Client, Error, MessageState, PublisherOptions};
 use futures::{StreamExt, TryStreamExt};
 use rand::RngExt;
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep};
 use super::actor::{Actor, delivered, is_empty, schedule_due_ms};
 use super::spec::Workload;
 use super::topology::{PRIORITIES, queues, schedules};
-use crate::history::{Answer, Call, Found, Publication, Recorder, Settlement, State};
 
 /// Maximum number of messages per receive call.
 const MESSAGES_MAX: u32 = 100;

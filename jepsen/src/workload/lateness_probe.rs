@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use dwell_checker::history::{PUNCTUAL, Publication, Settlement};
 use dwell_client::{ConsumeOptions, PublisherOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::actor::{Actor, TIMEOUT};
 use super::consumer::{open, take};
-use crate::history::{PUNCTUAL, Publication, Settlement};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const DELAY_MS: u64 = 1000;

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use dwell_checker::history::{Answer, Call};
 use dwell_client::{Client, Error, NewTime, PublishMessage, QueueSettings, Selection};
 use rand::RngExt as _;
 
 use super::actor::Actor;
-use crate::history::{Answer, Call};
 
 pub(super) const PARKED: &str = "parked";
 const MESSAGES: u64 = 40;

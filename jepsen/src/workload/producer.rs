@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dwell_checker::history::{Answer, Call, Mutation, Publication, Stored};
 use dwell_client::{Filter, PublisherOptions, Selection};
 use rand::RngExt;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
@@ -10,7 +11,6 @@ use tokio::time::{Instant, MissedTickBehavior, sleep};
 use super::actor::{Actor, BATCH_HEADER};
 use super::parked;
 use super::topology::{EXPIRING, FAN, GROUPS, INCOMING, RETRY, WORK};
-use crate::history::{Answer, Call, Mutation, Publication, Stored};
 
 /// The maximum number of published messages that a producer remembers so that it can recall, reschedule or expire them
 /// later.

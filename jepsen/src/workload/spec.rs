@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_checker::history::Recorder;
 use dwell_client::Client;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::actor::Actor;
 use super::amqp::{self, Gateways};
-use crate::history::Recorder;
 
 /// The parameters of a workload. The same parameters produce the same sequence of operations, provided that the cluster
 /// responds in the same way.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use dwell_checker::history::{Answer, Call, ExchangeFacts, PUNCTUAL, QueueFacts, Recorder, ScheduleFacts, Topology};
 use dwell_client::{
     Backoff, Binding, Client, Error, ExchangeSettings, PublishMessage, QueueSettings, ScheduleDefinition,
 };
 
 use super::actor::body;
 use super::spec::Workload;
-use crate::history::{Answer, Call, ExchangeFacts, PUNCTUAL, QueueFacts, Recorder, ScheduleFacts, Topology};
 
 /// The general-purpose queue.
 pub(super) const WORK: &str = "work";

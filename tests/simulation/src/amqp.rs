@@ -7,7 +7,7 @@ use std::time::Duration;
 use amq_protocol::frame::{AMQPContentHeader, AMQPFrame, ProtocolVersion, WriteContext, gen_frame, parse_frame};
 use amq_protocol::protocol::{AMQPClass, basic, channel, confirm, connection, tx};
 use bytes::{Buf as _, BytesMut};
-use dwell_jepsen::history::amqp::Verdict;
+use dwell_checker::history::amqp::Verdict;
 use dwell_jepsen::workload::amqp::{Arrival, Channel, Envelope, Gateways, HEARTBEAT_S, PREFETCH, Purpose};
 use dwell_transport::{Connection, Transport as _};
 use futures::FutureExt as _;

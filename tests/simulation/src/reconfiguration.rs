@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use dwell_checker::history::Recorder;
 use dwell_client::{Client, Error};
-use dwell_jepsen::history::Recorder;
 use dwell_jepsen::workload::namespaces::{Operation, drain_and_remove};
 use rand::RngExt;
 use rand::rngs::StdRng;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::ValueEnum;
+use dwell_checker::checkers::{Report, check_all};
+use dwell_checker::history::{History, Recorder};
 use dwell_client::{BrowseOptions, Client, ClientOptions, MessageState};
-use dwell_jepsen::checkers::{Report, check_all};
-use dwell_jepsen::history::{History, Recorder};
 use dwell_jepsen::scenarios::Scenario;
 use dwell_jepsen::workload::Workload;
 use dwell_jepsen::workload::namespaces::{MAIN, Neighbours, check_settled, persist, restore};

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::BufReader;
 
 use anyhow::Context as _;
-use dwell_jepsen::checkers::check_all;
-use dwell_jepsen::history::History;
+use dwell_checker::checkers::check_all;
+use dwell_checker::history::History;
 use dwell_jepsen::report::text;
 
 use crate::arguments::CheckArguments;

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
-use dwell_jepsen::checkers::Report;
+use dwell_checker::checkers::Report;
 use dwell_jepsen::harness::{Fault, NodeId, Outcome};
 
 use crate::scenarios::ScenarioResults;

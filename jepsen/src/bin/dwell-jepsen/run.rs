@@ -8,13 +8,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use clap::ValueEnum as _;
+use dwell_checker::checkers::check_all;
+use dwell_checker::history::Recorder;
 use dwell_client::{Client, ClientOptions};
-use dwell_jepsen::checkers::check_all;
 use dwell_jepsen::harness::ClusterGateways;
 use dwell_jepsen::harness::{
     Cluster, ClusterOptions, Event, EventKind, Events, Fault, LOG_ENTRIES_KEPT, NodeId, Pace, Plan, Sandbox, Selection,
 };
-use dwell_jepsen::history::Recorder;
 use dwell_jepsen::report::write_all;
 use dwell_jepsen::scenarios::Scenario;
 use dwell_jepsen::workload::Workload;

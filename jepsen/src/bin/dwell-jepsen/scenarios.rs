@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use dwell_checker::history::Recorder;
 use dwell_jepsen::harness::Cluster;
-use dwell_jepsen::history::Recorder;
 use dwell_jepsen::scenarios::{Scenario, Testbed};
 
 /// The time limit for all nodes to become ready after a scenario.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use dwell_checker::history::Recorder;
 use dwell_jepsen::growth::{Sample, judge, plot};
 use dwell_jepsen::harness::{Cluster, ClusterGateways, Fault, Pace, Sandbox, Selection};
-use dwell_jepsen::history::Recorder;
 use dwell_jepsen::workload::Workload;
 use parking_lot::Mutex;
 

@@ -4,9 +4,8 @@ use std::fmt::Debug;
 use std::io;
 
 use bytes::Bytes;
+use dwell_checker::history::amqp::Verdict;
 use futures::future::BoxFuture;
-
-use crate::history::amqp::Verdict;
 
 /// Requested heartbeat interval, in seconds. Heartbeats let a gateway detect an unreachable client.
 pub const HEARTBEAT_S: u16 = 2;
