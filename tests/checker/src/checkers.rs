@@ -1,4 +1,4 @@
-//! Invariant checkers: one module per invariant, and one for AMQP clients.
+//! Invariant checkers: one module per invariant, one for AMQP clients, and one for steady loads.
 //!
 //! A call with an unknown outcome may or may not have taken effect, so the checkers accept both possibilities. Each
 //! delivery includes a due time, deadline and delivery count reported by the server. The checkers compare these values
@@ -18,6 +18,7 @@ mod order;
 mod recall;
 mod schedules;
 mod deduplication;
+mod steady;
 mod summary;
 
 use serde::Serialize;
@@ -52,6 +53,17 @@ pub fn check_all(history: &History) -> Report {
     let violations = Invariant::ALL.iter().flat_map(|invariant| check(*invariant, history, &facts));
     let violations = violations.chain(amqp::check(history, &facts)).collect();
     Report { violations, unchecked: unchecked(history, &facts), summary: Summary::of(history, &facts) }
+}
+
+/// Checks the history of a steady load on one host, whose event times must count from the Unix epoch.
+///
+/// In addition to the invariants, a delivery must not be early by any margin, must have the requested due time, and may
+/// be repeated only because of a fault. [`Invariant::Late`] does not apply, because the host may be arbitrarily slow.
+pub fn check_steady(history: &History) -> Report {
+    let mut report = check_all(history);
+    report.violations.retain(|violation| violation.invariant != Invariant::Late);
+    report.violations.extend(steady::check(history, &Facts::of(history)));
+    report
 }
 
 fn unchecked(history: &History, facts: &Facts<'_>) -> Vec<String> {

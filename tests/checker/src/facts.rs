@@ -421,7 +421,7 @@ impl<'h> Facts<'h> {
         if self.dead_letters(name, copy).is_some() && !is_known {
             endings.certain.push((Ending::Dead, None));
         }
-        if self.queues.get(name.0).is_some_and(|queue| queue.dead_letters.is_none()) {
+        if self.queues.get(name.0).is_some_and(|queue| queue.dead_letters.is_none() && self.may_die(queue, copy)) {
             // Without a dead-letter queue, an expired or rejected message leaves no trace.
             endings.possible.insert(Ending::Dead);
         }
@@ -429,6 +429,22 @@ impl<'h> Facts<'h> {
             endings.certain.push((Ending::Present, None));
         }
         endings
+    }
+
+    /// Returns `true` if the queue's settings or a client could have caused the message to expire or be rejected.
+    fn may_die(&self, queue: &QueueFacts, copy: &CopyFacts<'h>) -> bool {
+        let expires = |message: &Publication| message.ttl_ms.is_some() || message.expire_at_ms.is_some();
+        let calls = copy.settlements.iter().map(|(position, _)| position).chain(&copy.mutations);
+        let is_requested = calls.map(|position| self.calls[*position].call).any(|call| {
+            matches!(
+                call,
+                Call::Settle { settlement: Settlement::Reject, .. } | Call::Mutate { mutation: Mutation::Expire, .. }
+            )
+        });
+        is_requested
+            || queue.message_ttl_ms > 0
+            || queue.delivery_limit > 0
+            || self.publication(copy).is_none_or(|message| expires(message.publication))
     }
 
     fn settlement_ends(&self, call: &CallFacts<'h>, endings: &mut Endings) {
