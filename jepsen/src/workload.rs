@@ -2,7 +2,6 @@
 //! and response is recorded in the history.
 
 mod spec;
-mod actor;
 pub mod amqp;
 pub mod backlog;
 mod consumer;

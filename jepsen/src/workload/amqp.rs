@@ -10,6 +10,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Buf as _;
+use dwell_checker::actor::{Actor, body};
 use dwell_checker::history::amqp::{
     AmqpCall, COPIES, DELAYED, HOLDING, PARKING, PublishMode, REJECTED, Route, Verdict, WORK,
 };
@@ -22,7 +23,6 @@ use rand::RngExt as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub use self::client::{Arrival, Channel, Envelope, Gateways, HEARTBEAT_S, PREFETCH, Purpose};
-use super::actor::{Actor, body};
 
 /// The role of each AMQP process.
 pub(super) const PURPOSES: [Purpose; 8] = [
@@ -123,7 +123,7 @@ pub(super) async fn drain(
 
 async fn is_empty(client: &Client) -> bool {
     for queue in QUEUES {
-        if !super::actor::is_empty(client, queue).await {
+        if !dwell_checker::actor::is_empty(client, queue).await {
             return false;
         }
     }

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use dwell_checker::history::{Answer, Call, Publication, Settlement};
-use dwell_client::{ConsumeOptions, Consumer, Delivery, Error};
+use dwell_checker::actor::Actor;
+use dwell_checker::history::{Publication, Settlement};
+use dwell_client::{ConsumeOptions, Delivery};
 use rand::RngExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::actor::{Actor, delivered};
 use super::topology::{CONSUMED, FAN_QUEUES, INCOMING, OUTGOING, queues};
 
 /// Timeout for opening or closing a consumer.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of deliveries that a process handles concurrently.
 const HANDLED_MAX: usize = 64;
 
@@ -37,10 +37,12 @@ pub(super) async fn run_streams(mut actor: Actor, end: Instant) {
 async fn consume(actor: &mut Actor, queue: &str, consumer_id: &str, end: Instant, handling: &mut JoinSet<()>) {
     let session_timeout_ms = actor.random.random_range(500..=2000);
     let options = ConsumeOptions::default().credit(actor.random.random_range(1..=30));
-    let Some(mut stream) = open(actor, queue, consumer_id, session_timeout_ms, options).await else { return };
+    let Some(mut stream) = actor.open(queue, consumer_id, session_timeout_ms, options, OPEN_TIMEOUT).await else {
+        return;
+    };
     let until = end.min(Instant::now() + actor.milliseconds(300, 4000));
     while Instant::now() < until {
-        let Some(delivery) = take(actor, queue, consumer_id, &mut stream, until).await else { break };
+        let Some(delivery) = actor.take(queue, &mut stream, until).await else { break };
         if let Some(delivery) = delivery {
             handle(actor, delivery, handling).await;
         }
@@ -48,53 +50,8 @@ async fn consume(actor: &mut Actor, queue: &str, consumer_id: &str, end: Instant
     // One in three consumers disconnects without closing its session. Its leases are then held until the session times
     // out.
     if !actor.one_in(3) {
-        let call = Call::CloseConsumer { queue: queue.into(), consumer: consumer_id.into() };
-        actor.perform(call, OPEN_TIMEOUT, stream.close(), |()| Answer::Done).await;
+        actor.close(queue, stream, OPEN_TIMEOUT).await;
     }
-}
-
-/// Opens a consumer. Returns `None` on an error or timeout.
-pub(super) async fn open(
-    actor: &Actor,
-    queue: &str,
-    consumer_id: &str,
-    session_timeout_ms: u64,
-    options: ConsumeOptions,
-) -> Option<Consumer> {
-    let options = options.consumer_id(consumer_id).session_timeout(Duration::from_millis(session_timeout_ms));
-    // An on-demand consumer requeues unclaimed deliveries by itself, which the history would not record.
-    let options = options.always_prefetch(true);
-    let call = Call::OpenConsumer { queue: queue.into(), consumer: consumer_id.into(), session_timeout_ms };
-    let opened = actor.perform(call, OPEN_TIMEOUT, actor.client.consume(queue, options), |_| Answer::Done).await;
-    if opened.is_none() {
-        // Avoid a busy loop while the cluster is unavailable.
-        sleep(Duration::from_millis(50)).await;
-    }
-    opened
-}
-
-/// Waits for the next delivery. Returns `Some(None)` if none arrives by `until`, and `None` if the stream has ended.
-pub(super) async fn take(
-    actor: &Actor,
-    queue: &str,
-    consumer_id: &str,
-    stream: &mut Consumer,
-    until: Instant,
-) -> Option<Option<Delivery>> {
-    let call = Call::Receive { queue: queue.into(), consumer: Some(consumer_id.into()) };
-    let next = async {
-        match tokio::time::timeout_at(until, stream.next()).await {
-            Ok(Some(Ok(delivery))) => Ok(Some(delivery)),
-            Ok(Some(Err(error))) => Err(error),
-            Ok(None) => Err(Error::Closed),
-            Err(_) => Ok(None),
-        }
-    };
-    actor
-        .perform(call, Duration::from_secs(60), next, |delivery| {
-            Answer::Received(delivery.iter().map(delivered).collect())
-        })
-        .await
 }
 
 /// Polls random queues with unary receive calls until `end`.
@@ -105,12 +62,7 @@ pub(super) async fn run_calls(mut actor: Actor, end: Instant) {
         let messages_max = actor.random.random_range(1..=8);
         let wait = actor.milliseconds(20, 250);
         let max_wait = actor.max_wait();
-        let call = Call::Receive { queue: queue.clone(), consumer: None };
-        let receiving = actor.client.receive(queue, messages_max, wait);
-        let received = actor.perform(call, max_wait, receiving, |deliveries| {
-            Answer::Received(deliveries.iter().map(delivered).collect())
-        });
-        for delivery in received.await.unwrap_or_default() {
+        for delivery in actor.receive(&queue, messages_max, wait, max_wait).await {
             handle(&mut actor, delivery, &mut handling).await;
         }
         sleep(Duration::from_millis(5)).await;

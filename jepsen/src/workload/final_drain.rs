@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use dwell_checker::history::{Answer, Call, Found, Publication, Recorder, Settlement, State};
-use dwell_client::{BrowseOptions, Client, Error, MessageState, PublisherOptions};
-use futures::{StreamExt, TryStreamExt};
+use dwell_checker::actor::{Actor, is_empty};
+use dwell_checker::history::{Answer, Call, Publication, Recorder, Settlement};
+use dwell_client::{Client, PublisherOptions};
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use super::actor::{Actor, delivered, is_empty, schedule_due_ms};
 use super::spec::Workload;
 use super::topology::{PRIORITIES, queues, schedules};
 
@@ -47,7 +46,7 @@ pub(super) async fn run(
     let drained = drain_all().await;
     try_priorities(&mut actor, deadline).await;
     for queue in queues() {
-        browse(&actor, &queue.name, deadline).await;
+        while !actor.browse(&queue.name, max_wait(deadline)).await && pause_before(deadline).await {}
     }
     drained.into_iter().all(|drained| drained)
 }
@@ -85,7 +84,7 @@ fn max_wait(deadline: Instant) -> Duration {
 /// Consumes from a queue until it has no scheduled, ready or leased messages. Returns false if `deadline` passes first.
 async fn drain(actor: &Actor, queue: &str, deadline: Instant) -> bool {
     loop {
-        let received = receive(actor, queue, MESSAGES_MAX, deadline).await;
+        let received = actor.receive(queue, MESSAGES_MAX, WAIT, max_wait(deadline)).await;
         let settling = received.iter().map(|delivery| actor.settle(delivery, Settlement::Ack, max_wait(deadline)));
         futures::future::join_all(settling).await;
         if received.is_empty() && is_empty(&actor.client, queue).await {
@@ -95,15 +94,6 @@ async fn drain(actor: &Actor, queue: &str, deadline: Instant) -> bool {
             return false;
         }
     }
-}
-
-async fn receive(actor: &Actor, queue: &str, messages_max: u32, deadline: Instant) -> Vec<dwell_client::Delivery> {
-    let call = Call::Receive { queue: queue.into(), consumer: None };
-    let receiving = actor.client.receive(queue, messages_max, WAIT);
-    let received = actor.perform(call, max_wait(deadline), receiving, |deliveries| {
-        Answer::Received(deliveries.iter().map(delivered).collect())
-    });
-    received.await.unwrap_or_default()
 }
 
 /// Publishes messages with random priorities to an empty queue, and receives them one at a time.
@@ -119,7 +109,7 @@ async fn try_priorities(actor: &mut Actor, deadline: Instant) {
         actor.publish(&publisher, None, vec![message], max_wait(deadline)).await;
     }
     loop {
-        let received = receive(actor, PRIORITIES, 1, deadline).await;
+        let received = actor.receive(PRIORITIES, 1, WAIT, max_wait(deadline)).await;
         for delivery in &received {
             actor.settle(delivery, Settlement::Ack, max_wait(deadline)).await;
         }
@@ -128,41 +118,4 @@ async fn try_priorities(actor: &mut Actor, deadline: Instant) {
             return;
         }
     }
-}
-
-/// Records all messages that remain in a queue, retrying until `deadline`.
-async fn browse(actor: &Actor, queue: &str, deadline: Instant) {
-    loop {
-        let call = Call::Browse { queue: queue.into() };
-        let browsing = read_all(&actor.client, queue);
-        let found = actor.perform(call, max_wait(deadline), browsing, |found| Answer::Found(found.clone())).await;
-        if found.is_some() || !pause_before(deadline).await {
-            return;
-        }
-    }
-}
-
-async fn read_all(client: &Client, queue: &str) -> Result<Vec<Found>, Error> {
-    let states = [
-        (MessageState::Scheduled, State::Scheduled),
-        (MessageState::Ready, State::Ready),
-        (MessageState::Leased, State::Leased),
-    ];
-    let mut found = Vec::new();
-    for (browsed, state) in states {
-        let mut messages =
-            client.browse(queue, browsed, BrowseOptions::default().with_bodies(false).page_size(1000)).boxed();
-        while let Some(stored) = messages.try_next().await? {
-            let message = stored.message.unwrap_or_default();
-            found.push(Found {
-                message: message.message_id.parse().unwrap_or(0),
-                schedule_due_ms: schedule_due_ms(&message),
-                sequence: stored.handle.map_or(0, |handle| handle.sequence),
-                state,
-                ready_at_ms: stored.ready_at_ms,
-                died: stored.deaths.first().map(|death| (death.queue.clone(), death.last_at_ms)),
-            });
-        }
-    }
-    Ok(found)
 }

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use dwell_checker::actor::{Actor, TIMEOUT};
 use dwell_checker::history::{PUNCTUAL, Publication, Settlement};
 use dwell_client::{ConsumeOptions, PublisherOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::actor::{Actor, TIMEOUT};
-use super::consumer::{open, take};
+use super::consumer::OPEN_TIMEOUT;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const DELAY_MS: u64 = 1000;
@@ -40,10 +40,12 @@ async fn consume(mut actor: Actor, end: Instant) {
     let mut settling = JoinSet::new();
     for number in (0..).take_while(|_| Instant::now() < end) {
         let id = format!("{PUNCTUAL}-{number}");
-        let Some(mut stream) = open(&actor, PUNCTUAL, &id, SESSION_TIMEOUT_MS, ConsumeOptions::default()).await else {
+        let Some(mut stream) =
+            actor.open(PUNCTUAL, &id, SESSION_TIMEOUT_MS, ConsumeOptions::default(), OPEN_TIMEOUT).await
+        else {
             continue;
         };
-        while let Some(Some(delivery)) = take(&actor, PUNCTUAL, &id, &mut stream, end).await {
+        while let Some(Some(delivery)) = actor.take(PUNCTUAL, &mut stream, end).await {
             while settling.try_join_next().is_some() {}
             let branch = actor.branch();
             settling.spawn(async move {

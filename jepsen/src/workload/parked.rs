@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use dwell_checker::actor::Actor;
 use dwell_checker::history::{Answer, Call};
 use dwell_client::{Client, Error, NewTime, PublishMessage, QueueSettings, Selection};
 use rand::RngExt as _;
-
-use super::actor::Actor;
 
 pub(super) const PARKED: &str = "parked";
 const MESSAGES: u64 = 40;

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dwell_checker::actor::{Actor, BATCH_HEADER};
 use dwell_checker::history::{Answer, Call, Mutation, Publication, Stored};
 use dwell_client::{Filter, PublisherOptions, Selection};
 use rand::RngExt;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use super::actor::{Actor, BATCH_HEADER};
 use super::parked;
 use super::topology::{EXPIRING, FAN, GROUPS, INCOMING, RETRY, WORK};
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_checker::actor::Actor;
 use dwell_checker::history::Recorder;
 use dwell_client::Client;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use super::actor::Actor;
 use super::amqp::{self, Gateways};
 
 /// The parameters of a workload. The same parameters produce the same sequence of operations, provided that the cluster

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use dwell_checker::actor::body;
 use dwell_checker::history::{Answer, Call, ExchangeFacts, PUNCTUAL, QueueFacts, Recorder, ScheduleFacts, Topology};
 use dwell_client::{
     Backoff, Binding, Client, Error, ExchangeSettings, PublishMessage, QueueSettings, ScheduleDefinition,
 };
 
-use super::actor::body;
 use super::spec::Workload;
 
 /// The general-purpose queue.

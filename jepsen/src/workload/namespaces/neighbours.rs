@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dwell_checker::actor::is_empty;
 use dwell_client::{Client, Error, NamespaceSettings, PublishMessage, QueueSettings};
 use dwell_proto::DEFAULT_NAMESPACE;
 use futures::future::join_all;
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::layout::{MAIN, QUIET, REPLICAS, SINGLE, TRANSIENT};
 use super::operations::create_transient;
 use super::retry::{PAUSE, persist};
-use crate::workload::actor::is_empty;
 use crate::workload::topology::WORK;
 
 /// Maximum interval between messages. This is long enough to let a namespace hibernate, which happens after 1.5 seconds

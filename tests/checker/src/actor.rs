@@ -1,41 +1,47 @@
 //! A workload process, with its client, random number generator and history recorder.
 
+mod reading;
+
 use std::future::Future;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use dwell_checker::history::{
-    Answer, Call, Delivered, Lease, Mutated, Mutation, Publication, Recorder, Settlement, Stored, StoredCopy,
-};
 use dwell_client::{Client, Delivery, Error, PublishMessage, PublishOutcome, Publisher, Target, Transaction};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
 
+use crate::history::{Answer, Call, Lease, Mutated, Mutation, Publication, Recorder, Settlement, Stored, StoredCopy};
+
 /// The name of the header that selects the messages for a bulk recall.
-pub(super) const BATCH_HEADER: &str = "batch";
+pub const BATCH_HEADER: &str = "batch";
 /// The default call timeout, which is longer than the client's own retry deadline.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(40);
+pub const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A simulated user of the cluster (a "process" in Jepsen terms), which sends requests and records them in the history.
 #[derive(Debug)]
-pub(super) struct Actor {
-    pub(super) client: Client,
-    pub(super) recorder: Recorder,
-    pub(super) process: u32,
+pub struct Actor {
+    /// The client that sends the requests.
+    pub client: Client,
+    /// The history that the requests are recorded in.
+    pub recorder: Recorder,
+    /// The process number, which must be unique in the history.
+    pub process: u32,
     /// The seed of the whole workload.
-    pub(super) seed: u64,
-    pub(super) random: StdRng,
+    pub seed: u64,
+    /// The source of all random choices.
+    pub random: StdRng,
     messages: u64,
 }
 
 impl Actor {
-    pub(super) fn new(client: Client, recorder: Recorder, process: u32, seed: u64, random: StdRng) -> Actor {
+    /// Creates an actor that has published no messages.
+    pub fn new(client: Client, recorder: Recorder, process: u32, seed: u64, random: StdRng) -> Actor {
         Actor { client, recorder, process, seed, random, messages: 0 }
     }
 
     /// Creates another actor with the same process number, for use in a concurrent task.
-    pub(super) fn branch(&mut self) -> Actor {
+    pub fn branch(&mut self) -> Actor {
         let random = StdRng::seed_from_u64(self.random.random());
         // Reserve a separate range of message numbers for the new actor.
         self.messages += 1 << 8;
@@ -50,27 +56,29 @@ impl Actor {
     }
 
     /// Returns a unique message number.
-    pub(super) fn next_message(&mut self) -> u64 {
+    pub fn next_message(&mut self) -> u64 {
         self.messages += 1;
         (u64::from(self.process) + 1) << 40 | self.messages
     }
 
-    pub(super) fn one_in(&mut self, count: u32) -> bool {
+    /// Returns true with a probability of one in `count`.
+    pub fn one_in(&mut self, count: u32) -> bool {
         self.random.random_range(0..count) == 0
     }
 
-    pub(super) fn milliseconds(&mut self, from: u64, to: u64) -> Duration {
+    /// Returns a random duration in the inclusive range.
+    pub fn milliseconds(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_millis(self.random.random_range(from..=to))
     }
 
     /// Chooses a timeout for a call. One call in eight gets a very short timeout, so that some calls end with an
     /// unknown outcome.
-    pub(super) fn max_wait(&mut self) -> Duration {
+    pub fn max_wait(&mut self) -> Duration {
         if self.one_in(8) { self.milliseconds(2, 120) } else { TIMEOUT }
     }
 
     /// Publishes messages in one request. Returns one result per message, or an empty list on an error or timeout.
-    pub(super) async fn publish(
+    pub async fn publish(
         &self,
         publisher: &Publisher,
         producer: Option<(String, u64)>,
@@ -86,7 +94,7 @@ impl Actor {
     }
 
     /// Acks, nacks or rejects one delivery, or extends its lease. Returns true if the broker confirmed the request.
-    pub(super) async fn settle(&self, delivery: &Delivery, settlement: Settlement, max_wait: Duration) -> bool {
+    pub async fn settle(&self, delivery: &Delivery, settlement: Settlement, max_wait: Duration) -> bool {
         let settling = async {
             match settlement {
                 Settlement::Ack => delivery.ack().await,
@@ -100,14 +108,7 @@ impl Actor {
     }
 
     /// Recalls, reschedules or expires one message.
-    pub(super) async fn mutate(
-        &self,
-        queue: &str,
-        sequence: u64,
-        mutation: Mutation,
-        revoke: bool,
-        max_wait: Duration,
-    ) {
+    pub async fn mutate(&self, queue: &str, sequence: u64, mutation: Mutation, revoke: bool, max_wait: Duration) {
         let target = Target::sequences(queue, [sequence]);
         let target = if revoke { target.revoke() } else { target };
         let mutation_call = async {
@@ -126,7 +127,7 @@ impl Actor {
 
     /// Acknowledges one delivery and publishes `messages` in a transaction. Returns true if the broker confirmed the
     /// transaction.
-    pub(super) async fn transact(&self, delivery: &Delivery, messages: Vec<Publication>, max_wait: Duration) -> bool {
+    pub async fn transact(&self, delivery: &Delivery, messages: Vec<Publication>, max_wait: Duration) -> bool {
         let mut transaction = Transaction::new().ack(delivery);
         for message in &messages {
             transaction = transaction.publish(envelope(message));
@@ -142,7 +143,7 @@ impl Actor {
 
     /// Drops a delivery that may not have been settled. The client library requeues a dropped delivery without
     /// reporting the result, so the drop is recorded as a nack with an unknown outcome.
-    pub(super) fn release(&self, delivery: Delivery) {
+    pub fn release(&self, delivery: Delivery) {
         let call = Call::Settle { lease: to_lease(&delivery), settlement: Settlement::Nack { delay_ms: None } };
         let invocation = self.recorder.invoke(self.process, call);
         drop(delivery);
@@ -150,7 +151,7 @@ impl Actor {
     }
 
     /// Runs a call and records its invocation and outcome. Returns the result if the call definitely succeeded.
-    pub(super) async fn perform<T>(
+    pub async fn perform<T>(
         &self,
         call: Call,
         max_wait: Duration,
@@ -172,7 +173,7 @@ impl Actor {
 }
 
 /// Returns true if the queue has no scheduled, ready or leased messages. Returns false if the call fails.
-pub(super) async fn is_empty(client: &Client, queue: &str) -> bool {
+pub async fn is_empty(client: &Client, queue: &str) -> bool {
     let counts = client.queue_counts(queue).await;
     counts.is_ok_and(|counts| counts.scheduled == 0 && counts.ready == 0 && counts.leased == 0)
 }
@@ -194,10 +195,15 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 /// Returns a body that starts with the 8-byte message number and is padded to `bytes`.
-pub(super) fn body(message: u64, bytes: usize) -> Bytes {
+pub fn body(message: u64, bytes: usize) -> Bytes {
     let mut body = message.to_be_bytes().to_vec();
     body.resize(bytes.max(8), b'.');
     body.into()
+}
+
+/// Returns the message number at the start of a [`body`], or `None` if the body is too short.
+pub fn id_of(mut body: &[u8]) -> Option<u64> {
+    body.try_get_u64().ok()
 }
 
 /// Converts a `Publication` from the history format to the client library's message type.
@@ -269,31 +275,8 @@ fn to_mutated(outcome: dwell_client::MutationOutcome) -> Mutated {
 }
 
 /// Returns the lease of a delivery.
-pub(super) fn to_lease(delivery: &Delivery) -> Lease {
+fn to_lease(delivery: &Delivery) -> Lease {
     Lease { queue: delivery.handle.queue.clone(), sequence: delivery.handle.sequence, token: delivery.token }
-}
-
-/// Converts a delivery to its history record.
-pub(super) fn delivered(delivery: &Delivery) -> Delivered {
-    Delivered {
-        // The workload never publishes a body shorter than 8 bytes. Record a truncated body as message number 0, which
-        // no published message uses.
-        message: delivery.message.body.clone().try_get_u64().unwrap_or(0),
-        sequence: delivery.handle.sequence,
-        token: delivery.token,
-        // Count every requeue, because the checkers order leases by this value.
-        delivery_count: delivery.delivery_count + delivery.requeued_count,
-        published_at_ms: delivery.published_at_ms,
-        ready_at_ms: delivery.ready_at_ms,
-        deadline_ms: delivery.lease_deadline_ms,
-        schedule_due_ms: schedule_due_ms(&delivery.message),
-        died: delivery.deaths.first().map(|death| (death.queue.clone(), death.last_at_ms)),
-    }
-}
-
-/// Returns the due time of a message that was published by a schedule, or `None` for any other message.
-pub(super) fn schedule_due_ms(message: &dwell_client::Message) -> Option<i64> {
-    message.headers.get("dwell-schedule-due-ms")?.parse().ok()
 }
 
 #[cfg(test)]
@@ -303,7 +286,8 @@ mod tests {
     #[test]
     fn a_body_carries_the_number() {
         assert_eq!(body(0x0102_0304_0506_0708, 20).len(), 20);
-        assert_eq!(body(0x0102_0304_0506_0708, 0).get_u64(), 0x0102_0304_0506_0708);
+        assert_eq!(id_of(&body(0x0102_0304_0506_0708, 0)), Some(0x0102_0304_0506_0708));
+        assert_eq!(id_of(b"short"), None);
     }
 
     #[test]
