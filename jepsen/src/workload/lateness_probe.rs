@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dwell_checker::actor::{Actor, TIMEOUT};
-use dwell_checker::history::{PUNCTUAL, Publication, Settlement};
+use dwell_checker::history::{PUNCTUAL, Publication};
 use dwell_client::{ConsumeOptions, PublisherOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -48,11 +48,7 @@ async fn consume(mut actor: Actor, end: Instant) {
         while let Some(Some(delivery)) = actor.take(PUNCTUAL, &mut stream, end).await {
             while settling.try_join_next().is_some() {}
             let branch = actor.branch();
-            settling.spawn(async move {
-                if !branch.settle(&delivery, Settlement::Ack, TIMEOUT).await {
-                    branch.release(delivery);
-                }
-            });
+            settling.spawn(async move { branch.ack_or_release(delivery, TIMEOUT).await });
         }
     }
     settling.join_all().await;

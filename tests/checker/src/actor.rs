@@ -31,13 +31,15 @@ pub struct Actor {
     pub seed: u64,
     /// The source of all random choices.
     pub random: StdRng,
+    /// The minimum size of a published body.
+    pub body_bytes_min: usize,
     messages: u64,
 }
 
 impl Actor {
     /// Creates an actor that has published no messages.
     pub fn new(client: Client, recorder: Recorder, process: u32, seed: u64, random: StdRng) -> Actor {
-        Actor { client, recorder, process, seed, random, messages: 0 }
+        Actor { client, recorder, process, seed, random, body_bytes_min: 8, messages: 0 }
     }
 
     /// Creates another actor with the same process number, for use in a concurrent task.
@@ -51,6 +53,7 @@ impl Actor {
             process: self.process,
             seed: self.seed,
             random,
+            body_bytes_min: self.body_bytes_min,
             messages: self.messages - (1 << 8),
         }
     }
@@ -85,7 +88,7 @@ impl Actor {
         messages: Vec<Publication>,
         max_wait: Duration,
     ) -> Vec<Stored> {
-        let envelopes = messages.iter().map(envelope).collect();
+        let envelopes = messages.iter().map(|message| envelope(message, self.body_bytes_min)).collect();
         let call = Call::Publish { producer, messages };
         let publishing = async { publisher.publish(envelopes).await?.outcomes().await };
         let outcomes = self
@@ -105,6 +108,13 @@ impl Actor {
         };
         let call = Call::Settle { lease: to_lease(delivery), settlement };
         self.perform(call, max_wait, settling, |()| Answer::Done).await.is_some()
+    }
+
+    /// Acknowledges a delivery, and releases it if the broker does not confirm that.
+    pub async fn ack_or_release(&self, delivery: Delivery, max_wait: Duration) {
+        if !self.settle(&delivery, Settlement::Ack, max_wait).await {
+            self.release(delivery);
+        }
     }
 
     /// Recalls, reschedules or expires one message.
@@ -130,7 +140,7 @@ impl Actor {
     pub async fn transact(&self, delivery: &Delivery, messages: Vec<Publication>, max_wait: Duration) -> bool {
         let mut transaction = Transaction::new().ack(delivery);
         for message in &messages {
-            transaction = transaction.publish(envelope(message));
+            transaction = transaction.publish(envelope(message, self.body_bytes_min));
         }
         let call = Call::Transact { leases: vec![to_lease(delivery)], messages };
         self.perform(call, max_wait, self.client.transact(transaction), |published| {
@@ -207,9 +217,9 @@ pub fn id_of(mut body: &[u8]) -> Option<u64> {
 }
 
 /// Converts a `Publication` from the history format to the client library's message type.
-fn envelope(publication: &Publication) -> PublishMessage {
+fn envelope(publication: &Publication, body_bytes_min: usize) -> PublishMessage {
     // Derive the size from the message number, so that sizes vary but a resent message is identical.
-    let bytes = 8 + usize::try_from(publication.message % 5).unwrap_or(0) * 50;
+    let bytes = body_bytes_min + usize::try_from(publication.message % 5).unwrap_or(0) * 50;
     let mut message = PublishMessage::new(&publication.to, body(publication.message, bytes))
         .message_id(publication.message.to_string())
         .priority(publication.priority);

@@ -49,10 +49,7 @@ impl Report {
 
 /// Checks a history against all invariants.
 pub fn check_all(history: &History) -> Report {
-    let facts = Facts::of(history);
-    let violations = Invariant::ALL.iter().flat_map(|invariant| check(*invariant, history, &facts));
-    let violations = violations.chain(amqp::check(history, &facts)).collect();
-    Report { violations, unchecked: unchecked(history, &facts), summary: Summary::of(history, &facts) }
+    report(history, &Facts::of(history))
 }
 
 /// Checks the history of a steady load on one host, whose event times must count from the Unix epoch.
@@ -60,10 +57,17 @@ pub fn check_all(history: &History) -> Report {
 /// In addition to the invariants, a delivery must not be early by any margin, must have the requested due time, and may
 /// be repeated only because of a fault. [`Invariant::Late`] does not apply, because the host may be arbitrarily slow.
 pub fn check_steady(history: &History) -> Report {
-    let mut report = check_all(history);
+    let facts = Facts::of(history);
+    let mut report = report(history, &facts);
     report.violations.retain(|violation| violation.invariant != Invariant::Late);
-    report.violations.extend(steady::check(history, &Facts::of(history)));
+    report.violations.extend(steady::check(history, &facts));
     report
+}
+
+fn report(history: &History, facts: &Facts<'_>) -> Report {
+    let violations = Invariant::ALL.iter().flat_map(|invariant| check(*invariant, history, facts));
+    let violations = violations.chain(amqp::check(history, facts)).collect();
+    Report { violations, unchecked: unchecked(history, facts), summary: Summary::of(history, facts) }
 }
 
 fn unchecked(history: &History, facts: &Facts<'_>) -> Vec<String> {
