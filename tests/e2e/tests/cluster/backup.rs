@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use dwell_checker::actor::{body, id_of};
 use dwell_client::{Client, Delivery, PublishMessage, QueueSettings, ScheduleDefinition};
-use dwell_e2e::workload::{body, id_of};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
 use dwell_test_support::environment::{
     READY_TIMEOUT, STEADY, TIMEOUT, TestCluster, binary, leader_status, now_ms, patient, until,

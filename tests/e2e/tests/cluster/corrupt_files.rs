@@ -8,8 +8,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dwell_checker::actor::{body, id_of};
 use dwell_client::{Client, QueueSettings};
-use dwell_e2e::workload::{body, id_of};
 use dwell_local_cluster::LocalNode;
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, until};
 use dwell_test_support::raw::{RawClient, message};

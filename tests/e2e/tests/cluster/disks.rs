@@ -3,27 +3,22 @@
 
 use std::time::Duration;
 
+use dwell_checker::load::{Load, RunningLoad};
 use dwell_client::{Client, ClientOptions, Error, MutationOutcome, PublishMessage, QueueSettings, Target};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::report::milliseconds;
-use dwell_e2e::workload::{ConsumerSpec, ConsumerTask, ProducerSpec, wait_until_drained};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode};
 use dwell_test_support::environment::{READY_TIMEOUT, STEADY, binary, has_metric, patient, until};
 use dwell_test_support::small_disk::SmallDisk;
 use tempfile::TempDir;
-use tokio::task::JoinHandle;
 
 use crate::amqp;
 use crate::integrity::random_message;
 
-const QUEUE: &str = "disks";
 const DISK_BYTES: u64 = 384 << 20;
 const WATERMARK_BYTES: u64 = 64 << 20;
 /// The disk size for the test that fills the disk with messages.
 const LARGER_DISK_BYTES: u64 = 1024 << 20;
 const LARGER_WATERMARK_BYTES: u64 = 384 << 20;
 const LARGE_BODY_BYTES: usize = 64 << 10;
-const MESSAGES: u64 = 6_000;
 /// The operations that can be the first to hit a disk failure: a log write, its fsync, or the write that marks a batch
 /// as durable.
 const FAILED_OPERATIONS: [&str; 3] = ["pwrite", "fdatasync", "marking a batch as durable: Input/output error"];
@@ -84,48 +79,18 @@ impl Cluster {
         self.node(id).start().unwrap();
         self.nodes.wait_ready(READY_TIMEOUT).await.unwrap();
     }
-}
 
-/// A producer and a consumer that run in the background.
-struct Load {
-    client: Client,
-    recorder: Recorder,
-    producer: JoinHandle<anyhow::Result<()>>,
-    consumer: ConsumerTask,
-}
-
-impl Load {
-    async fn start(cluster: &Cluster) -> Load {
-        let (client, recorder) = (cluster.client(), Recorder::default());
-        client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-        let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
-        let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
-        let production = ProducerSpec {
-            queue: QUEUE.to_owned(),
-            first_id: 0,
-            messages: MESSAGES,
-            interval: Duration::from_millis(2),
-            delay_ms_max: 200,
-            body_bytes: 1024,
-        };
-        let producer = tokio::spawn(production.run(client.clone(), recorder.clone()));
-        Load { client, recorder, producer, consumer }
+    /// Starts a load, and waits until it is under way.
+    async fn start_load(&self) -> RunningLoad {
+        let load = Load { messages: 6_000, delay_ms_max: 200, body_bytes_min: 1024, ..Load::default() };
+        let load = load.start(&self.client()).await.unwrap();
+        load.wait_for_confirms(500).await;
+        load
     }
 
-    /// Waits until all messages are confirmed and consumed, and asserts that none was lost. Prints the longest gap
-    /// between publish confirmations.
-    async fn finish(self, name: &str) {
-        self.producer.await.unwrap().unwrap();
-        let drained = wait_until_drained(&self.client, QUEUE, Duration::from_secs(60)).await;
-        let verdict = self.recorder.history().check(&[]);
-        drained.unwrap();
-        self.consumer.stop().await.unwrap();
-        let gap = milliseconds(verdict.longest_confirm_gap_us);
-        let lost = verdict.violations.len();
-        println!("{name}: {} confirmed, violations {lost}, longest confirm gap {gap}", verdict.confirmed);
-        assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly duplicated");
-        assert_eq!(verdict.confirmed as u64, MESSAGES);
-        assert!(self.client.digest().await.unwrap().is_equal());
+    async fn finish_load(&self, load: RunningLoad) {
+        load.finish().await.unwrap();
+        assert!(self.client().digest().await.unwrap().is_equal());
     }
 }
 
@@ -149,8 +114,7 @@ async fn low_disk_space_rejects_only_publishes() {
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     let kept = client.publish_one(PublishMessage::new("held", "recall me")).await.unwrap();
     client.publish_one(PublishMessage::new("held", "consume me")).await.unwrap();
-    let load = Load::start(&cluster).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let load = cluster.start_load().await;
 
     let leader = cluster.leader().await;
     for short in [leader % 3 + 1, leader] {
@@ -185,7 +149,7 @@ async fn low_disk_space_rejects_only_publishes() {
         wait_until_writable(&client).await;
     }
     assert_eq!(cluster.leader().await, leader, "the leader should not have changed");
-    load.finish("low disk space").await;
+    cluster.finish_load(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -277,32 +241,34 @@ async fn publishing_resumes_when_the_backlog_is_consumed() {
 #[ignore = "needs root and loop devices: `make test` as root"]
 async fn a_node_exits_on_a_full_disk_and_recovers_when_space_is_freed() {
     let cluster = Cluster::start(0).await;
-    let load = Load::start(&cluster).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let load = cluster.start_load().await;
     let leader = cluster.leader().await;
     for full in [leader % 3 + 1, leader] {
-        load.recorder.killed();
-        cluster.disk(full).leave_free(0).unwrap();
-        let log = cluster.ended(full).await;
+        let filling = async {
+            cluster.disk(full).leave_free(0).unwrap();
+            cluster.ended(full).await
+        };
+        let log = load.fault(filling).await;
         assert!(log.contains("the log is no longer writable: the disk is full"), "{log}");
         assert!(!log.contains("panicked"), "{log}");
         cluster.disk(full).free().unwrap();
         cluster.restart(full).await;
     }
-    load.finish("full disk").await;
+    cluster.finish_load(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root and loop devices: `make test` as root"]
 async fn a_node_exits_on_a_failed_or_read_only_disk_and_recovers_after_repair() {
     let cluster = Cluster::start(0).await;
-    let load = Load::start(&cluster).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let load = cluster.start_load().await;
     let leader = cluster.leader().await;
     for failing in [leader % 3 + 1, leader] {
-        load.recorder.killed();
-        cluster.disk(failing).fail().unwrap();
-        let log = cluster.ended(failing).await;
+        let breaking = async {
+            cluster.disk(failing).fail().unwrap();
+            cluster.ended(failing).await
+        };
+        let log = load.fault(breaking).await;
         let names_operation = FAILED_OPERATIONS.iter().any(|operation| log.contains(operation));
         assert!(log.contains("the log is no longer writable") && names_operation, "{log}");
         cluster.disk(failing).repair(true).unwrap();
@@ -312,7 +278,7 @@ async fn a_node_exits_on_a_failed_or_read_only_disk_and_recovers_after_repair() 
         cluster.disk(failing).repair(false).unwrap();
         cluster.restart(failing).await;
     }
-    load.finish("failed disk").await;
+    cluster.finish_load(load).await;
 }
 
 /// Publishes 12 MiB, and returns the index of the leader's last log entry.

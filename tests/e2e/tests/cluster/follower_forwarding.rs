@@ -1,11 +1,9 @@
 //! Request forwarding for clients that connect only to followers.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use dwell_checker::load::Load;
 use dwell_client::{Client, ClientOptions};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use dwell_proto::metadata;
 use dwell_proto::v1::publish_stream_response::Outcome;
 use dwell_proto::v1::{
@@ -96,32 +94,6 @@ async fn delivery_guarantees_hold_for_load_sent_through_followers() {
         Client::connect_with([address.clone()], ClientOptions::default().follow_leader(false)).unwrap()
     };
     let (first, second) = (only(&followers[0]), only(&followers[1]));
-    first.declare_queue("load", dwell_client::QueueSettings::default()).await.unwrap();
-    let recorder = Recorder::default();
-    let mut consumers = Vec::new();
-    for (number, client) in [&first, &second].into_iter().enumerate() {
-        let consumption = ConsumerSpec { queue: "load".to_owned(), number, credit: 50 };
-        consumers.push(consumption.start(client, recorder.clone()).await.unwrap());
-    }
-    let production = |first_id| ProducerSpec {
-        queue: "load".to_owned(),
-        first_id,
-        messages: 1_500,
-        interval: Duration::from_millis(2),
-        delay_ms_max: 3_000,
-        body_bytes: 256,
-    };
-    tokio::try_join!(
-        production(0).run(first.clone(), recorder.clone()),
-        production(1_500).run(second.clone(), recorder.clone()),
-    )
-    .unwrap();
-    wait_until_drained(&first, "load", Duration::from_secs(60)).await.unwrap();
-    let verdict = recorder.history().check(&[]);
-    println!("{verdict}");
-    assert_eq!(verdict.violations, []);
-    assert_eq!((verdict.confirmed, verdict.allowed_duplicates), (3_000, 0));
-    for consumer in consumers {
-        consumer.stop().await.unwrap();
-    }
+    let load = Load { rate: 1_000, ..Load::default() };
+    load.start_with(&first, &[&first, &second], &[&first, &second]).await.unwrap().finish().await.unwrap();
 }

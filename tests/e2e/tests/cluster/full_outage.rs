@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
+use dwell_checker::actor::{body, id_of};
+use dwell_checker::load::Load;
 use dwell_client::{Client, ConsumeOptions, PublishMessage, PublisherOptions, QueueSettings};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, body, id_of, wait_until_drained};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, leader_status, now_ms, now_us, until};
-use tokio::task::JoinSet;
 
-const LOAD_QUEUE: &str = "load";
 const WAITING_QUEUE: &str = "waiting";
 /// The number of messages that become due during the outage, each at a different time.
 const WAITING_MESSAGES: u64 = 2_000;
@@ -18,23 +16,16 @@ const OUTAGE: Duration = Duration::from_secs(4);
 async fn a_full_outage_preserves_confirmed_messages_and_due_order() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
-    client.declare_queue(LOAD_QUEUE, QueueSettings::default()).await.unwrap();
     client.declare_queue(WAITING_QUEUE, QueueSettings::default()).await.unwrap();
-    let recorder = Recorder::default();
-    let mut consumers = Vec::new();
-    for number in 0..2 {
-        let consumption = ConsumerSpec { queue: LOAD_QUEUE.to_owned(), number, credit: 100 };
-        consumers.push(consumption.start(&client, recorder.clone()).await.unwrap());
-    }
-    let mut producers = start_load(&client, &recorder);
+    // The load lasts 12 seconds, which spans the outage.
+    let load = Load { messages: 12_000, rate: 1_000, delay_ms_max: 6_000, ..Load::default() };
+    let load = load.start_with(&client, &[&client; 4], &[&client; 2]).await.unwrap();
 
-    until("the nodes are under load", async || recorder.progress().0 > 1_000).await;
+    load.wait_for_confirms(1_000).await;
     let outage_from_ms = now_ms() + 2_000;
     publish_due_in_outage(&client, outage_from_ms).await;
     tokio::time::sleep(Duration::from_millis(outage_from_ms.saturating_sub(now_ms() + 100))).await;
-    let (confirmed_before, _) = recorder.progress();
-    recorder.killed();
-    cluster.kill_all().await.unwrap();
+    load.fault(cluster.kill_all()).await.unwrap();
     tokio::time::sleep(OUTAGE).await;
 
     let started_at_us = now_us();
@@ -45,36 +36,7 @@ async fn a_full_outage_preserves_confirmed_messages_and_due_order() {
     println!("ready again after {} ms", (ready_at_us - started_at_us) / 1000);
     let overdue = Duration::from_micros(last_us - ready_at_us);
     println!("{WAITING_MESSAGES} overdue messages were delivered within another {} ms", overdue.as_millis());
-
-    while let Some(producer) = producers.join_next().await {
-        producer.unwrap().unwrap();
-    }
-    let drained = wait_until_drained(&client, LOAD_QUEUE, Duration::from_secs(60)).await;
-    let verdict = recorder.history().check(&[]);
-    println!("{confirmed_before} messages were confirmed before the kill\n{verdict}");
-    drained.unwrap();
-    assert_eq!(verdict.violations, []);
-    assert_eq!(verdict.confirmed, verdict.sent);
-    for consumer in consumers {
-        consumer.stop().await.unwrap();
-    }
-}
-
-/// Publishes 1,000 messages per second for 12 seconds, which spans the outage.
-fn start_load(client: &Client, recorder: &Recorder) -> JoinSet<anyhow::Result<()>> {
-    let mut producers = JoinSet::new();
-    for producer in 0..4 {
-        let production = ProducerSpec {
-            queue: LOAD_QUEUE.to_owned(),
-            first_id: producer * 3_000,
-            messages: 3_000,
-            interval: Duration::from_millis(4),
-            delay_ms_max: 6_000,
-            body_bytes: 256,
-        };
-        producers.spawn(production.run(client.clone(), recorder.clone()));
-    }
-    producers
+    load.finish().await.unwrap();
 }
 
 /// Publishes messages in random order. Their due times are 1 ms apart, starting at `from_ms`.

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use dwell_checker::load::Load;
 use dwell_client::{Client, ClientOptions, ClusterStatus, Error, PublishMessage, QueueSettings};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
 use dwell_proto::v1::queues_client::QueuesClient;
@@ -376,26 +375,13 @@ async fn a_call_forwarded_from_another_cluster_is_refused() {
 async fn a_lost_disk_is_noticed_and_the_node_is_replaced_under_load() {
     let mut cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
-    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let before = known_holders(&client).await;
-    let recorder = Recorder::default();
-    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
-    let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
-    let load = ProducerSpec {
-        queue: QUEUE.to_owned(),
-        first_id: 0,
-        messages: 2_000,
-        interval: Duration::from_millis(4),
-        delay_ms_max: 500,
-        body_bytes: 256,
-    };
-    let load = tokio::spawn(load.run(client.clone(), recorder.clone()));
+    let load = Load { messages: 2_000, rate: 250, delay_ms_max: 500, ..Load::default() }.start(&client).await.unwrap();
 
     // After a follower loses its disk, every attempt to start it fails with an error that reports the loss.
     let lost = before.leader_id.unwrap() % 3 + 1;
     let node = cluster.node(lost).unwrap();
-    recorder.killed();
-    node.kill().await.unwrap();
+    load.fault(node.kill()).await.unwrap();
     std::fs::remove_dir_all(node.data_directory()).unwrap();
     for start in ["the first", "the second"] {
         node.start().unwrap();
@@ -420,22 +406,14 @@ async fn a_lost_disk_is_noticed_and_the_node_is_replaced_under_load() {
     // Move the other follower to new addresses, keeping its data.
     let moving = (1..=3).find(|id| *id != lost && Some(*id) != now.leader_id).unwrap();
     let node = cluster.node(moving).unwrap();
-    recorder.killed();
-    node.stop().await.unwrap();
+    load.fault(node.stop()).await.unwrap();
     let directory = cluster.directory().unwrap();
     let moved = StandaloneServer::start(moving, directory, &node.data_directory(), &["--join".to_owned()]);
     let added = client.add_member(moving, &moved.peer, &moved.client, CATCH_UP_TIMEOUT).await;
     assert!(added.unwrap());
     println!("node {moving} moved to {}", moved.peer);
 
-    load.await.unwrap().unwrap();
-    let drained = wait_until_drained(&client, QUEUE, Duration::from_secs(60)).await;
-    let verdict = recorder.history().check(&[]);
-    println!("{verdict}");
-    drained.unwrap();
-    consumer.stop().await.unwrap();
-    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly duplicated");
-    assert_eq!(verdict.confirmed, 2_000);
+    load.finish().await.unwrap();
     let digest = client.digest().await.unwrap();
     assert_eq!(digest.nodes.len(), 3);
     assert!(digest.is_equal(), "{digest:?}");

@@ -35,6 +35,7 @@ mod job_commands;
 mod jobs;
 mod keda;
 mod leader_killed;
+mod load_checks;
 mod long_polling;
 mod mass_release;
 mod membership;

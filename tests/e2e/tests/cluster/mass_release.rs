@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dwell_checker::actor::{body, id_of};
+use dwell_checker::checkers::Distribution;
+use dwell_checker::load::wait_until_drained;
 use dwell_client::{Client, ConsumeOptions, Delivery, PublishMessage, PublisherOptions, QueueSettings};
-use dwell_e2e::report::Distribution;
-use dwell_e2e::workload::{body, id_of, wait_until_drained};
 use dwell_test_support::environment::{STEADY, TestCluster, now_ms, now_us};
 use futures::StreamExt as _;
 use tokio::sync::watch;
@@ -35,11 +36,11 @@ async fn a_million_messages_due_in_one_second_are_consumed_and_do_not_stall_othe
     wait_until_consumed(&cluster, &seen, due).await;
     let took = due.elapsed();
     println!("consumed all messages {took:?} after they were due");
-    wait_until_drained(&client, QUEUE, Duration::from_secs(60)).await.unwrap();
+    wait_until_drained(&client, QUEUE).await.unwrap();
     let confirms = prober.stop(due_second * 1000 * 1000);
     drop(consumers);
 
-    println!("confirm latency on the other queue: {confirms}");
+    println!("confirm latency on the other queue, in ms: {confirms:?}");
     println!("delivered early: {}, delivered more than once: {}", seen.early(), seen.repeated());
     for node in cluster.nodes() {
         let peak = node.memory_peak_bytes().unwrap();
@@ -47,14 +48,10 @@ async fn a_million_messages_due_in_one_second_are_consumed_and_do_not_stall_othe
         assert!(peak < MEMORY_BYTES_MAX, "node {} used {peak} bytes", node.id());
     }
     assert_eq!((seen.early(), seen.repeated()), (0, 0));
-    assert!(confirms.count() > 0, "no confirms were measured");
+    assert!(confirms.count > 0, "no confirms were measured");
     // Check that publishing was not blocked while the messages were becoming ready. A blocked publish would have taken
     // almost as long as the whole release.
-    assert!(
-        u128::from(confirms.max_us()) < took.as_micros() / 2,
-        "a confirm took {} us of {took:?}",
-        confirms.max_us()
-    );
+    assert!(confirms.max / 1000.0 < took.as_secs_f64() / 2.0, "a confirm took {} ms of {took:?}", confirms.max);
 }
 
 /// Starts a cluster and schedules all messages, making sure that none becomes due in the meantime. Returns the cluster,
@@ -227,7 +224,7 @@ impl Prober {
         for (sent_at_us, took_us) in measured.iter().take(5) {
             println!("{} ms after due a confirm took {} ms", (sent_at_us - from_us) / 1000, took_us / 1000);
         }
-        Distribution::new(measured.into_iter().map(|(_, took_us)| took_us).collect())
+        Distribution::of(measured.into_iter().map(|(_, took_us)| took_us as f64 / 1000.0).collect())
     }
 }
 

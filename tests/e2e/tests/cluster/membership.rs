@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dwell_checker::load::Load;
 use dwell_client::{Client, QueueSettings};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use dwell_test_support::environment::{
     READY_TIMEOUT, STEADY, STEADY_SILENCE_MAX, TestCluster, assert_equal_digests, leader_status, until,
 };
@@ -14,7 +13,6 @@ use tokio::time::Instant;
 
 const QUEUE: &str = "members";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-const MESSAGES: u64 = 3_000;
 
 async fn add(cluster: &TestCluster, client: &Client, id: u64) -> bool {
     let node = cluster.node(id).unwrap();
@@ -62,19 +60,7 @@ async fn settled(client: &Client, voters: &[u64]) -> u64 {
 async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     let mut cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
-    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-    let recorder = Recorder::default();
-    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
-    let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
-    let production = ProducerSpec {
-        queue: QUEUE.to_owned(),
-        first_id: 0,
-        messages: MESSAGES,
-        interval: Duration::from_millis(8),
-        delay_ms_max: 3_000,
-        body_bytes: 256,
-    };
-    let load = tokio::spawn(production.run(client.clone(), recorder.clone()));
+    let load = Load { rate: 125, ..Load::default() }.start(&client).await.unwrap();
 
     let fourth = grow(&mut cluster, &client).await;
     assert!(!add(&cluster, &client, fourth).await, "the node should already be a member");
@@ -82,10 +68,9 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     // Kill the leader while the fifth node is being added.
     let fifth = cluster.add_node().unwrap();
     cluster.node(fifth).unwrap().start().unwrap();
-    let killed_at_us = recorder.killed();
     let (added, killed) = tokio::join!(add(&cluster, &client, fifth), async {
         tokio::time::sleep(Duration::from_millis(30)).await;
-        cluster.node(leader).unwrap().kill().await
+        load.fault(cluster.node(leader).unwrap().kill()).await
     });
     killed.unwrap();
     println!("node {fifth} is a member after leader {leader} was killed (add_member returned {added})");
@@ -95,9 +80,7 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
 
     // Remove the leader but leave its process running.
     let leaving = settled(&client, &[1, 2, 3, 4, 5]).await;
-    // Tell the history checker to allow redeliveries, as it does after a crash.
-    recorder.killed();
-    assert!(client.remove_member(leaving).await.unwrap());
+    assert!(load.fault(client.remove_member(leaving)).await.unwrap());
     assert!(!client.remove_member(leaving).await.unwrap(), "the node should already be removed");
     let mut voters: Vec<u64> = (1..=5).filter(|id| *id != leaving).collect();
     let leader = settled(&client, &voters).await;
@@ -106,8 +89,7 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
 
     // Remove a dead follower, then restart it.
     let dead = *voters.iter().find(|id| **id != leader).unwrap();
-    recorder.killed();
-    cluster.node(dead).unwrap().kill().await.unwrap();
+    load.fault(cluster.node(dead).unwrap().kill()).await.unwrap();
     assert!(client.remove_member(dead).await.unwrap());
     voters.retain(|id| *id != dead);
     let term = leader_status(&client).await.term;
@@ -117,14 +99,7 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     let status = client.cluster_status(&address).await.unwrap();
     assert_eq!((status.term, status.leader_id), (term, Some(leader)), "a removed node must not trigger an election");
 
-    load.await.unwrap().unwrap();
-    let drained = wait_until_drained(&client, QUEUE, Duration::from_secs(60)).await;
-    let verdict = recorder.history().check(std::slice::from_ref(&(killed_at_us..u64::MAX)));
-    println!("{verdict}");
-    drained.unwrap();
-    consumer.stop().await.unwrap();
-    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
-    assert_eq!(verdict.confirmed as u64, MESSAGES);
+    load.finish().await.unwrap();
     assert_equal_digests(&client, 3).await;
 }
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use dwell_checker::load::Load;
 use dwell_client::{
     Client, ConsumeOptions, Error, NamespaceSettings, PublishMessage, QueueSettings, ScheduleDefinition,
 };
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use dwell_local_cluster::LocalNode;
 use dwell_proto::v1::Namespace;
 use dwell_test_support::environment::{
@@ -200,7 +199,6 @@ async fn hibernated_groups_wake_for_timers_and_survive_leader_failures() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_move_to_a_new_node_and_off_a_drained_node_under_load() {
-    const MESSAGES: u64 = 1_500;
     // Keep the log short, so that new replicas need a snapshot.
     let mut environment = vec![("DWELL_SNAPSHOT_LOG_ENTRIES", "150"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "20")];
     environment.push(("DWELL_BALANCE_LEADERS", "false"));
@@ -210,22 +208,7 @@ async fn replicas_move_to_a_new_node_and_off_a_drained_node_under_load() {
     for name in ["a", "b", "c"] {
         publish(&create(&client, name, replicas(3)).await, "kept").await;
     }
-    let recorder = Recorder::default();
-    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
-    let consumer = consumption.start(&shop, recorder.clone()).await.unwrap();
-    let interval = Duration::from_millis(10);
-    let production = ProducerSpec {
-        queue: QUEUE.to_owned(),
-        first_id: 0,
-        messages: MESSAGES,
-        interval,
-        delay_ms_max: 3_000,
-        body_bytes: 256,
-    };
-    let load = tokio::spawn(production.run(shop.clone(), recorder.clone()));
-    // From here on, leadership transfers may delay deliveries. They do not cause redeliveries, because leases survive a
-    // transfer.
-    let moved_at_us = recorder.killed();
+    let load = Load { messages: 1_500, rate: 100, ..Load::default() }.start(&shop).await.unwrap();
 
     let fourth = cluster.add_node().unwrap();
     let node = cluster.node(fourth).unwrap();
@@ -242,24 +225,16 @@ async fn replicas_move_to_a_new_node_and_off_a_drained_node_under_load() {
     let drained = before.leader_id.unwrap();
     client.drain_node(drained).await.unwrap();
     let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
-    recorder.killed();
-    leader.kill().await.unwrap();
+    load.fault(leader.kill()).await.unwrap();
     leader.start().unwrap();
     until("the node is empty", async || holds(drained, 0).await).await;
     until("the drained node's files are deleted", async || !has_files(cluster.node(drained).unwrap(), &before)).await;
 
     // The drained node must be able to rejoin Raft groups in which it has voted before.
-    recorder.killed();
     client.cancel_drain(drained).await.unwrap();
     until("the node has its share of replicas again", async || holds(drained, 3).await).await;
 
-    load.await.unwrap().unwrap();
-    let is_drained = wait_until_drained(&shop, QUEUE, READY_TIMEOUT).await;
-    let verdict = recorder.history().check(std::slice::from_ref(&(moved_at_us..u64::MAX)));
-    is_drained.unwrap();
-    consumer.stop().await.unwrap();
-    assert_eq!(verdict.violations, [], "{verdict}");
-    assert_eq!(verdict.confirmed as u64, MESSAGES);
+    load.finish().await.unwrap();
     assert_equal_digests(&shop, 3).await;
     for name in ["a", "b", "c"] {
         assert_eq!(ready(&client.with_namespace(name)).await, 1);

@@ -2,17 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use dwell_client::{Client, ClientOptions, PublishMessage, QueueSettings};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
+use dwell_checker::load::Load;
+use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster};
-use tokio::task::JoinSet;
 
 const QUEUE: &str = "restarts";
-const PRODUCERS: u64 = 4;
-const MESSAGES_EACH: u64 = 3_000;
-/// The interval between each producer's publishes. Together, the producers send 1000 messages per second.
-const INTERVAL: Duration = Duration::from_millis(4);
 /// A shutdown timeout long enough that the test fails if a node waits for it to expire instead of stopping promptly.
 const STOP_TIMEOUT: (&str, &str) = ("DWELL_SHUTDOWN_TIMEOUT_MS", "600000");
 
@@ -20,26 +14,9 @@ const STOP_TIMEOUT: (&str, &str) = ("DWELL_SHUTDOWN_TIMEOUT_MS", "600000");
 async fn a_rolling_restart_under_load_loses_nothing_and_transfers_leadership() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
-    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-    let recorder = Recorder::default();
-    let mut consumers = Vec::new();
-    for number in 0..2 {
-        let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number, credit: 100 };
-        consumers.push(consumption.start(&client, recorder.clone()).await.unwrap());
-    }
-    let mut producers = JoinSet::new();
-    for producer in 0..PRODUCERS {
-        let production = ProducerSpec {
-            queue: QUEUE.to_owned(),
-            first_id: producer * MESSAGES_EACH,
-            messages: MESSAGES_EACH,
-            interval: INTERVAL,
-            delay_ms_max: 0,
-            body_bytes: 256,
-        };
-        producers.spawn(production.run(client.clone(), recorder.clone()));
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    let load = Load { messages: 12_000, rate: 1_000, delay_ms_max: 0, ..Load::default() };
+    let load = load.start_with(&client, &[&client; 4], &[&client; 2]).await.unwrap();
+    load.wait_for_confirms(1_000).await;
 
     // Restart the current leader first whenever possible, to force several leadership transfers.
     let mut waiting: Vec<u64> = (1..=3).collect();
@@ -49,10 +26,8 @@ async fn a_rolling_restart_under_load_loses_nothing_and_transfers_leadership() {
         let next = waiting.iter().position(|id| *id == leader).unwrap_or(0);
         let id = waiting.remove(next);
         led += u32::from(id == leader);
-        // Tell the history checker to allow redeliveries, because a restart can lose in-flight acknowledgements.
-        recorder.killed();
         let started = Instant::now();
-        cluster.node(id).unwrap().stop().await.unwrap();
+        load.fault(cluster.node(id).unwrap().stop()).await.unwrap();
         println!("node {id}, leader: {}, stopped within {:?}", id == leader, started.elapsed());
         if id == leader {
             let log = std::fs::read_to_string(cluster.node(id).unwrap().log_path()).unwrap();
@@ -63,18 +38,7 @@ async fn a_rolling_restart_under_load_loses_nothing_and_transfers_leadership() {
     }
     assert!(led >= 2, "leadership was transferred only {led} times");
 
-    while let Some(produced) = producers.join_next().await {
-        produced.unwrap().unwrap();
-    }
-    let drained = wait_until_drained(&client, QUEUE, Duration::from_secs(60)).await;
-    let verdict = recorder.history().check(&[]);
-    println!("{verdict}");
-    drained.unwrap();
-    for consumer in consumers {
-        consumer.stop().await.unwrap();
-    }
-    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
-    assert_eq!(verdict.confirmed as u64, PRODUCERS * MESSAGES_EACH);
+    load.finish().await.unwrap();
     let digest = client.digest().await.unwrap();
     assert!(digest.is_equal(), "{digest:?}");
 }
@@ -117,9 +81,7 @@ async fn stopping_the_whole_cluster_does_not_wait_for_a_new_leader() {
         let client = cluster.client();
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         // Open a stream that the client never closes.
-        let recorder = Recorder::default();
-        let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 10 };
-        let consumer = consumption.start(&client, recorder).await.unwrap();
+        let consumer = client.consume(QUEUE, ConsumeOptions::default()).await.unwrap();
         let started = Instant::now();
         cluster.stop_all().await.unwrap();
         println!("{nodes} nodes stopped within {:?}", started.elapsed());

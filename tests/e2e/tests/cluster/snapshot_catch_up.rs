@@ -20,7 +20,7 @@ async fn publish_until(cluster: &LocalCluster, leader: u64, first: u64, enough: 
     let mut number = first;
     loop {
         for _ in 0..100 {
-            let body = dwell_e2e::workload::body(number, BODY_BYTES);
+            let body = dwell_checker::actor::body(number, BODY_BYTES);
             client.publish(vec![message(QUEUE, body, None)]).await.unwrap();
             number += 1;
         }
@@ -111,7 +111,7 @@ async fn consume_all(client: &Client, messages: u64) {
         let deliveries = client.receive(QUEUE, 1000, READY_TIMEOUT).await.unwrap();
         assert!(!deliveries.is_empty(), "message {expected} of {messages} is missing");
         for delivery in &deliveries {
-            assert_eq!(dwell_e2e::workload::id_of(&delivery.message.body).unwrap(), expected);
+            assert_eq!(dwell_checker::actor::id_of(&delivery.message.body).unwrap(), expected);
             expected += 1;
         }
         let acknowledged = futures::future::join_all(deliveries.iter().map(|delivery| delivery.ack())).await;

@@ -2,13 +2,9 @@
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
+use dwell_checker::load::Load;
 use dwell_client::{Client, Error, NamespaceSettings, PublishMessage, QueueSettings};
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode};
 use dwell_test_support::environment::{READY_TIMEOUT, TIMEOUT, binary, patient, until};
 use tempfile::TempDir;
@@ -22,21 +18,6 @@ const QUEUE: &str = "load";
 const KEPT: &str = "kept";
 /// The minimum number of messages to confirm between two steps of the upgrade.
 const STEP: u64 = 500;
-
-/// Publishes until `stop` is set. The messages have a delay, so that at each upgrade step some of them are not yet due.
-async fn produce(client: Client, recorder: Recorder, stop: Arc<AtomicBool>) {
-    for first_id in (0..).step_by(STEP as usize).take_while(|_| !stop.load(Ordering::Relaxed)) {
-        let (queue, interval) = (QUEUE.to_owned(), Duration::from_millis(2));
-        let production =
-            ProducerSpec { queue, first_id, messages: STEP, interval, delay_ms_max: 3_000, body_bytes: 256 };
-        production.run(client.clone(), recorder.clone()).await.unwrap();
-    }
-}
-
-async fn wait_for_progress(recorder: &Recorder) {
-    let before = recorder.progress().0;
-    until("more messages are confirmed", async || recorder.progress().0 >= before + STEP as usize).await;
-}
 
 /// Checks that a mixed-version cluster refuses to create namespaces. An upgraded leader reports which node to upgrade.
 /// A leader on the old version does not implement the RPC, so the client generates the error message instead.
@@ -68,30 +49,22 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_enables_namespaces_when_
     options.environment.extend(TIMEOUT.map(|(name, value)| (name.into(), value.into())));
     let cluster = LocalCluster::start(options).await.unwrap();
     let client = Client::connect_with(cluster.client_addresses(), patient()).unwrap();
-    for queue in [QUEUE, KEPT] {
-        client.declare_queue(queue, QueueSettings::default()).await.unwrap();
-    }
+    client.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
     client.publish_one(PublishMessage::new(KEPT, "of before")).await.unwrap();
     let backups = ["by-old", "by-new"].map(|name| directory.path().join(name));
     create_backup(&old, &cluster, &backups[0]).await;
     create_backup(&binary().unwrap(), &cluster, &backups[1]).await;
 
-    let (recorder, stop) = (Recorder::default(), Arc::new(AtomicBool::new(false)));
-    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
-    let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
-    let producer = tokio::spawn(produce(client.clone(), recorder.clone(), stop.clone()));
+    let load = Load { messages: u64::MAX, ..Load::default() }.start(&client).await.unwrap();
     std::fs::remove_file(&installed).unwrap();
     symlink(binary().unwrap(), &installed).unwrap();
     for node in cluster.nodes() {
-        wait_for_progress(&recorder).await;
-        // Tell the history checker to allow redeliveries, because a restart can lose in-flight acknowledgements.
-        recorder.killed();
+        load.wait_for_confirms(STEP).await;
         if node.id() == 3 {
-            check_refusal(&cluster, &client, node.id()).await;
-            wait_for_progress(&recorder).await;
-            recorder.killed();
+            load.fault(check_refusal(&cluster, &client, node.id())).await;
+            load.wait_for_confirms(STEP).await;
         }
-        node.stop().await.unwrap();
+        load.fault(node.stop()).await.unwrap();
         node.start().unwrap();
         cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     }
@@ -101,17 +74,11 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_enables_namespaces_when_
     shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     shop.publish_one(PublishMessage::new(QUEUE, "new")).await.unwrap();
     assert_eq!(shop.receive(QUEUE, 10, READY_TIMEOUT).await.unwrap().len(), 1);
-    wait_for_progress(&recorder).await;
+    load.wait_for_confirms(STEP).await;
 
-    stop.store(true, Ordering::Relaxed);
-    producer.await.unwrap();
-    let drained = wait_until_drained(&client, QUEUE, READY_TIMEOUT).await;
-    let verdict = recorder.history().check(&[]);
-    println!("{verdict}");
-    drained.unwrap();
-    consumer.stop().await.unwrap();
-    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
-    assert_eq!((verdict.confirmed, client.queue_counts(KEPT).await.unwrap().ready), (verdict.sent, 1));
+    load.stop_publishing();
+    load.finish().await.unwrap();
+    assert_eq!(client.queue_counts(KEPT).await.unwrap().ready, 1);
     let digest = client.digest().await.unwrap();
     assert!(digest.is_equal(), "{digest:?}");
     drop(cluster);

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use dwell_checker::load::Load;
 use dwell_client::{
     Client, ClientOptions, Consistency, ConsumeOptions, Error, ExchangeSettings, Permission, PublishMessage,
     QueueSettings, ScheduleDefinition,
 };
-use dwell_e2e::history::Recorder;
-use dwell_e2e::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use dwell_test_support::certificates::{Authority, environment};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, leader_status, patient, until};
 use dwell_test_support::login::{Issuer, known};
@@ -35,7 +34,6 @@ async fn users_survive_failover_and_a_full_restart() {
     let (cluster, _secret) = start().await;
     let admin = client(&cluster, "admin", PASSWORD);
     known(&admin).await;
-    admin.declare_queue("jobs", QueueSettings::default()).await.unwrap();
     let patterns = |write: &str, read: &str| Permission {
         write: write.to_owned(),
         read: read.to_owned(),
@@ -47,31 +45,12 @@ async fn users_survive_failover_and_a_full_restart() {
     known(&shop).await;
     known(&worker).await;
 
-    let recorder = Recorder::default();
-    let consumption = ConsumerSpec { queue: "jobs".to_owned(), number: 0, credit: 50 };
-    let consumer = consumption.start(&worker, recorder.clone()).await.unwrap();
-    let production = ProducerSpec {
-        queue: "jobs".to_owned(),
-        first_id: 0,
-        messages: 1_500,
-        interval: Duration::from_millis(2),
-        delay_ms_max: 1_000,
-        body_bytes: 64,
-    };
+    let load = Load { queue: "jobs", messages: 1_500, delay_ms_max: 1_000, ..Load::default() };
+    let load = load.start_with(&admin, &[&shop], &[&worker]).await.unwrap();
     let leader = leader_status(&admin).await.node_id;
-    let kill = async {
-        tokio::time::sleep(Duration::from_millis(1_000)).await;
-        recorder.killed();
-        cluster.node(leader).unwrap().kill().await
-    };
-    let (produced, killed) = tokio::join!(production.run(shop.clone(), recorder.clone()), kill);
-    produced.unwrap();
-    killed.unwrap();
-    wait_until_drained(&worker, "jobs", Duration::from_secs(60)).await.unwrap();
-    let verdict = recorder.history().check(&[]);
-    println!("{verdict}");
-    assert_eq!((verdict.confirmed, verdict.violations.len()), (1_500, 0));
-    consumer.stop().await.unwrap();
+    load.wait_for_confirms(500).await;
+    load.fault(cluster.node(leader).unwrap().kill()).await.unwrap();
+    load.finish().await.unwrap();
 
     let denied = shop.receive("jobs", 1, Duration::ZERO).await.unwrap_err();
     assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
