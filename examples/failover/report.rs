@@ -1,0 +1,45 @@
+//! Compares the results with the guarantees and the expected timings.
+
+use std::time::Duration;
+
+use crate::ledger::Totals;
+
+/// The timings to expect on an idle machine with two cores.
+const LATENESS_P99: Duration = Duration::from_millis(50);
+const CONFIRM_GAP: Duration = Duration::from_secs(1);
+
+/// Returns each guarantee with the number of messages that it covers, and the number that violate it.
+fn guarantees(totals: &Totals) -> [(&'static str, usize, usize); 5] {
+    let delivered = totals.expected - totals.lost;
+    [
+        ("Confirmed", totals.sent, totals.sent - totals.confirmed),
+        ("Delivered, unless recalled", totals.expected, totals.lost),
+        ("Never delivered early", delivered, totals.early),
+        ("Never delivered once recalled", totals.recalled, totals.delivered_despite_recall),
+        ("Never delivered again once acknowledged", delivered, totals.delivered_despite_acknowledgement),
+    ]
+}
+
+pub fn guarantees_hold(totals: &Totals) -> bool {
+    guarantees(totals).iter().all(|(_, _, violations)| *violations == 0)
+}
+
+pub fn text(totals: &Totals) -> String {
+    let mut text = String::new();
+    let mut row =
+        |name: &str, measured: String, verdict: &str| text += &format!("  {name:<40}{measured:>13}  {verdict}\n");
+    for (name, messages, violations) in guarantees(totals) {
+        let measured = format!("{} of {messages}", messages.saturating_sub(violations));
+        row(name, measured, if violations == 0 { "ok" } else { "VIOLATED" });
+    }
+    let timings = [
+        ("Lateness p99, except 1s after the kill", totals.lateness_p99, LATENESS_P99),
+        ("Longest gap between confirms", totals.confirm_gap_max, CONFIRM_GAP),
+    ];
+    for (name, measured, expected) in timings {
+        let verdict = if measured <= expected { "within" } else { "above" };
+        row(name, format!("{:.1} ms", measured.as_secs_f64() * 1000.0), &format!("{verdict} the {expected:?} target"));
+    }
+    let Totals { interrupted, redelivered, .. } = totals;
+    text + &format!("  Redeliveries: {redelivered}, from {interrupted} acknowledgements that the kill interrupted\n")
+}
