@@ -1,6 +1,6 @@
 //! Starts three servers, kills the leader while delayed messages are pending, and reports what arrived.
 //!
-//! Exits with an error if a guarantee is violated. Timings depend on the machine, so they do not affect the exit status.
+//! Exits with an error if a guarantee is violated. Timings depend on the machine and do not affect the exit status.
 
 mod ledger;
 mod report;

@@ -31,7 +31,7 @@ impl Actor {
         opened
     }
 
-    /// Waits for the next delivery. Returns `Some(None)` if none arrives by `until`, and `None` if the stream has ended.
+    /// Waits for the next delivery. Returns `Some(None)` if none arrives by `until`, and `None` if the stream ended.
     pub async fn take(&self, queue: &str, stream: &mut Consumer, until: Instant) -> Option<Option<Delivery>> {
         let call = Call::Receive { queue: queue.into(), consumer: Some(stream.consumer_id().into()) };
         let next = async {

@@ -117,7 +117,7 @@ fn unexplained_repeat(
     first: Arrival<'_, '_>,
     second: Arrival<'_, '_>,
 ) -> Option<String> {
-    // A delivery can wait in a buffer for any time on a busy host, so use the start of its lease instead of its arrival.
+    // A delivery can wait in a buffer for any time on a busy host, so use the start of its lease, not its arrival.
     let leased_at_ms = copy.leases.get(&first.delivered.token)?.leased_at_ms;
     let settlements = copy.settlements.iter().map(|(position, _)| &facts.calls[*position]);
     let acknowledgements = settlements.filter(|call| call.is_ok() && Facts::is_ack(call));
