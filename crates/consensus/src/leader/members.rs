@@ -174,12 +174,12 @@ mod tests {
     fn the_most_up_to_date_voter_is_preferred_unless_another_is_requested() {
         assert_eq!(members().successors(1, None), [3, 2]);
         assert_eq!(members().successors(1, Some(2)), [2, 3]);
-        assert_eq!(members().successors(1, Some(4)), []);
+        assert!(members().successors(1, Some(4)).is_empty());
         let silent = Members { answering: [2].into(), ..members() };
         assert_eq!(silent.successors(1, None), [2]);
-        assert_eq!(silent.successors(1, Some(3)), []);
+        assert!(silent.successors(1, Some(3)).is_empty());
         let lagging = Members { last_index: 200, ..members() };
-        assert_eq!(lagging.successors(1, None), []);
+        assert!(lagging.successors(1, None).is_empty());
     }
 
     #[test]
