@@ -1,8 +1,12 @@
-"""Rolling updates with failed pods and invalid configuration, and their rollback."""
+"""Rolling updates with failed pods, invalid configuration, and from another binary."""
 
 import json
+import os
 from contextlib import contextmanager
 
+import pytest
+
+from support import images
 from support.commands import wait_for
 from support.namespace import is_ready
 
@@ -29,6 +33,16 @@ def only_the_last_pod_updated(release):
     yield
     wait_for("a new dwell-2", lambda: release.containers().get("dwell-2") not in (before, None))
     wait_for("dwell-2 to be ready", lambda: is_ready(release.pods()["dwell-2"]))
+
+
+@pytest.fixture
+def upgrade(cluster, release, dwell_tag):
+    """Installs `release` with the binary `BEFORE`, if given. Returns a function that rolls to the current binary."""
+    before = os.environ.get("BEFORE")
+    release.install({"image": {"tag": images.dwell_image(cluster, before) if before else dwell_tag}})
+    # The annotation replaces the pods even if the image stays the same.
+    changes = {"image": {"tag": dwell_tag}, "podAnnotations": {"rollout": "upgrade"}}
+    return lambda wait=True: release.upgrade(changes, wait=wait)
 
 
 def test_an_upgrade_waits_while_another_pod_is_down(release, traffic):
@@ -106,9 +120,19 @@ def test_old_pods_keep_their_configuration_when_validation_is_bypassed(node, rel
             release.rollback()
 
 
-def test_an_unfinished_upgrade_can_be_rolled_back(release, traffic):
-    release.install()
+def test_an_unfinished_upgrade_can_be_rolled_back(release, traffic, upgrade):
     with traffic, traffic.step("upgrade one pod and roll back"):
         with only_the_last_pod_updated(release):
-            release.roll(wait=False)
+            upgrade(wait=False)
         release.rollback()
+
+
+def test_an_upgrade_keeps_the_secrets_and_the_traffic(namespace, release, traffic, upgrade):
+    before = namespace.secret("dwell-tls"), namespace.secret("dwell-admin")
+    with traffic:
+        with traffic.step("upgrade"):
+            upgrade()
+        assert (namespace.secret("dwell-tls"), namespace.secret("dwell-admin")) == before
+        release.wait_healthy(3)
+        release.as_client("user", "list")
+        namespace.helm("test", "dwell", "--timeout=60s")

@@ -1,18 +1,12 @@
 """Timing targets. Each compares two measurements of the same run, and needs an otherwise idle machine."""
 
-import os
 import statistics
 import time
 
-import pytest
-
-from support import images
-from support.commands import export
 from support.release import Release
 from support.traffic import Traffic
 
 DNS_RATIO_MAX = 1.3
-PAUSE_RATIO_MAX = 0.25
 
 
 def seconds(action):
@@ -42,18 +36,3 @@ def test_a_dns_cache_does_not_slow_installs_or_rollouts(node, new_namespace, dwe
     for name, ratio in ratios.items():
         record_property(name, f"{cached[name]:.1f} s cached, {uncached[name]:.1f} s uncached, ratio {ratio:.2f}")
     assert max(ratios.values()) <= DNS_RATIO_MAX
-
-
-@pytest.mark.skipif(not os.environ.get("OLD_SDK"), reason="set OLD_SDK to the Git revision to compare with")
-def test_the_python_client_pauses_less_than_an_older_one(cluster, release, traffic, record_property, tmp_path):
-    source = export(os.environ["OLD_SDK"], tmp_path, "sdks/python", "proto", "LICENSE")
-    old = Traffic(release, images.client_image(cluster, source / "sdks/python"), record_property, pod="old-traffic")
-    old.clients = traffic.clients = ["python/default", "python/second"]
-    release.install()
-    ratios = []
-    with old, traffic:
-        for _ in range(3):
-            with old.step("old SDK", outage=True) as old_pauses, traffic.step("current SDK") as pauses:
-                release.roll()
-            ratios.append(max(pauses.values()) / max(old_pauses.values()))
-    assert statistics.median(ratios) <= PAUSE_RATIO_MAX

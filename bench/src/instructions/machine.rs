@@ -36,7 +36,6 @@ impl Replica {
     pub fn with_history(history: Option<HistorySettings>) -> anyhow::Result<Replica> {
         let store = MemoryStore::default();
         let mut replica = Replica { machine: Machine::open(&store)?, store, now_ms: START_MS };
-        replica.apply(Command::adopt_current_format())?;
         let settings = QueueSettings { lease_timeout_ms: 30_000, history, ..QueueSettings::default() };
         replica.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }))?;
         Ok(replica)
@@ -104,7 +103,6 @@ pub fn attach() -> Command {
         session_timeout_ms: 30_000,
         holding: Vec::new(),
         attachment: 1,
-        rules: Attach::RULES,
         ..Default::default()
     })
 }

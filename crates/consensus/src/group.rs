@@ -298,8 +298,7 @@ impl Group {
     /// Starts the task that acquires and renews this node's catalog lease. Call this only on the system group.
     pub fn start_catalog_lease(&self, reload: Reload) -> CatalogLease {
         let Components { raft, network, applied, .. } = &*self.inner;
-        let lease =
-            CatalogLease::new(raft.clone(), network.clone(), self.announcements.clone(), applied.clone(), reload);
+        let lease = CatalogLease::new(raft.clone(), network.clone(), applied.clone(), reload);
         self.spawn(lease.clone().keep_renewed(self.leadership.clone()));
         lease
     }

@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_data_predates_cluster_ids_votes_and_adopts_an_id() {
+    fn a_node_with_data_but_no_cluster_id_votes_and_adopts_an_id() {
         let old = of(0);
         assert_eq!(admitted(&old, &of(7), Purpose::Election), Ok(()));
         old.learn(Some(7), &[2]);

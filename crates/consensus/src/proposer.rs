@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_machine::{Batch, Command, DetachAll, FORMAT_V0_1, FORMAT_V0_2, Reply};
+use dwell_machine::{Batch, Command, DetachAll, Reply};
 use dwell_metrics::RegistryExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -262,13 +262,11 @@ impl Worker {
         }
     }
 
-    /// Sets the limit of the ticks in `batch`. Dwell 0.1.0 would ignore the limit and diverge from the other replicas,
-    /// so ticks keep their full size until the group has adopted format v0.2.
+    /// Sets the limit of the ticks in `batch`.
     fn limit_ticks(&mut self, batch: &mut [BatchItem]) {
         self.tick_limit.record_entry(batch.iter().map(|(pending, _)| pending));
         for (pending, _) in batch {
             if let Command::Release(release) = &mut pending.command
-                && self.announcements.has_applied(FORMAT_V0_2)
                 && let Some(limit) = self.tick_limit.current()
             {
                 release.limit = limit;
@@ -339,9 +337,7 @@ impl Worker {
         // It is safe to detach all consumers. Their streams were connected to the previous leader, and any `Attach`
         // command sent to this leader comes later in the log.
         let detach_all = Command::DetachAll(DetachAll {});
-        // Always adopt a command format before the first client command, even if some members have not yet announced
-        // which formats they support.
-        vec![detach_all, Command::adopt_format(format.unwrap_or(FORMAT_V0_1))]
+        std::iter::once(detach_all).chain(format.map(Command::adopt_format)).collect()
     }
 }
 

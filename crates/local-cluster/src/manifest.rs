@@ -32,7 +32,7 @@ impl Manifest {
             manifest.write(&path)?;
             return Ok(manifest);
         }
-        let mut manifest = Self::read(&path)?;
+        let manifest = Self::read(&path)?;
         if manifest.nodes.len() != options.nodes {
             return Err(LocalClusterError::SizeMismatch {
                 directory: options.directory.clone(),
@@ -46,22 +46,7 @@ impl Manifest {
             let directory = options.directory.clone();
             return Err(LocalClusterError::PortMismatch { directory, found: manifest.nodes[0].client, wanted });
         }
-        if options.api && manifest.nodes.iter().any(|node| node.api == 0) {
-            manifest.add_api_ports()?;
-            manifest.write(&path)?;
-        }
         Ok(manifest)
-    }
-
-    /// Assigns the API ports that are missing from a manifest of an earlier version. No other port changes.
-    fn add_api_ports(&mut self) -> Result<(), LocalClusterError> {
-        // The nodes are stopped, so their ports appear to be free.
-        let assigned: Vec<u16> = self.nodes.iter().flat_map(NodePorts::all).collect();
-        let candidates = ports::free_ports(assigned.len())?.into_iter().filter(|port| !assigned.contains(port));
-        for (node, port) in self.nodes.iter_mut().filter(|node| node.api == 0).zip(candidates) {
-            node.api = port;
-        }
-        Ok(())
     }
 
     fn read(path: &Path) -> Result<Self, LocalClusterError> {
@@ -138,17 +123,6 @@ mod tests {
         let second = Manifest::load_or_create(&options(directory.path(), 3)).unwrap();
         assert_eq!(first.nodes.len(), 3);
         assert_eq!(first, second);
-    }
-
-    #[test]
-    fn an_older_manifest_gains_an_api_port_and_keeps_the_others() {
-        let directory = tempfile::tempdir().unwrap();
-        let text = r#"{"version": 1, "nodes": [{"client": 1, "peer": 2, "http": 3, "amqp": 4}]}"#;
-        std::fs::write(directory.path().join(FILE_NAME), text).unwrap();
-        let options = LocalClusterOptions { api: true, ..options(directory.path(), 1) };
-        let manifest = Manifest::load_or_create(&options).unwrap();
-        assert!(matches!(manifest.nodes[0], NodePorts { client: 1, peer: 2, http: 3, amqp: 4, api: 5.. }));
-        assert_eq!(Manifest::load_or_create(&options).unwrap(), manifest);
     }
 
     #[test]

@@ -132,6 +132,11 @@ impl LocalNode {
 
     /// Starts the process without waiting for it to be ready.
     pub fn start(&self) -> Result<(), LocalClusterError> {
+        self.start_with(&[])
+    }
+
+    /// Like [`LocalNode::start`], but sets additional environment variables for this run.
+    pub fn start_with(&self, environment: &[(&str, &str)]) -> Result<(), LocalClusterError> {
         let mut process = self.process.lock();
         if let Some(running) = process.as_mut()
             && self.exit_status(running)?.is_none()
@@ -141,7 +146,8 @@ impl LocalNode {
         std::fs::create_dir_all(&self.directory).map_err(file_error("create", &self.directory))?;
         let log = self.open_log()?;
         let errors = log.try_clone().map_err(file_error("write", &self.log_path()))?;
-        let child = self.command().stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
+        let child =
+            self.command().envs(environment.iter().copied()).stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         let child = child.map_err(|source| LocalClusterError::Spawn { binary: self.binary.clone(), source })?;
         tracing::debug!(node = self.id, process = child.id(), "started");
         *process = Some(Process { child, paused: false });

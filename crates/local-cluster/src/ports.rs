@@ -46,11 +46,9 @@ pub struct NodePorts {
     pub peer: u16,
     /// The HTTP port for metrics and health checks.
     pub http: u16,
-    /// The AMQP port, or 0 if the manifest does not specify one.
-    #[serde(default)]
+    /// The AMQP port.
     pub amqp: u16,
-    /// The port of the HTTP API and the web console, or 0 if the manifest does not specify one.
-    #[serde(default)]
+    /// The port of the HTTP API and the web console.
     pub api: u16,
 }
 

@@ -41,11 +41,9 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
     }
     step.applied.replies.reserve(commands.len());
     step.applied.costs.reserve(commands.len());
-    for mut command in commands {
-        step.meta.adopt_format(&command)?;
-        if !step.meta.has_v0_2() {
-            command.clear_v0_2_fields();
-        } else if command.changes_routes() {
+    for command in commands {
+        step.meta.adopt_format(command.format());
+        if command.changes_routes() {
             retention::request_scan(step.meta);
         }
         let before = step.budget.publish_cost();

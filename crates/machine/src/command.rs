@@ -1,7 +1,7 @@
 //! Commands, in the form in which they are stored in the Raft log.
 //!
-//! The types are protobuf messages because a newer node must be able to read an older node's log. Fields may only be
-//! added, and tags are never reused. Each log entry holds a format version followed by one [`Batch`].
+//! The types are protobuf messages so that a later format can add fields to them. Tags
+//! are never reused. Each log entry holds a format version followed by one [`Batch`].
 
 mod cluster;
 mod consumer;

@@ -33,7 +33,6 @@ mod filter_scan;
 
 use std::sync::Arc;
 
-use crate::command::{Attach, UnsupportedFormat};
 use crate::record::{ConsumerRecord, ScheduleRecord};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, decode, key, malformed};
 
@@ -87,8 +86,8 @@ pub(crate) struct State {
 
 impl State {
     /// Loads the namespace's state from the store.
-    pub fn load(store: &impl StoreRead) -> StoreResult<State> {
-        let (meta, tzdb) = (read_meta(store)?, ActiveTzdb::load(store)?);
+    pub fn load(store: &impl StoreRead, newest_format: u32) -> StoreResult<State> {
+        let (meta, tzdb) = (read_meta(store, newest_format)?, ActiveTzdb::load(store)?);
         let (mut queues, mut quotas) = (Queues::default(), UserQuotas::default());
         store.for_each_by_id(Table::Queues, |id, row| {
             queues.insert(&mut quotas, id, row);
@@ -96,9 +95,6 @@ impl State {
         })?;
         let mut consumers = Consumers::default();
         store.for_each_by_id(Table::Consumers, |key, row: ConsumerRecord| {
-            if row.rules < Attach::RULES {
-                return Err(UnsupportedFormat::PreRelease.into());
-            }
             let queue = queues.referenced_by(Table::Consumers, row.queue)?;
             consumers.restore(queue, &mut quotas, key, row);
             Ok(())
@@ -139,7 +135,7 @@ impl State {
 
     /// Writes buffered changes to the store. Called after each log entry has been applied.
     pub fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
-        self.queues.flush(store, &mut self.timers, &self.clock, &self.meta)?;
+        self.queues.flush(store, &mut self.timers, &self.clock)?;
         self.producers.flush(store);
         self.due.flush(store)?;
         self.meta.flush(store, &self.clock, &self.timers);

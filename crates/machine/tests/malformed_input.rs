@@ -122,6 +122,7 @@ proptest! {
         mut store in stores(),
     ) {
         let Ok((at_ms, commands)) = Batch::decode(entry) else { return Ok(()) };
+        prop_assume!(commands.iter().all(|command| command.format() == COMMAND_FORMAT));
         let mut machine = must(Machine::open(&store))?;
         must(catch_panic(|| machine.apply(&mut store, at_ms, commands))?)?;
         let reopened = must(catch_panic(|| Machine::open(&store))?)?;
@@ -231,7 +232,6 @@ fn every_command_can_be_applied_at_the_maximum_timestamp() {
     for scenario in golden::scenarios() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
-        machine.apply(&mut store, START_MS, vec![Command::adopt_current_format()]).unwrap();
         for entry in golden::entries(&scenario) {
             let (_, commands) = Batch::decode(entry).unwrap();
             machine.apply(&mut store, u64::MAX, commands).unwrap();
@@ -245,7 +245,6 @@ fn cluster_time_can_be_set_back_from_the_maximum_timestamp() {
     for scenario in golden::scenarios() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
-        machine.apply(&mut store, START_MS, vec![Command::adopt_current_format()]).unwrap();
         let entries = golden::entries(&scenario);
         for entry in entries.iter().chain(&entries) {
             let (at_ms, commands) = Batch::decode(entry.clone()).unwrap();
@@ -264,7 +263,7 @@ fn cluster_time_can_be_set_back_from_the_maximum_timestamp() {
 
 #[test]
 fn forecast_counts_saturate() {
-    let mut store = golden::rows("v0.1/routing");
+    let mut store = golden::rows("routing");
     // The value is a version byte followed by protobuf field 1 set to `u64::MAX`.
     let count = [&[1, 8][..], &[0xff; 9], &[1]].concat();
     let keys: Vec<Bytes> = store

@@ -14,9 +14,7 @@ struct Replicas {
 impl Replicas {
     fn new() -> Replicas {
         let (store, restarted) = (MemoryStore::default(), MemoryStore::default());
-        let mut replicas = Replicas { machine: Machine::open(&store).unwrap(), store, restarted, at_ms: 1 };
-        replicas.run(Command::adopt_current_format());
-        replicas
+        Replicas { machine: Machine::open(&store).unwrap(), store, restarted, at_ms: 1 }
     }
 
     /// Applies one log entry and returns the reply to its last command.

@@ -40,7 +40,6 @@ impl Node {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
         let mut node = Node { machine, store };
-        node.apply(START_MS, Command::adopt_current_format());
         for name in names {
             let declare = DeclareQueue { queue: (*name).into(), settings: settings.clone(), ..Default::default() };
             node.apply(START_MS, Command::DeclareQueue(declare));
@@ -105,12 +104,10 @@ fn a_short_delay_ends_on_time_regardless_of_publish_order() {
 #[test]
 fn a_tick_releases_no_more_than_its_limit() {
     let full = limits::RELEASE_STEP_MAX as u64;
-    for (limit, released, format) in [(0, full, FORMAT_V0_1), (7, 7, FORMAT_V0_2), (u32::MAX, full, FORMAT_V0_2)] {
+    for (limit, released) in [(0, full), (7, 7), (u32::MAX, full)] {
         let mut node = Node::with_queues(&["q"], &settings());
         node.fill(full + 1, |_, message| message.delay_ms = 3_000);
-        let tick = Command::Release(Release { limit });
-        assert_eq!(tick.format(), format);
-        node.apply(START_MS + 3_000, tick);
+        node.apply(START_MS + 3_000, Command::Release(Release { limit }));
         assert_eq!(node.counts().ready, released);
         assert!(node.machine.next_wake_ms().is_some_and(|at_ms| at_ms <= START_MS + 3_000));
     }
@@ -154,14 +151,8 @@ fn schedule(name: &str, exchange: &str, key: &str, pattern: Pattern) -> Command 
     let recurrence = Recurrence { pattern: Some(pattern) };
     let definition =
         ScheduleDefinition { recurrence, misfire_after_ms: HOUR_MS, misfires_max: 1, message, ..Default::default() };
-    let (schedule, rules) = (name.into(), DeclareSchedule::RULES);
-    Command::DeclareSchedule(Box::new(DeclareSchedule {
-        schedule,
-        definition,
-        replace: false,
-        rules,
-        ..Default::default()
-    }))
+    let schedule = name.into();
+    Command::DeclareSchedule(Box::new(DeclareSchedule { schedule, definition, replace: false, ..Default::default() }))
 }
 
 fn firings(node: &Node, queue: &str, horizon_ms: u64) -> (u64, bool) {
@@ -401,13 +392,8 @@ fn a_time_correction_proceeds_in_bounded_steps() {
             message: message("q", b"x"),
             ..ScheduleDefinition::default()
         };
-        let declare = DeclareSchedule {
-            schedule: number.to_string(),
-            definition,
-            replace: false,
-            rules: DeclareSchedule::RULES,
-            ..Default::default()
-        };
+        let declare =
+            DeclareSchedule { schedule: number.to_string(), definition, replace: false, ..Default::default() };
         node.apply(START_MS + 2 * HOUR_MS, Command::DeclareSchedule(Box::new(declare)));
     }
 
@@ -456,13 +442,8 @@ fn a_tzdb_update_writes_only_the_schedules_that_move() {
             message: message("q", b"x"),
             ..ScheduleDefinition::default()
         };
-        let declare = DeclareSchedule {
-            schedule: format!("s{number}"),
-            definition,
-            replace: false,
-            rules: DeclareSchedule::RULES,
-            ..Default::default()
-        };
+        let declare =
+            DeclareSchedule { schedule: format!("s{number}"), definition, replace: false, ..Default::default() };
         node.apply(START_MS, Command::DeclareSchedule(Box::new(declare)));
     }
     let before = node.store.clone();

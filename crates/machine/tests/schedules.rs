@@ -20,7 +20,6 @@ impl Node {
     fn new(definition: &ScheduleDefinition) -> Node {
         let store = MemoryStore::default();
         let mut node = Node { machine: Machine::open(&store).unwrap(), store, now_ms: START_MS };
-        node.apply(Command::adopt_current_format());
         for queue in ["q", "other"] {
             let settings = QueueSettings { lease_timeout_ms: 60_000, ..Default::default() };
             node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() }));
@@ -69,7 +68,6 @@ fn declare(definition: &ScheduleDefinition) -> Command {
         schedule: "s".into(),
         definition: definition.clone(),
         replace: true,
-        rules: DeclareSchedule::RULES,
         ..Default::default()
     }))
 }
@@ -266,15 +264,6 @@ fn a_run_is_followed_through_an_exchange_to_every_queue() {
             node.finish_one(queue);
         }
         assert_eq!(node.advance(1000), [Stored]);
-    }
-}
-
-#[test]
-fn limits_overlap_policies_and_calendar_intervals_require_format_v0_2() {
-    assert_eq!(declare(&every(1000)).format(), FORMAT_V0_1);
-    let recurrence = Recurrence { pattern: Some(Pattern::CalendarInterval(CalendarInterval::default())) };
-    for definition in [limited(1), skipping(1000), ScheduleDefinition { recurrence, ..every(1000) }] {
-        assert_eq!(declare(&definition).format(), FORMAT_V0_2);
     }
 }
 

@@ -25,7 +25,6 @@ impl Node {
     fn new() -> Node {
         let store = MemoryStore::default();
         let mut node = Node { machine: Machine::open(&store).unwrap(), store };
-        node.apply(START_MS, Command::adopt_current_format());
         let settings = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
         node.apply(START_MS, Command::DeclareQueue(DeclareQueue { queue: "q".into(), settings, ..Default::default() }));
         node
@@ -44,13 +43,7 @@ impl Node {
     fn declare(&mut self, schedule: &str, expression: &str, time_zone: &str, change: impl Fn(&mut ScheduleDefinition)) {
         let mut definition = definition(expression, time_zone);
         change(&mut definition);
-        let declare = DeclareSchedule {
-            schedule: schedule.into(),
-            definition,
-            replace: false,
-            rules: DeclareSchedule::RULES,
-            ..Default::default()
-        };
+        let declare = DeclareSchedule { schedule: schedule.into(), definition, replace: false, ..Default::default() };
         let reply = self.apply(self.machine.now_ms(), Command::DeclareSchedule(Box::new(declare)));
         assert_eq!(reply, Reply::ScheduleDeclared { created: true });
     }

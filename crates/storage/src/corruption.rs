@@ -19,7 +19,7 @@ use crate::file::{durable, read_optional};
 
 /// The name of the file that marks its directory as corrupt.
 pub(crate) const MARKER: &str = "DAMAGED";
-const SEAL: Seal = Seal { magic: b"DWELLDMG", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLDMG" };
 
 /// The storage component in which corruption was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

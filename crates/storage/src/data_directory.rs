@@ -5,6 +5,7 @@
 //! | `log`, `votes` | the Raft log of all groups, and separate copies of their votes |
 //! | `groups` | the [replicas] |
 //! | `CLUSTER`, `NODE` | the IDs of the cluster and the node that the data belongs to |
+//! | `FORMAT` | the format that the data adopted in a rolling upgrade, if any |
 //! | `WITNESS`, `votes/WITNESS` | the identity of the log, and its last acknowledged batch |
 //! | `CLOCK` | the cluster time known to the previous process; meaningless after a reboot |
 //! | `LOCK` | locked by the process that uses the directory |

@@ -408,7 +408,7 @@ fn check_end(engine: &Engine, marker: &mut SyncMarker) -> Result<(), LogError> {
         let number = <[u8; 8]>::try_from(number);
         number.map_err(|_| LogError::Corrupt("the batch number is not 8 bytes long".to_owned()))
     });
-    // There is no batch number if the log is empty or predates batch numbering.
+    // There is no batch number if the log is empty.
     let last = number.transpose()?.map_or(0, u64::from_be_bytes);
     if last < marker.batch() {
         return Err(LogError::Corrupt(format!(

@@ -3,9 +3,9 @@
 //! A checksum computed from a file on disk can only detect later changes. The embedded checksums are computed in memory
 //! before the write, so they also reveal earlier corruption.
 //!
-//! This module parses the file formats itself, because none of the alternatives work: the `rocksdb` crate does not
-//! expose `VerifyChecksum`; iterators skip filter blocks, shadowed blobs and cached blocks; and files written by Dwell
-//! 0.1.0 have no whole-file checksums. Only the formats configured in `state::options` are supported.
+//! This module parses the file formats itself, because neither alternative works: the `rocksdb` crate does not
+//! expose `VerifyChecksum`, and iterators skip filter blocks, shadowed blobs and cached blocks. Only the formats
+//! configured in `state::options` are supported.
 
 mod blob;
 mod error;

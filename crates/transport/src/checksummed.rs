@@ -4,8 +4,8 @@
 //! HTTP/2, so Raft messages, forwarded RPCs and headers are all protected. A mismatch closes the connection, and
 //! callers retry as usual.
 //!
-//! The client first sends [`HELLO`], and the server echoes it. A peer running Dwell 0.1.0 skips this handshake and
-//! speaks HTTP/2 directly, so its connections have no checksums.
+//! The client first sends [`HELLO`], and the server echoes it. A node never connects without checksums. It does
+//! accept plain HTTP/2, so that it can tell a gRPC client which port to use instead.
 
 mod stream;
 
@@ -21,8 +21,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use self::stream::{ChecksummedStream, OnMismatch};
 use crate::{Connection, Incoming, Transport};
 
-/// The greeting that enables checksums. A peer without checksum support sends an HTTP/2 client or server preface
-/// instead. Both prefaces are longer than the greeting, so reading this many bytes never hangs.
+/// The greeting that enables checksums. Any other program sends an HTTP/2 client or server preface instead. Both
+/// prefaces are longer than the greeting, so reading this many bytes never hangs.
 const HELLO: [u8; 8] = *b"DWELLCK1";
 
 /// A transport that wraps another transport and adds checksums to the data. Each connection buffers up to about 800
@@ -47,8 +47,9 @@ impl Checksummed {
         if read_hello(&mut connection, &on_mismatch).await? == HELLO {
             return Ok(Connection::new(ChecksummedStream::new(connection, on_mismatch)));
         }
-        drop(connection);
-        self.inner.connect(authority).await
+        let message =
+            format!("{authority} does not speak this version's peer protocol; check the port and the version");
+        Err(io::Error::new(io::ErrorKind::InvalidData, message))
     }
 
     async fn accept(self, mut connection: Connection) -> io::Result<Connection> {
@@ -147,22 +148,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_plain_server_gets_a_plain_connection() {
+    async fn a_plain_server_is_refused() {
         const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let serve = async || {
-            let (mut connection, mut read) = (listener.accept().await.unwrap().0, [0; 3]);
+        let serve = async {
+            let mut connection = listener.accept().await.unwrap().0;
             connection.write_all(&SETTINGS).await.unwrap();
-            connection.read_exact(&mut read).await.unwrap();
-            (read, connection)
-        };
-        let client = async {
-            let mut connection = transport().connect(address).await.unwrap();
-            connection.write_all(b"PRI").await.unwrap();
             connection
         };
-        let ([_, (read, _)], _) = tokio::join!(async { [serve().await, serve().await] }, client);
-        assert_eq!(&read, b"PRI");
+        let (_connection, connected) = tokio::join!(serve, transport().connect(address));
+        assert_eq!(connected.err().unwrap().kind(), io::ErrorKind::InvalidData);
     }
 }

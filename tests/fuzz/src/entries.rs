@@ -2,7 +2,7 @@
 //! reopened from the resulting storage, must then behave identically.
 
 use bytes::Bytes;
-use dwell_machine::{Applied, Batch, Command, Machine, Release};
+use dwell_machine::{Applied, Batch, Command, Machine, Release, StoreError};
 use dwell_test_support::decoding::decode_within;
 use dwell_test_support::golden;
 use dwell_test_support::machine::{entry_bound, run_all_queries};
@@ -33,7 +33,10 @@ fn read(input: &[u8]) {
 
     let mut store = STORES[usize::from(*rows) % STORES.len()].clone();
     let mut machine = Machine::open(&store).unwrap();
-    machine.apply(&mut store, stamp, commands).unwrap();
+    match machine.apply(&mut store, stamp, commands) {
+        Err(StoreError::Unsupported(_)) => return,
+        applied => applied.unwrap(),
+    };
     let mut other_store = store.clone();
     for later_ms in LATER_MS {
         let mut other = Machine::open(&other_store).unwrap();

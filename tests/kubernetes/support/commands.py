@@ -49,11 +49,3 @@ def wait_for(description, condition, timeout=120):
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {timeout} s for {description}; last result: {last}")
         time.sleep(0.5)
-
-
-def export(revision, directory, *paths):
-    """Extracts `paths` of a Git revision into `directory`, and returns the directory."""
-    archive = directory / "source.tar"
-    run("git", "-C", ROOT, "archive", "--output", archive, revision, *paths)
-    run("tar", "--extract", "--file", archive, "--directory", directory)
-    return directory

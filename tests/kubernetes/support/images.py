@@ -17,8 +17,9 @@ def dwell_image(cluster, binary=None):
     return _load(cluster, "dwell", "dwell", _tag(Path(binary), ROOT / "deploy/container/Containerfile"), binary)
 
 
-def client_image(cluster, sdk=ROOT / "sdks/python"):
-    """Loads an image with Python, pika and the SDK in the directory `sdk`, and returns its name and tag."""
+def client_image(cluster):
+    """Loads an image with Python, pika and the SDK, and returns its name and tag."""
+    sdk = ROOT / "sdks/python"
     # The build generates the package `v1` from the protocol definitions, so they are hashed in its place.
     sources = [file for file in sdk.glob("src/**/*.py") if file.parent.name != "v1"]
     sources += sdk.parents[1].glob("proto/**/*.proto")

@@ -24,9 +24,9 @@ def merge(base, changes):
 class Release:
     """The release `dwell` in a namespace. `values` accumulates the values of successful installs and upgrades."""
 
-    def __init__(self, namespace, tag, chart=CHART):
+    def __init__(self, namespace, tag):
         self.namespace = namespace
-        self.chart = chart
+        self.chart = CHART
         self.host = f"dwell.{namespace.name}.svc.cluster.local"
         self.pod_host = f"dwell-{{ordinal}}.dwell-peers.{namespace.name}.svc.cluster.local"
         self.values = {

@@ -18,12 +18,12 @@ class Traffic:
     Outside of steps that allow an outage, no client may pause for `OUTAGE_SECONDS`, and no SDK call may fail.
     """
 
-    def __init__(self, release, image, record, pod="traffic"):
+    def __init__(self, release, image, record):
         self.release = release
         self.namespace = release.namespace
         self.image = image
         self.record = record
-        self.pod = pod
+        self.pod = "traffic"
         self.clients = ["python/default", "python/second", "pika/default"]
 
     def __enter__(self):
@@ -68,12 +68,11 @@ class Traffic:
 
     @contextmanager
     def step(self, name, outage=False):
-        """Reports each client's longest pause in the block. Yields a dictionary that receives them, in seconds."""
+        """Reports each client's longest pause in the block."""
         print(f"--- {name}")
         self._assert_no_outage(f"before '{name}'", self._call("reset"))
-        pauses = {}
-        yield pauses
-        pauses.update(self._check(name, outage))
+        yield
+        pauses = self._check(name, outage)
         self.record(name, "longest pause " + ", ".join(f"{key} {value:.2f} s" for key, value in pauses.items()))
 
     @contextmanager

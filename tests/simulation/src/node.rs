@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use dwell_client::{Client, ClientOptions};
 use dwell_consensus::group::Group;
+use dwell_machine::{COMMAND_FORMAT, NEXT_FORMAT};
 use dwell_server::{Config, Environment, Member, Node, ResourceMeter, ResourceUsage};
 use parking_lot::Mutex;
 
@@ -52,6 +53,7 @@ pub struct SimulatedNode {
 #[derive(Default)]
 struct Process {
     group: Mutex<Option<Group>>,
+    has_started: AtomicBool,
     ended: AtomicBool,
     exits: AtomicU32,
 }
@@ -124,6 +126,9 @@ impl SimulatedNode {
     /// node.
     pub async fn run(self) {
         self.process.ended.store(false, Ordering::Relaxed);
+        // A node is upgraded when it first restarts, so a run with enough crashes adopts the next format amid faults. A
+        // node that joins later is new enough from the start.
+        let is_upgraded = self.process.has_started.swap(true, Ordering::Relaxed) || self.members.is_empty();
         let logs = self.disk.open();
         let environment = Environment {
             clock: self.clock.clone(),
@@ -133,6 +138,7 @@ impl SimulatedNode {
             peer_transport: Arc::new(SimulatedNetwork),
             logs: Some(logs.clone()),
             state_compacts: false,
+            newest_format: if is_upgraded { NEXT_FORMAT } else { COMMAND_FORMAT },
         };
         match Node::start(self.config(), environment).await {
             Ok(node) => {

@@ -1,6 +1,6 @@
-//! Golden files that record the log entries written by each release, and the resulting contents of the state store.
+//! Golden files that record log entries, and the resulting contents of the state store.
 //!
-//! A scenario such as `v0.1/routing` consists of two files in `tests/support/golden`. `NAME.entries` has one log entry
+//! A scenario such as `routing` consists of two files in `tests/support/golden`. `NAME.entries` has one log entry
 //! per line. `NAME.rows` has one state store record (table tag, key and value) per line. All bytes are in hexadecimal.
 
 #![allow(clippy::unwrap_used, reason = "a malformed fixture fails the test")]
@@ -9,18 +9,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dwell_machine::{Command, Machine, MemoryStore, Store as _, Table};
+use dwell_machine::{MemoryStore, Store as _, Table};
 
 /// Returns the path of a golden file.
 pub fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file)
 }
 
-/// Reads a golden file. If the file does not exist and `WRITE_GOLDEN` is set, creates it from `current` first.
+/// Reads a golden file. If `WRITE_GOLDEN` is set, replaces it with `current` first.
 pub fn read_or_record(file: &str, current: impl FnOnce() -> String) -> String {
     let path = path(file);
-    if std::env::var_os("WRITE_GOLDEN").is_some() && !fs::exists(&path).unwrap() {
-        fs::write(&path, current()).unwrap();
+    if std::env::var_os("WRITE_GOLDEN").is_some() {
+        // Other tests may be reading the file.
+        let new = path.with_added_extension("new");
+        fs::write(&new, current()).unwrap();
+        fs::rename(new, &path).unwrap();
     }
     fs::read_to_string(&path).unwrap()
 }
@@ -28,11 +31,9 @@ pub fn read_or_record(file: &str, current: impl FnOnce() -> String) -> String {
 /// Returns the names of all scenarios that have golden files, in sorted order.
 pub fn scenarios() -> Vec<String> {
     let mut names = Vec::new();
-    for release in ["v0.1", "v0.2"] {
-        for file in fs::read_dir(path(release)).unwrap() {
-            let file = file.unwrap().file_name().into_string().unwrap();
-            names.extend(file.strip_suffix(".entries").map(|name| format!("{release}/{name}")));
-        }
+    for file in fs::read_dir(path("")).unwrap() {
+        let file = file.unwrap().file_name().into_string().unwrap();
+        names.extend(file.strip_suffix(".entries").map(str::to_owned));
     }
     names.sort();
     names
@@ -64,16 +65,9 @@ pub fn all_entries() -> Vec<Bytes> {
     scenarios().iter().flat_map(|scenario| entries(scenario)).collect()
 }
 
-/// Returns two state stores for each scenario: the store as it was recorded, and a copy upgraded to the current command
-/// format.
+/// Returns the recorded state stores of all scenarios.
 pub fn all_stores() -> Vec<MemoryStore> {
-    let recorded: Vec<_> = scenarios().iter().map(|scenario| rows(scenario)).collect();
-    let mut upgraded = recorded.clone();
-    for store in &mut upgraded {
-        let mut machine = Machine::open(store).unwrap();
-        machine.apply(store, machine.now_ms(), vec![Command::adopt_current_format()]).unwrap();
-    }
-    [recorded, upgraded].concat()
+    scenarios().iter().map(|scenario| rows(scenario)).collect()
 }
 
 /// Encodes bytes as hexadecimal text.

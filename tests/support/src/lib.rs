@@ -1,7 +1,7 @@
 //! Helpers shared by the tests of several crates and by the fuzzer.
 //!
 //! - [`decoding`] generates malformed input, and checks that a decoder neither panics nor over-allocates.
-//! - [`golden`] loads the log entries and state store contents recorded for each release.
+//! - [`golden`] loads recorded log entries and state store contents.
 //! - [`machine`] exercises a state machine that was given malformed input.
 //! - [`stores`] dumps and copies stored state.
 //!

@@ -1,4 +1,4 @@
-//! Helpers for dumping the contents of a state store and for copying a directory that is in use.
+//! Helpers for dumping, copying and altering stored data.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use dwell_machine::{StoreRead, Table};
+use dwell_machine::{COMMAND_FORMAT, StoreRead, Table};
 
 /// Returns all records in the state store, ordered by table and key.
 pub fn rows(store: &impl StoreRead) -> Vec<(Table, Bytes, Bytes)> {
@@ -29,6 +29,27 @@ pub fn copy_directory(from: &Path, to: &Path) {
             return;
         }
         fs::remove_dir_all(to).unwrap();
+    }
+}
+
+/// Returns the contents of every file below `directory`.
+pub fn file_contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let files = listing(directory).into_keys().filter(|path| path.is_file());
+    files.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+/// Returns a sealed metadata file with another format number and a matching checksum.
+pub fn resealed(sealed: &[u8], format: u32) -> Vec<u8> {
+    let content = [&sealed[..8], &format.to_be_bytes(), &sealed[12..sealed.len() - 4]].concat();
+    [&content[..], &crc32fast::hash(&content).to_be_bytes()].concat()
+}
+
+/// Makes the data below `directory` appear to have the given format, by changing every sealed metadata file.
+pub fn reseal_directory(directory: &Path, format: u32) {
+    for (path, bytes) in file_contents(directory) {
+        if bytes.len() >= 16 && resealed(&bytes, COMMAND_FORMAT) == bytes {
+            fs::write(path, resealed(&bytes, format)).unwrap();
+        }
     }
 }
 

@@ -151,15 +151,10 @@ impl Channel {
     pub(super) async fn unbind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
         let plain = normalize(binding, arguments)?;
         let binding = binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments).unwrap_or(plain);
-        // Older Dwell versions stored bindings without header types, so remove that form of the binding too.
-        let untyped = Binding { header_types: Default::default(), ..binding.clone() };
-        for binding in (untyped != binding).then_some(untyped).into_iter().chain([binding]) {
-            match self.context.account.client.unbind(binding).await {
-                Ok(_) | Err(Error::NotFound(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
+        match self.context.account.client.unbind(binding).await {
+            Ok(_) | Err(Error::NotFound(_)) => Ok(()),
+            Err(error) => Err(error.into()),
         }
-        Ok(())
     }
 }
 

@@ -58,9 +58,8 @@ pub(crate) struct Reading {
     pub(super) machine: Option<(i64, i64)>,
     /// Whether cluster time is still provisional. It is provisional until the nodes' clocks first agree.
     pub(super) is_provisional: bool,
-    /// The number of times that cluster time has been set explicitly, or `None` if the node runs an older version that
-    /// does not report this count.
-    settings: Option<u64>,
+    /// The number of times that cluster time has been set explicitly.
+    settings: u64,
 }
 
 impl From<Reading> for wire::ClockReading {
@@ -201,7 +200,7 @@ impl ClusterClock {
         let machine = state.cluster_us(moment.monotonic_us);
         let machine = machine.zip(state.model).map(|(cluster_us, model)| (cluster_us, model.slew_ppm()));
         let is_provisional = state.is_provisional;
-        Reading { wall_us: moment.wall_us, machine, is_provisional, settings: Some(state.settings) }
+        Reading { wall_us: moment.wall_us, machine, is_provisional, settings: state.settings }
     }
 
     /// Returns the local monotonic time in microseconds.
@@ -210,23 +209,14 @@ impl ClusterClock {
     }
 
     /// Records a peer's clock reading, which was taken between `asked_us` and `answered_us` on the local monotonic
-    /// clock. `reading` is `None` if the peer runs a version that does not report clock readings.
-    pub(crate) fn record(&self, node_id: NodeId, reading: Option<Reading>, asked_us: i64, answered_us: i64) {
+    /// clock.
+    pub(crate) fn record(&self, node_id: NodeId, reading: Reading, asked_us: i64, answered_us: i64) {
         let mut state = self.state.lock();
-        let Some(reading) = reading else {
-            state.silent.insert(node_id);
-            return;
-        };
-        state.silent.remove(&node_id);
         state.samples.record(node_id, Sample::new(reading.wall_us, asked_us, answered_us));
-        // Older peers do not report how many times cluster time has been set, so their readings may be stale. Accept
-        // such a reading only if this node requested it after applying the latest time change.
-        let is_newer = state.set_at_us.is_none_or(|set_us| asked_us > set_us);
-        let settings = reading.settings.or_else(|| is_newer.then_some(state.settings));
-        match reading.machine.zip(settings) {
-            Some(((cluster_us, slew_ppm), settings)) => {
+        match reading.machine {
+            Some((cluster_us, slew_ppm)) => {
                 let sample = Sample::new(cluster_us, asked_us, answered_us);
-                let is_provisional = reading.is_provisional;
+                let Reading { is_provisional, settings, .. } = reading;
                 state.reported.insert(node_id, PeerTime { sample, slew_ppm, is_provisional, settings });
             }
             None => {
@@ -247,9 +237,6 @@ impl ClusterClock {
         let was_set = std::mem::replace(&mut state.settings, settings) != settings;
         state.applied_us = cluster_us;
         let now_us = self.monotonic_us();
-        if was_set {
-            state.set_at_us = Some(now_us);
-        }
         if let Some(model) = &mut state.model
             && (was_set || model.at(now_us) < cluster_us)
         {

@@ -74,8 +74,6 @@ impl PeerTime {
 pub(super) struct State {
     pub samples: Samples,
     pub reported: BTreeMap<NodeId, PeerTime>,
-    /// The members whose server version is too old to report clock readings.
-    pub silent: BTreeSet<NodeId>,
     drift: DriftEstimator,
     pub model: Option<LinearModel>,
     /// Whether cluster time is only a guess based on the last log entry. If so, it jumps forward once a majority of the
@@ -85,8 +83,6 @@ pub(super) struct State {
     pub applied_us: i64,
     /// The number of times that cluster time has been set explicitly, as of the last applied log entry.
     pub settings: u64,
-    /// The monotonic time at which this node last applied a command that set cluster time.
-    pub set_at_us: Option<i64>,
     /// The timestamp of the latest log entry applied in any namespace. The first element is the number of times that
     /// cluster time had been set explicitly, and the second is the cluster time.
     pub applied_in_namespace: (u64, i64),
@@ -136,9 +132,7 @@ impl State {
         let now_us = moment.monotonic_us;
         self.samples.retain(|node_id| now.voters.contains(&node_id));
         self.reported.retain(|node_id, _| now.voters.contains(node_id));
-        self.silent.retain(|node_id| now.voters.contains(node_id));
-        let reporters = now.voters.iter().filter(|node_id| !self.silent.contains(node_id));
-        let quorum = reporters.clone().count() / 2 + 1;
+        let quorum = now.voters.len() / 2 + 1;
         let source = |node_id: &NodeId| {
             if *node_id == own_id {
                 let offset_us = moment.offset_us();
@@ -147,7 +141,7 @@ impl State {
             let sample = self.samples.of(*node_id, now_us)?;
             Some(Source { node_id: *node_id, lower_us: sample.lower_us, upper_us: sample.upper_us })
         };
-        let sources: Vec<Source> = reporters.filter_map(source).collect();
+        let sources: Vec<Source> = now.voters.iter().filter_map(source).collect();
         // If a quorum recently acknowledged this leader, treat the majority as reachable even if requests for clock
         // readings time out.
         self.reaches_majority = sources.len() >= quorum || now.is_confirmed;

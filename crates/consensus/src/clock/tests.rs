@@ -2,11 +2,10 @@
 
 mod simulation;
 
-use dwell_proto::peer as wire;
 use proptest::prelude::*;
 
 use self::simulation::{BEGIN, Cluster, DAY, MS, ROUND, SECOND};
-use super::{ClockMode, GroupView, Reading, Round};
+use super::{ClockMode, GroupView, Round};
 use crate::types::NodeId;
 
 #[test]
@@ -195,7 +194,7 @@ fn a_leader_with_a_wrong_clock_does_not_start_from_imprecise_samples() {
     cluster.pass(200 * MS);
     for node in [2, 3] {
         let reading = cluster.nodes[&node].reading();
-        cluster.nodes[&1].record(node, Some(reading), asked_us, cluster.nodes[&1].monotonic_us());
+        cluster.nodes[&1].record(node, reading, asked_us, cluster.nodes[&1].monotonic_us());
     }
     cluster.conclude(1);
     assert!(cluster.error().abs() < 5 * MS, "{}", cluster.error());
@@ -207,7 +206,7 @@ fn poll(cluster: &mut Cluster, node: NodeId, peer: NodeId, (outbound, inbound): 
     cluster.pass(outbound);
     let reading = cluster.nodes[&peer].reading();
     cluster.pass(inbound);
-    cluster.nodes[&node].record(peer, Some(reading), asked_us, cluster.nodes[&node].monotonic_us());
+    cluster.nodes[&node].record(peer, reading, asked_us, cluster.nodes[&node].monotonic_us());
     cluster.conclude_in(node, Round::InFlight);
 }
 
@@ -324,24 +323,19 @@ fn large_clock_steps_are_slewed_outside_the_restart_window() {
 
 #[test]
 fn a_stale_leader_sample_does_not_undo_setting_the_time() {
-    for is_old in [false, true] {
-        let mut cluster = Cluster::started(3);
-        let ahead_us = BEGIN + cluster.elapsed + 400 * DAY;
-        cluster.nodes.values().for_each(|node| node.applied((ahead_us / MS) as u64, 0));
-        let asked_us = cluster.nodes[&2].monotonic_us();
-        let said = cluster.nodes[&1].reading();
-        cluster.pass(MS);
-        let right_us = BEGIN + cluster.elapsed;
-        cluster.nodes.values().for_each(|node| node.applied((right_us / MS) as u64, 1));
-        cluster.pass(MS);
-        let reported = wire::ClockReading::from(said);
-        // Older versions do not report how many times cluster time has been set.
-        let said = Reading::from(wire::ClockReading { settings: reported.settings.filter(|_| !is_old), ..reported });
-        cluster.nodes[&2].record(1, Some(said), asked_us, cluster.nodes[&2].monotonic_us());
-        cluster.conclude(2);
-        cluster.lead(2);
-        assert!(cluster.error().abs() < 10 * MS, "{}", cluster.error());
-    }
+    let mut cluster = Cluster::started(3);
+    let ahead_us = BEGIN + cluster.elapsed + 400 * DAY;
+    cluster.nodes.values().for_each(|node| node.applied((ahead_us / MS) as u64, 0));
+    let asked_us = cluster.nodes[&2].monotonic_us();
+    let said = cluster.nodes[&1].reading();
+    cluster.pass(MS);
+    let right_us = BEGIN + cluster.elapsed;
+    cluster.nodes.values().for_each(|node| node.applied((right_us / MS) as u64, 1));
+    cluster.pass(MS);
+    cluster.nodes[&2].record(1, said, asked_us, cluster.nodes[&2].monotonic_us());
+    cluster.conclude(2);
+    cluster.lead(2);
+    assert!(cluster.error().abs() < 10 * MS, "{}", cluster.error());
 }
 
 #[test]
@@ -389,17 +383,6 @@ fn a_restarted_node_adopts_the_time_of_its_peers() {
     cluster.lead(3);
     cluster.round();
     assert!((cluster.error() - behind).abs() < 100 * MS, "{}", cluster.error());
-}
-
-#[test]
-fn members_without_clock_readings_are_ignored() {
-    let mut cluster = Cluster::new(3);
-    for old in [2, 3] {
-        cluster.nodes[&1].record(old, None, 0, 1);
-    }
-    cluster.pass(SECOND);
-    cluster.conclude(1);
-    assert_eq!((cluster.error(), cluster.nodes[&1].status().mode), (0, ClockMode::Agreed));
 }
 
 #[tokio::test(start_paused = true)]

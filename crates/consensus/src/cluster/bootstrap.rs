@@ -133,8 +133,8 @@ impl Bootstrap {
                         }
                         Err(error) => tracing::error!(%error, "cluster bootstrap failed"),
                     }
-                    // Record the command format version that each member supports. The first leader needs this
-                    // information before it can write a log entry.
+                    // Record the format that each member supports, so that the first log entry can adopt the newest
+                    // common one.
                     for (node_id, announcement) in
                         response.into_iter().filter_map(|(id, response)| Some((id, response.ok()?)))
                     {

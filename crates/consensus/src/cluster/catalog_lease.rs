@@ -26,21 +26,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dwell_machine::FORMAT_V0_2;
 use dwell_proto::peer as wire;
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{BoxFuture, join_all};
+use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Instant as _, ReadPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use self::grants::Grants;
 pub use self::holder::{LEASE_DURATION, LeaseGuard, LeaseHolder, NoLease};
-use crate::peer::announcements::Announcements;
 use crate::peer::convert::{log_id_to_wire, optional_log_id};
-use crate::peer::{Divergence, LeaseService, PeerNetwork, fetch_log_position};
+use crate::peer::{Divergence, LeaseService, PeerNetwork};
 use crate::raft::handle::{Raft, members, with_state};
 use crate::raft::leadership::Leadership;
 use crate::raft::state_machine::AppliedSummary;
@@ -65,13 +63,6 @@ pub enum BarrierError {
          the request"
     )]
     NotLeader,
-    /// A node did not confirm the change and may be too old to support catalog leases. Such a node would keep serving
-    /// outdated namespaces and users.
-    #[error(
-        "the change is committed, but node {0} has not confirmed it and, if running an older Dwell version, may still \
-         use outdated users and namespaces; start or remove that node, then retry"
-    )]
-    Unconfirmed(NodeId),
 }
 
 /// A callback that refreshes the node's namespace and user caches from the state machine.
@@ -85,7 +76,6 @@ pub struct CatalogLease(Arc<Inner>);
 struct Inner {
     raft: Raft,
     network: PeerNetwork,
-    announcements: Announcements,
     applied: Arc<Mutex<AppliedSummary>>,
     holder: LeaseHolder,
     grants: Mutex<Grants>,
@@ -101,22 +91,11 @@ impl CatalogLease {
     pub(crate) fn new(
         raft: Raft,
         network: PeerNetwork,
-        announcements: Announcements,
         applied: Arc<Mutex<AppliedSummary>>,
         reload: Reload,
     ) -> CatalogLease {
         let (holder, (grants, loaded, leader_commit)) = (LeaseHolder::new(*raft.node_id()), Default::default());
-        CatalogLease(Arc::new(Inner {
-            raft,
-            network,
-            announcements,
-            applied,
-            holder,
-            grants,
-            reload,
-            loaded,
-            leader_commit,
-        }))
+        CatalogLease(Arc::new(Inner { raft, network, applied, holder, grants, reload, loaded, leader_commit }))
     }
 
     /// Returns this node's lease.
@@ -188,22 +167,8 @@ impl CatalogLease {
         }
         let route = self.0.network.route_to(leader);
         let committed = self.0.raft.data_metrics().borrow_watched().local_committed.as_ref().map(log_id_to_wire);
-        match self
-            .0
-            .network
-            .links()
-            .calls(&address.peer)?
-            .renew_lease(wire::RenewLeaseRequest { route: Some(route), committed })
-            .await
-        {
-            // A v0.1.0 leader does not support catalog leases. Use the ID of its last log entry as the catalog version
-            // instead. This is safe because a leader's log includes every committed change.
-            Err(status) if status.code() == Code::Unimplemented => {
-                let (_, last) = fetch_log_position(self.0.network.links(), &address.peer, route).await?;
-                Ok(wire::RenewLeaseResponse { catalog_version: last.as_ref().map(log_id_to_wire), committed_index: 0 })
-            }
-            answer => Ok(answer?.into_inner()),
-        }
+        let request = wire::RenewLeaseRequest { route: Some(route), committed };
+        Ok(self.0.network.links().calls(&address.peer)?.renew_lease(request).await?.into_inner())
     }
 
     /// Waits until every node has either loaded this leader's current catalog or stopped serving clients.
@@ -219,7 +184,7 @@ impl CatalogLease {
         let confirmations = members
             .iter()
             .map(|(node_id, address)| self.await_member(**node_id, address, version, grants.expiry(**node_id)));
-        try_join_all(confirmations).await?;
+        join_all(confirmations).await;
         // Removed members cannot be contacted, so wait for their leases to expire. Skip the wait if the initial
         // membership (term 0) is still in effect, because no member has been removed yet.
         if membership.log_id().is_some_and(|log_id| log_id.leader_id.term > 0) {
@@ -229,35 +194,14 @@ impl CatalogLease {
     }
 
     /// Waits until a member loads the given catalog version, or until the member's lease ends at `expiry`.
-    async fn await_member(
-        &self,
-        node_id: NodeId,
-        address: &NodeAddress,
-        version: Option<LogId>,
-        expiry: Instant,
-    ) -> Result<(), BarrierError> {
-        let began = Instant::now();
+    async fn await_member(&self, node_id: NodeId, address: &NodeAddress, version: Option<LogId>, expiry: Instant) {
         let confirmation = async {
-            loop {
-                match self.sync_member(node_id, address, version).await {
-                    Ok(()) => return,
-                    Err(status)
-                        if status.code() == Code::Unimplemented && self.has_replicated(node_id, version, began) =>
-                    {
-                        return;
-                    }
-                    Err(_) => sleep(RETRY_INTERVAL).await,
-                }
+            while self.sync_member(node_id, address, version).await.is_err() {
+                sleep(RETRY_INTERVAL).await;
             }
         };
-        // Every Dwell version that supports namespaces (`FORMAT_V0_2`) also supports catalog leases.
-        let uses_leases = self.0.announcements.has_applied(FORMAT_V0_2)
-            || self.0.announcements.get(node_id).is_some_and(|announced| announced.command_format >= FORMAT_V0_2);
-        if uses_leases {
-            timeout_at(expiry, confirmation).await.or(Ok(()))
-        } else {
-            timeout(STEP_TIMEOUT, confirmation).await.map_err(|_| BarrierError::Unconfirmed(node_id))
-        }
+        // A member whose lease has ended no longer serves clients, which is as good as a confirmation.
+        let _ = timeout_at(expiry, confirmation).await;
     }
 
     async fn sync_member(&self, node_id: NodeId, address: &NodeAddress, version: Option<LogId>) -> Result<(), Status> {
@@ -272,15 +216,6 @@ impl CatalogLease {
             .sync_catalog(wire::SyncCatalogRequest { route, catalog_version })
             .await
             .map(drop)
-    }
-
-    /// Returns whether a follower has stored the log entry `version` and has been notified that the entry is committed.
-    /// This is the best available check for v0.1.0 nodes, which do not support catalog leases.
-    fn has_replicated(&self, node_id: NodeId, version: Option<LogId>, committed_at: Instant) -> bool {
-        let metrics = self.0.raft.data_metrics().borrow_watched().clone();
-        let matched = metrics.replication.and_then(|matched| *matched.get(&node_id)?);
-        let silence = metrics.heartbeat.and_then(|heard| Some(heard.get(&node_id)?.as_ref()?.elapsed()));
-        matched >= version && silence.is_some_and(|silence| silence < committed_at.elapsed())
     }
 
     /// Contacts a quorum to confirm that this node is still the leader. Returns a log ID with the current term and an

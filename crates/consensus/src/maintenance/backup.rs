@@ -12,7 +12,6 @@ use crate::group::Group;
 use crate::raft::codec::{CodecError, decode_applied, encode_applied, log_id_of};
 use crate::raft::error::NotReached;
 use crate::replica::snapshots::SnapshotError;
-use crate::runtime::blocking;
 use crate::types::{NodeAddress, NodeId, StoredMembership};
 
 /// An error from creating or sending a backup.
@@ -95,12 +94,7 @@ pub async fn snapshot_covering(group: &Group, index: u64, timeout: Duration) -> 
     }
     group.snapshots().cover_applied(timeout).await?;
     let newest = group.raft().get_snapshot().await.map_err(|_| BackupError::Stopped)?;
-    let newest = newest.ok_or(SnapshotError::Nothing)?.snapshot;
-    if newest.is_verified() {
-        return Ok(newest);
-    }
-    let verified = blocking::offload(move || newest.verify().map(|()| newest)).await;
-    Ok(verified.map_err(|_| BackupError::Stopped)?.map_err(io::Error::from)?)
+    Ok(newest.ok_or(SnapshotError::Nothing)?.snapshot)
 }
 
 #[cfg(test)]

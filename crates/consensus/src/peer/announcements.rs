@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use dwell_machine::{Command, FORMAT_V0_1, FORMAT_V0_2};
+use dwell_machine::{COMMAND_FORMAT, Command};
 use dwell_proto::{UPGRADE_REQUIRED, peer as wire};
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -64,14 +64,12 @@ impl From<wire::AnnounceResponse> for Announcement {
 
 /// The error returned when a member does not support a command, or has not announced its support yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{feature} needs Dwell 0.2.0 (command format {needs}) on every node: {}", self.describe_member())]
+#[error("this request needs format {needs} on every node: {}", self.describe_member())]
 pub struct UnsupportedCommand {
     /// The ID of the member that does not support the command, or has not announced its support yet.
     pub node_id: NodeId,
     /// The member's latest announcement, or `None` if none has been received.
     pub announcement: Option<Box<Announcement>>,
-    /// The feature that the command uses.
-    pub feature: &'static str,
     /// The command format version that the command requires.
     pub needs: u32,
 }
@@ -104,11 +102,9 @@ pub struct Announcements {
 impl Announcements {
     /// Derives the `Announcements` for a namespace's Raft group from the system group's `Announcements`.
     ///
-    /// A newly elected namespace leader uses the cluster's current command format. If that format predates namespaces,
-    /// the leader uses the first format that supports them.
+    /// A newly elected namespace leader adopts the cluster's current command format.
     pub(crate) fn for_namespace(&self) -> Announcements {
-        let applied = Arc::new(AtomicU32::new(FORMAT_V0_2));
-        Announcements { applied, system_applied: Some(self.applied.clone()), ..self.clone() }
+        Announcements { applied: Arc::default(), system_applied: Some(self.applied.clone()), ..self.clone() }
     }
 
     /// Returns whether these announcements are for a namespace's Raft group, as opposed to the system group.
@@ -178,8 +174,7 @@ impl Announcements {
             let announcement = latest.get(&node_id);
             if announcement.is_none_or(|announced| announced.command_format < needs) {
                 let announcement = announcement.cloned().map(Box::new);
-                let feature = command.gated_feature().unwrap_or("adopting the new format");
-                return Err(UnsupportedCommand { node_id, announcement, feature, needs });
+                return Err(UnsupportedCommand { node_id, announcement, needs });
             }
         }
         Ok(())
@@ -213,7 +208,9 @@ impl Announcements {
             .await
             {
                 Ok(answer) => {
-                    clock.record(node_id, answer.clock, asked_us, clock.monotonic_us());
+                    if let Some(reading) = answer.clock {
+                        clock.record(node_id, reading, asked_us, clock.monotonic_us());
+                    }
                     clock.conclude(&group_view(raft), Round::InFlight);
                     self.record(node_id, answer.announcement);
                     self.record_success(node_id);
@@ -254,28 +251,28 @@ impl Announcements {
         self.failures.lock().retain(|node_id, _| is_kept(node_id));
     }
 
-    /// Returns the command format that the group should adopt. For the system group, this is the newest format that all
-    /// members are known to support, or `None` if that format is already in use. For a namespace's group, it is always
-    /// the cluster's current format.
+    /// Returns the command format that the group should adopt, or `None` if it is already in use. For the system group,
+    /// this is the newest format that all members are known to support. For a namespace's group, it is the cluster's
+    /// current format.
     pub(crate) fn format_to_adopt(&self, raft: &Raft) -> Option<u32> {
-        if let Some(system_applied) = &self.system_applied {
-            return Some(system_applied.load(Ordering::Relaxed).max(FORMAT_V0_2));
-        }
-        let common = self.common_format(members(raft).into_iter().map(|(node_id, _)| node_id));
+        let common = match &self.system_applied {
+            Some(system_applied) => system_applied.load(Ordering::Relaxed),
+            None => self.common_format(members(raft).into_iter().map(|(node_id, _)| node_id)),
+        };
         (!self.has_applied(common)).then_some(common)
     }
 
     /// Returns the newest format that all `members` are known to support.
     fn common_format(&self, members: impl IntoIterator<Item = NodeId>) -> u32 {
         let latest = self.latest.lock();
-        let of = |node_id| latest.get(&node_id).map_or(FORMAT_V0_1, |announced| announced.command_format);
-        members.into_iter().map(of).min().unwrap_or(FORMAT_V0_1)
+        let of = |node_id| latest.get(&node_id).map_or(COMMAND_FORMAT, |announced| announced.command_format);
+        members.into_iter().map(of).min().unwrap_or(COMMAND_FORMAT)
     }
 
     /// Returns whether the group has applied `command_format` or a newer format. If so, all members are known to
     /// support `command_format`.
     pub fn has_applied(&self, command_format: u32) -> bool {
-        command_format <= FORMAT_V0_1.max(self.applied.load(Ordering::Relaxed))
+        command_format <= COMMAND_FORMAT.max(self.applied.load(Ordering::Relaxed))
     }
 
     /// Records that commands in `command_format` have been applied. This implies that every member supported the format
@@ -302,6 +299,7 @@ pub(crate) async fn fetch_announcement(
     match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out"))) {
         Ok(response) => {
             let response = response.into_inner();
+            check_peer_format(response.command_format)?;
             let (clock, recovers) = (response.clock.map(Reading::from), response.recovers);
             Ok(Answer { announcement: response.into(), clock, recovers })
         }
@@ -310,6 +308,17 @@ pub(crate) async fn fetch_announcement(
             Err(status)
         }
     }
+}
+
+/// Refuses a peer whose format is older than this node's, because the two would misread each other's data.
+pub(super) fn check_peer_format(format: u32) -> Result<(), Status> {
+    if format >= COMMAND_FORMAT {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "a node with an older format ({format}) cannot be in a cluster of format {COMMAND_FORMAT}; upgrade it and \
+         empty its data directory"
+    )))
 }
 
 /// Returns the current voters and leader, for clock synchronization.
@@ -325,10 +334,12 @@ fn group_view(raft: &Raft) -> GroupView {
 
 #[cfg(test)]
 mod tests {
+    use dwell_machine::NEXT_FORMAT;
+
     use super::*;
 
     fn gated() -> Command {
-        Command::DrainNode(dwell_machine::DrainNode::default())
+        Command::adopt_format(NEXT_FORMAT)
     }
 
     fn announcement(command_format: u32) -> Announcement {
@@ -351,41 +362,43 @@ mod tests {
     fn a_command_is_rejected_until_every_member_announces_support() {
         let announcements = Announcements::default();
         let check = || announcements.check(&gated(), 1..=3);
-        announcements.record(1, announcement(FORMAT_V0_2));
-        announcements.record(2, announcement(FORMAT_V0_2 + 1));
+        announcements.record(1, announcement(NEXT_FORMAT));
+        announcements.record(2, announcement(NEXT_FORMAT + 1));
         let unknown = check().unwrap_err();
         assert_eq!((unknown.node_id, unknown.announcement.clone()), (3, None));
         assert!(unknown.to_string().contains("node 3 has not announced"), "{unknown}");
-        announcements.record(3, announcement(FORMAT_V0_1));
+        announcements.record(3, announcement(COMMAND_FORMAT));
         assert_eq!(
             check().unwrap_err().to_string(),
-            "draining a node needs Dwell 0.2.0 (command format 16) on every node: node 3, version 1.2.3, supports \
-             format 14; upgrade it first"
+            format!(
+                "this request needs format {NEXT_FORMAT} on every node: node 3, version 1.2.3, supports format \
+                 {COMMAND_FORMAT}; upgrade it first"
+            )
         );
-        announcements.record(3, announcement(FORMAT_V0_2));
+        announcements.record(3, announcement(NEXT_FORMAT));
         assert_eq!(check(), Ok(()));
     }
 
     #[test]
     fn the_common_format_is_that_of_the_oldest_member() {
         let announcements = Announcements::default();
-        announcements.record(1, announcement(FORMAT_V0_2 + 1));
-        announcements.record(2, announcement(FORMAT_V0_2));
-        assert_eq!(announcements.common_format(1..=3), FORMAT_V0_1);
-        announcements.record(3, announcement(FORMAT_V0_1));
-        assert_eq!(announcements.common_format(1..=3), FORMAT_V0_1);
-        announcements.record(3, announcement(FORMAT_V0_2 + 1));
-        assert_eq!(announcements.common_format(1..=3), FORMAT_V0_2);
+        announcements.record(1, announcement(NEXT_FORMAT + 1));
+        announcements.record(2, announcement(NEXT_FORMAT));
+        assert_eq!(announcements.common_format(1..=3), COMMAND_FORMAT);
+        announcements.record(3, announcement(COMMAND_FORMAT));
+        assert_eq!(announcements.common_format(1..=3), COMMAND_FORMAT);
+        announcements.record(3, announcement(NEXT_FORMAT + 1));
+        assert_eq!(announcements.common_format(1..=3), NEXT_FORMAT);
     }
 
     #[test]
     fn an_adopted_format_needs_no_announcements() {
         let announcements = Announcements::default();
-        announcements.record_applied(FORMAT_V0_1);
+        announcements.record_applied(COMMAND_FORMAT);
         assert!(announcements.check(&gated(), 1..=3).is_err());
-        announcements.record_applied(FORMAT_V0_2);
+        announcements.record_applied(NEXT_FORMAT);
         assert_eq!(announcements.check(&gated(), 1..=3), Ok(()));
-        assert!(announcements.check(&Command::adopt_format(FORMAT_V0_2 + 1), 1..=3).is_err());
+        assert!(announcements.check(&Command::adopt_format(NEXT_FORMAT + 1), 1..=3).is_err());
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use super::announcements::check_peer_format;
 use super::announcer::Announcer;
 use super::divergence::{Divergence, HistoryCheck};
 use super::failover::Failover;
@@ -160,6 +161,7 @@ impl PeerGroups {
     /// Validates a request's routing header and cluster identity, and returns the target Raft group.
     pub(super) fn route(&self, route: Option<&Route>, purpose: Purpose) -> Result<Arc<PeerGroup>, Status> {
         let route = route.ok_or_else(|| Status::invalid_argument("`route` is missing"))?;
+        check_peer_format(route.command_format)?;
         if route.to_node_id != self.node {
             let message = format!("the call is for node {}, this is node {}", route.to_node_id, self.node);
             return Err(Status::failed_precondition(message));

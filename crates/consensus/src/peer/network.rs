@@ -61,7 +61,13 @@ impl PeerNetwork {
     /// Returns the routing header for a request to another member.
     pub(crate) fn route_to(&self, to_node_id: NodeId) -> wire::Route {
         let (group_id, from_node_id) = (self.group, self.node);
-        self.identity.stamp(wire::Route { group_id, from_node_id, to_node_id, ..wire::Route::default() })
+        self.identity.stamp(wire::Route {
+            group_id,
+            from_node_id,
+            to_node_id,
+            command_format: dwell_machine::COMMAND_FORMAT,
+            ..wire::Route::default()
+        })
     }
 
     pub(crate) fn group_id(&self) -> GroupId {

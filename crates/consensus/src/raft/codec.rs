@@ -1,16 +1,17 @@
 //! Encodes log entries, votes and membership configurations for storage and for transmission between nodes.
 //!
-//! Each record is a version byte followed by a protobuf message, so that a newer node can read an older node's data.
+//! Each record is a format byte followed by a protobuf message, so a node cannot replicate a log of another format.
 //! Decoding an entry does not copy its proposal, which remains a slice of the input.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use dwell_machine::{COMMAND_FORMAT, UnsupportedFormat};
 use openraft::EntryPayload;
 
 use crate::types::{Entry, EntryId, GroupId, LogId, NodeAddress, Proposal, SnapshotMeta, StoredMembership, Vote};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = COMMAND_FORMAT as u8;
 
 /// The highest valid term or log index. No cluster reaches it in normal operation. The limit prevents an overflow when
 /// openraft increments a value received from a peer.
@@ -22,9 +23,9 @@ pub enum CodecError {
     /// The record is empty.
     #[error("record is empty")]
     Empty,
-    /// The record was written by a newer version of Dwell.
-    #[error("record has format version {0}, but this node supports only versions up to {VERSION}")]
-    Version(u8),
+    /// The record was written by an incompatible version of Dwell.
+    #[error(transparent)]
+    Unsupported(UnsupportedFormat),
     /// The record is not a valid protobuf message of the expected type.
     #[error("cannot decode record: {0}")]
     Decode(#[from] prost::DecodeError),
@@ -86,9 +87,9 @@ struct EntryRecord {
     log_id: Option<LogIdRecord>,
     #[prost(oneof = "PayloadRecord", tags = "2, 3, 4")]
     payload: Option<PayloadRecord>,
-    /// The result of [`entry_checksum`]. Dwell 0.1.0 neither writes nor verifies this field.
-    #[prost(fixed32, optional, tag = "5")]
-    checksum: Option<u32>,
+    /// The result of [`entry_checksum`].
+    #[prost(fixed32, required, tag = "5")]
+    checksum: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -162,7 +163,7 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
         },
         EntryPayload::Membership(membership) => PayloadRecord::Membership(membership_record(membership)),
     };
-    let checksum = Some(entry_checksum(entry));
+    let checksum = entry_checksum(entry);
     versioned(&EntryRecord { log_id: Some(log_id_record(&entry.log_id)), payload: Some(payload), checksum })
 }
 
@@ -176,11 +177,8 @@ pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
         PayloadRecord::Membership(record) => EntryPayload::Membership(membership(record)?),
     };
     let entry = Entry { log_id, payload };
-    let actual = entry_checksum(&entry);
-    match record.checksum {
-        Some(expected) if expected != actual => Err(CodecError::Checksum { index: log_id.index, actual, expected }),
-        _ => Ok(entry),
-    }
+    let (actual, expected) = (entry_checksum(&entry), record.checksum);
+    if actual == expected { Ok(entry) } else { Err(CodecError::Checksum { index: log_id.index, actual, expected }) }
 }
 
 /// Encodes an entry, and returns both the entry and the encoded bytes. The returned entry points into those bytes, so
@@ -243,7 +241,7 @@ pub fn encode_applied(last_log_id: Option<&LogId>, membership: &StoredMembership
 }
 
 /// A record of which leader wrote each range of the log. It is appended to an encoded [`AppliedRecord`], and the two
-/// decode as one message because protobuf merges concatenated messages. Dwell 0.1.0 ignores the extra field.
+/// decode as one message because protobuf merges concatenated messages.
 #[derive(Clone, PartialEq, prost::Message)]
 struct LeaderHistoryRecord {
     #[prost(message, repeated, tag = "10")]
@@ -280,8 +278,8 @@ pub fn with_owner(applied: &[u8], owner: Owner) -> Bytes {
     [applied, &prost::Message::encode_to_vec(&owner)].concat().into()
 }
 
-/// Decodes the cluster and group IDs that [`with_owner`] added to a record. Returns `None` if the record was written by
-/// Dwell 0.1.0, or during a restore or salvage operation.
+/// Decodes the cluster and group IDs that [`with_owner`] added to a record. Returns `None` if the record was written
+/// during a restore or salvage operation.
 pub fn decode_owner(applied: Bytes) -> Result<Option<Owner>, CodecError> {
     Ok(Some(unversioned::<Owner>(applied)?).filter(|owner| owner.group_id != 0))
 }
@@ -355,7 +353,9 @@ fn unversioned<R: prost::Message + Default>(mut bytes: Bytes) -> Result<R, Codec
     match bytes.first() {
         None => Err(CodecError::Empty),
         Some(&VERSION) => Ok(R::decode(bytes.split_off(1))?),
-        Some(version) => Err(CodecError::Version(*version)),
+        Some(&found) => {
+            Err(CodecError::Unsupported(UnsupportedFormat { found: found.into(), supported: COMMAND_FORMAT }))
+        }
     }
 }
 
@@ -431,14 +431,6 @@ mod tests {
                 flipped[bit / 8] ^= 1 << (bit % 8);
                 assert!(decode_entry(flipped.into()).ok().is_none_or(|entry| entry == original), "bit {bit}");
             }
-        }
-    }
-
-    #[test]
-    fn an_entry_without_a_checksum_is_accepted() {
-        for encoded in entries() {
-            let old = versioned(&EntryRecord { checksum: None, ..unversioned(encoded.clone()).unwrap() });
-            assert_eq!(decode_entry(old).unwrap(), decode_entry(encoded).unwrap());
         }
     }
 

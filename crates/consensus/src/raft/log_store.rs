@@ -90,12 +90,9 @@ impl LogStore {
         Ok(Self { log, group, shared: Arc::new(Mutex::new(shared)) })
     }
 
-    /// Returns the replica's stored [`LogStatus`], or `None` if the replica has no stored status and no log entries.
+    /// Returns the replica's stored [`LogStatus`], or `None` if the replica has no log.
     pub(crate) fn status(&self) -> io::Result<Option<LogStatus>> {
-        let Some(stored) = self.log.get(self.group, KEY_STATUS)? else {
-            // Dwell 0.1.0 did not store a status, so treat a non-empty log as complete.
-            return Ok(self.last_log_id().map(|_| LogStatus::Complete));
-        };
+        let Some(stored) = self.log.get(self.group, KEY_STATUS)? else { return Ok(None) };
         let unknown = || io::Error::other(format!("group {}: unknown log status {stored:?}", self.group));
         LogStatus::decode(&stored).map(Some).ok_or_else(unknown)
     }
@@ -165,9 +162,8 @@ impl LogStore {
             if self.log.get(self.group, KEY_STATUS)?.is_some() || self.log.extent(self.group)? != Extent::default() {
                 self.erase_entries()?;
             }
-            // The order of these writes matters for crash safety. The status must be written first, because a log with
-            // no status is assumed to be a complete log from Dwell 0.1.0. However, the status must not be `Complete`
-            // until the purge position has been stored.
+            // For crash safety, the status must be written before any entry, because a log with no status counts as
+            // missing. However, it must not be `Complete` until the purge position has been stored.
             let interim = if shared.purged.is_some() { LogStatus::Recovering } else { status };
             self.log.put_lazily(self.group, KEY_STATUS, interim.encode())?;
             if let Some(purged) = shared.purged {

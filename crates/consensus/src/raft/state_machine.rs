@@ -118,7 +118,7 @@ impl StateMachine {
         store.resources().register_metrics(registry).map_err(io::Error::other)?;
         let SnapshotMeta { last_log_id, last_membership } = applied_meta(store.applied()?)?;
         let history = LeaderHistory::decode(&store.applied()?.unwrap_or_default())?;
-        let machine = Machine::open(&store).map_err(io::Error::other)?;
+        let machine = Machine::open_supporting(&store, store.resources().newest_format()).map_err(io::Error::other)?;
         if let Some(snapshot) = store.current_snapshot() {
             metrics.set_snapshot_bytes(snapshot.length());
         }
@@ -310,7 +310,8 @@ impl StateMachine {
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         self.store.install(snapshot)?;
-        self.machine = Machine::open(&self.store).map_err(io::Error::other)?;
+        self.machine =
+            Machine::open_supporting(&self.store, self.store.resources().newest_format()).map_err(io::Error::other)?;
         self.last_applied = meta.last_log_id;
         let history = LeaderHistory::decode(snapshot.applied())?;
         *self.summary.lock() = AppliedSummary { history, catalog_version: meta.last_log_id };

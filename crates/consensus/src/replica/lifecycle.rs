@@ -85,7 +85,7 @@ impl ReplicaStorage {
     /// each fault found. Safe to repeat after an error or a crash.
     ///
     /// # Errors
-    /// Fails on an I/O error, or if the data was written by a newer version of Dwell.
+    /// Fails on an I/O error, or if the data has an unsupported format.
     pub async fn reconcile(
         &self,
         owner: Owner,

@@ -134,6 +134,7 @@ pub async fn caught_up(raft: &Raft, links: &PeerLinks, group: GroupId, node: Nod
                 group_id: group,
                 from_node_id: node,
                 to_node_id: vote.leader_id.node_id,
+                command_format: dwell_machine::COMMAND_FORMAT,
                 ..wire::Route::default()
             };
             match fetch_log_position(links, &address, route).await {

@@ -12,8 +12,7 @@ use dwell_consensus::raft::state_machine::StateMachine;
 use dwell_consensus::raft::timers::RaftTimers;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeId};
 use dwell_machine::{
-    COMMAND_FORMAT, Command, Cron, DeclareSchedule, DrainNode, FORMAT_V0_1, FORMAT_V0_2, Pattern, Recurrence, Reply,
-    ScheduleDefinition,
+    COMMAND_FORMAT, Command, Cron, DeclareSchedule, NEXT_FORMAT, Pattern, Recurrence, Reply, ScheduleDefinition,
 };
 use dwell_proto::peer::raft_client::RaftClient;
 use dwell_proto::peer::{AnnounceRequest, PositionRequest, RaftVote, Route, VoteRequest};
@@ -24,7 +23,13 @@ use super::cluster::{DEADLINE, TestCluster, undisturbed_options};
 const OLD: NodeId = 3;
 
 fn route(to: NodeId) -> Route {
-    Route { group_id: DEFAULT_GROUP, from_node_id: 1, to_node_id: to, ..Route::default() }
+    Route {
+        group_id: DEFAULT_GROUP,
+        from_node_id: 1,
+        to_node_id: to,
+        command_format: COMMAND_FORMAT,
+        ..Route::default()
+    }
 }
 
 async fn adopted_format(cluster: &TestCluster) -> u32 {
@@ -40,19 +45,17 @@ fn daily() -> DeclareSchedule {
     let cron = Cron::new("@daily", "UTC").unwrap();
     let recurrence = Recurrence { pattern: Some(Pattern::Cron(cron)) };
     let definition = ScheduleDefinition { recurrence, ..ScheduleDefinition::default() };
-    DeclareSchedule {
-        schedule: "daily".into(),
-        definition,
-        replace: false,
-        rules: DeclareSchedule::RULES,
-        ..Default::default()
-    }
+    DeclareSchedule { schedule: "daily".into(), definition, replace: false, ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it() {
     let mut cluster = TestCluster::new(3, undisturbed_options());
-    cluster.announcers.insert(OLD, Announcer::new("0.1.0", FORMAT_V0_1));
+    for (node, format) in [(1, NEXT_FORMAT), (2, NEXT_FORMAT), (OLD, COMMAND_FORMAT)] {
+        let metrics = ClockMetrics::register(&prometheus::Registry::new()).unwrap();
+        let clock = ClusterClock::new(node, Arc::new(SystemClock), metrics);
+        cluster.announcers.insert(node, Announcer::new("1.2.3", format).with_clock(clock));
+    }
     cluster.start_all().await;
     let registry = prometheus::Registry::new();
     let links = PeerLinks::new(PeerMetrics::new(&registry).unwrap());
@@ -67,7 +70,7 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
         &registry,
     )
     .unwrap();
-    let gated = || Command::DrainNode(DrainNode { node_id: OLD, cancel: false });
+    let gated = || Command::adopt_format(NEXT_FORMAT);
     let refused = async || match proposer.propose(gated()).await {
         Err(ProposeError::UnsupportedCommand(refused)) => refused,
         other => panic!("expected UnsupportedCommand, got {other:?}"),
@@ -76,22 +79,23 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
 
     // Poll repeatedly, because a member may be slow to respond.
     let asked = async {
-        while announcements.get(2).is_none() || announcements.get(OLD).is_none() {
+        while announcements.get(2).is_none() || announcements.get(OLD).is_none() || clock.status().cluster_us.is_none()
+        {
             announcements.poll_members(&raft, &links, &clock, route).await;
         }
     };
     tokio::time::timeout(DEADLINE, asked).await.expect("both peers should respond");
-    let own = Announcement { command_format: COMMAND_FORMAT, ..announcements.get(2).unwrap() };
+    let own = announcements.get(2).unwrap();
     announcements.record(1, own.clone());
     let refused = refused().await;
-    assert_eq!((refused.node_id, refused.needs), (OLD, FORMAT_V0_2));
+    assert_eq!((refused.node_id, refused.needs), (OLD, NEXT_FORMAT));
     let declared = proposer.propose(Command::DeclareSchedule(Box::new(daily()))).await.unwrap();
     assert_eq!(declared, Reply::ScheduleDeclared { created: true });
-    assert_eq!(adopted_format(&cluster).await, FORMAT_V0_1);
+    assert_eq!(adopted_format(&cluster).await, COMMAND_FORMAT);
 
     announcements.record(OLD, own);
     proposer.propose(gated()).await.unwrap();
-    assert_eq!(adopted_format(&cluster).await, FORMAT_V0_2);
+    assert_eq!(adopted_format(&cluster).await, NEXT_FORMAT);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,8 +103,7 @@ async fn a_new_cluster_applies_its_first_command_with_the_newest_common_format()
     let mut cluster = TestCluster::new(1, undisturbed_options());
     cluster.start_all().await;
     let (raft, registry, announcements) = (cluster.raft(1), prometheus::Registry::new(), Announcements::default());
-    let own =
-        Announcement { command_format: COMMAND_FORMAT, cluster_id: None, exhausted: None, ..Announcement::default() };
+    let own = Announcement { command_format: NEXT_FORMAT, ..Announcement::default() };
     announcements.record(1, own);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
     // Poll the members to initialize cluster time.
@@ -110,7 +113,30 @@ async fn a_new_cluster_applies_its_first_command_with_the_newest_common_format()
             .unwrap();
     let declared = proposer.propose(Command::DeclareSchedule(Box::new(daily()))).await.unwrap();
     assert_eq!(declared, Reply::ScheduleDeclared { created: true });
-    assert_eq!(adopted_format(&cluster).await, COMMAND_FORMAT);
+    assert_eq!(adopted_format(&cluster).await, NEXT_FORMAT);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_with_an_older_format_is_neither_served_nor_heard() {
+    let mut cluster = TestCluster::new(3, undisturbed_options());
+    cluster.announcers.insert(OLD, Announcer::new("1.2.3", COMMAND_FORMAT - 1));
+    cluster.start_all().await;
+    let mut client = RaftClient::connect(format!("http://{}", cluster.listen_address(2))).await.unwrap();
+    let request = AnnounceRequest { route: Some(Route { command_format: 0, ..route(2) }), bootstraps: true };
+    let refused = client.announce(request).await.unwrap_err();
+    assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("older format"), "{refused}");
+
+    let registry = prometheus::Registry::new();
+    let links = PeerLinks::new(PeerMetrics::new(&registry).unwrap());
+    let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
+    let announcements = Announcements::default();
+    let asked = async {
+        while announcements.get(2).is_none() {
+            announcements.poll_members(&cluster.raft(1), &links, &clock, route).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, asked).await.expect("node 2 should respond");
+    assert_eq!(announcements.get(OLD), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,7 +20,13 @@ use super::stores;
 const FOLLOWER: u64 = 2;
 
 fn route() -> Route {
-    Route { group_id: DEFAULT_GROUP, from_node_id: 1, to_node_id: FOLLOWER, ..Route::default() }
+    Route {
+        group_id: DEFAULT_GROUP,
+        from_node_id: 1,
+        to_node_id: FOLLOWER,
+        command_format: dwell_machine::COMMAND_FORMAT,
+        ..Route::default()
+    }
 }
 
 fn leader_vote() -> RaftVote {

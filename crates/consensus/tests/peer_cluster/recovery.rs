@@ -25,7 +25,13 @@ async fn a_recovering_node_neither_votes_nor_campaigns_until_it_has_caught_up() 
 
     let address = format!("http://{}", cluster.listen_address(RECOVERING));
     let mut client = RaftClient::connect(address).await.unwrap();
-    let route = Some(Route { group_id: DEFAULT_GROUP, from_node_id: 2, to_node_id: RECOVERING, ..Route::default() });
+    let route = Some(Route {
+        group_id: DEFAULT_GROUP,
+        from_node_id: 2,
+        to_node_id: RECOVERING,
+        command_format: dwell_machine::COMMAND_FORMAT,
+        ..Route::default()
+    });
     for pre_vote in [false, true] {
         let vote = Some(RaftVote { term: 99, node_id: 2, committed: false });
         let request = VoteRequest { route, vote, leadership_transfer: true, pre_vote, ..VoteRequest::default() };

@@ -33,7 +33,10 @@ pub type Hold = Box<dyn Any + Send>;
 pub fn open(directory: &Path) -> (LogStore, StateMachine, PathBuf, Hold) {
     let log = Log::open(&directory.join("log"), LogOptions::default()).unwrap();
     let log_store = LogStore::open(log.clone(), DEFAULT_GROUP).unwrap();
-    let resources = StateResources::new(StateOptions { memory_bytes: 32 << 20, ..StateOptions::default() }).unwrap();
+    // A node's announcer decides which format the cluster may adopt.
+    let options =
+        StateOptions { memory_bytes: 32 << 20, newest_format: dwell_machine::NEXT_FORMAT, ..StateOptions::default() };
+    let resources = StateResources::new(options).unwrap();
     let state = StateStore::open(&directory.join("state"), &resources).unwrap();
     let snapshots = state.snapshot_directory().to_path_buf();
     let hold = Box::new((log, state.reader()));
@@ -55,7 +58,7 @@ pub fn message(body: impl Into<Bytes>) -> Proposal {
 }
 
 fn propose(command: Command) -> Proposal {
-    Proposal::new(Batch::encode(1, [Command::adopt_current_format(), command]))
+    Proposal::new(Batch::encode(1, [command]))
 }
 
 /// Returns a description of a node's queues, for comparing replicas.

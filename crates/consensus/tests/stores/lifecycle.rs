@@ -112,11 +112,9 @@ async fn state_and_snapshot_are_each_rebuilt_from_the_other() {
 
 #[tokio::test]
 async fn a_state_of_an_unsupported_format_is_refused_and_not_quarantined() {
-    use dwell_machine::{COMMAND_FORMAT, FORMAT_V0_1, Store as _, Table};
+    use dwell_machine::{COMMAND_FORMAT, NEXT_FORMAT, Store as _, Table};
 
-    for (format, message) in
-        [(FORMAT_V0_1 - 1, "pre-release command format"), (COMMAND_FORMAT + 1, "upgrade this node")]
-    {
+    for (format, message) in [(COMMAND_FORMAT - 1, "cannot be converted"), (NEXT_FORMAT, "use the newer version")] {
         let replica = Replica::new(OWNER).await;
         let mut state = replica.open(ALONE, &[]).await.state;
         let (_, key, meta) = replica.workload.stores[ENTRIES - 1].rows().find(|row| row.0 == Table::Meta).unwrap();

@@ -106,8 +106,8 @@ impl<'a, S> Step<'a, S> {
     }
 
     pub fn ordering_groups(&mut self, queue_id: u64) -> OrderingGroups<'_, S> {
-        let Step { store, meta, clock, timers, queues, unblocked, .. } = self;
-        OrderingGroups { store, meta, clock, timers, queue: queues.modify(queue_id), unblocked }
+        let Step { store, clock, timers, queues, unblocked, .. } = self;
+        OrderingGroups { store, clock, timers, queue: queues.modify(queue_id), unblocked }
     }
 
     pub fn schedule_handler(&mut self) -> ScheduleHandler<'_, S> {

@@ -9,10 +9,10 @@ use super::schedule::firing;
 use super::step::Step;
 use super::topology::{delete_queue, policy, sweep};
 use crate::limits::RELEASE_STEP_MAX;
-use crate::record::{ForgetRecord, Ticket};
+use crate::record::ForgetRecord;
 use crate::reply::Reply;
 use crate::state::{DedupeIndex, State, TimerRow};
-use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode};
+use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode, malformed};
 
 /// The cost of deleting one cached reply for an idempotent producer, in bytes. It is charged to the work budget.
 const OUTCOME_BYTES: usize = 256;
@@ -93,7 +93,11 @@ fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, li
         && let Some((timer, ticket)) = step.due.next_release(step.store, until)?
     {
         if step.queues.live(timer.queue).is_some() {
-            release(step, timer, ticket)?;
+            if delay::release(step, timer, ticket)? {
+                // Route the message immediately. If routing were deferred because the work budget ran out, messages
+                // with later due times could overtake this message.
+                follow_up::run(step)?;
+            }
             released += 1;
         } else {
             step.due.cancel_releases(timer.queue);
@@ -102,18 +106,9 @@ fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, li
     Ok(released)
 }
 
-fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<()> {
-    if delay::release(step, timer, ticket)? {
-        // Route the message immediately. If routing were deferred because the work budget ran out, messages with later
-        // due times could overtake this message.
-        follow_up::run(step)?;
-    }
-    Ok(())
-}
-
 fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: TimerRow) -> StoreResult<()> {
     match timer.kind {
-        TimerKind::Release => release(step, timer, decode(table, value)?)?,
+        TimerKind::Release => return Err(malformed(table, &timer.key())),
         TimerKind::Expire => ttl_expiry::on_timer(step, timer, decode(table, value)?)?,
         TimerKind::Dedupe => {
             let index = step.queues.try_modify(timer.queue).map(|queue| &mut queue.dedupe);

@@ -1,7 +1,6 @@
 //! The settings that give a queue RabbitMQ's semantics.
 
-/// The options of a queue that was declared over AMQP. They refine the other [settings](crate::QueueSettings), which
-/// hold the closest approximation that Dwell 0.1.0 supports.
+/// The options of a queue that was declared over AMQP. They refine the other [settings](crate::QueueSettings).
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct AmqpSettings {
     /// The RabbitMQ queue type to emulate.

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::compact::Envelope;
-use super::format::UnsupportedFormat;
 use super::kind::Command;
 
 /// The version of the batch encoding, stored in the first byte of every log entry's payload.
@@ -59,8 +58,6 @@ pub enum BatchError {
     Decode(#[from] prost::DecodeError),
     #[error("unsupported command type at index {0} in the batch")]
     UnknownCommand(usize),
-    #[error(transparent)]
-    Unsupported(#[from] UnsupportedFormat),
 }
 
 impl Batch {
@@ -85,11 +82,7 @@ impl Batch {
             .commands
             .into_iter()
             .enumerate()
-            .map(|(position, envelope)| {
-                let command = envelope.into_command().ok_or(BatchError::UnknownCommand(position))?;
-                command.check_supported()?;
-                Ok(command)
-            })
+            .map(|(position, envelope)| envelope.into_command().ok_or(BatchError::UnknownCommand(position)))
             .collect::<Result<_, BatchError>>()?;
         Ok((Stamp { at_ms: batch.at_ms, settings: batch.settings }, commands))
     }

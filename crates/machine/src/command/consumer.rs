@@ -35,9 +35,6 @@ pub struct Attach {
     /// assigns the ID in advance, so that it can forward deliveries as soon as the command commits.
     #[prost(uint64, tag = "6")]
     pub attachment: u64,
-    /// The version of the lease semantics that this command uses. Must be [`Attach::RULES`].
-    #[prost(uint32, tag = "7")]
-    pub rules: u32,
     /// The user that the consumer authenticated as, or empty if authentication is disabled. Deleting the user closes
     /// the session.
     #[prost(string, tag = "8")]
@@ -64,12 +61,6 @@ pub struct Attach {
     /// timeout or a delivery rate or concurrency limit.
     #[prost(bool, tag = "14")]
     pub supports_demand: bool,
-}
-
-impl Attach {
-    /// The current version of the lease semantics. It must be set in every `Attach` command, because Dwell 0.1.0
-    /// otherwise falls back to pre-release behavior.
-    pub const RULES: u32 = 1;
 }
 
 /// A command that marks a consumer's stream as disconnected.
@@ -118,9 +109,6 @@ pub struct SetCredit {
 
 /// A command that requests messages for a consumer in on-demand mode. Unlike credit, demand is used up by a delivery and
 /// is not restored when the lease ends. The count is ignored for a consumer that prefetches.
-///
-/// A count of 0 sets [`Attach::supports_demand`], which is not recorded for a consumer that attaches before
-/// [`crate::FORMAT_V0_2`] is adopted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Demand {
     /// The consumer's internal ID, from the reply to `Attach`.
@@ -214,7 +202,7 @@ pub struct Extend {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Release {
     /// The maximum number of timers, expirations and cleanup steps to process. Both 0 and values above
-    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum. A nonzero value requires [`crate::FORMAT_V0_2`].
+    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum.
     #[prost(uint32, tag = "1")]
     pub limit: u32,
 }

@@ -94,8 +94,6 @@ fn without_body(message: &PublishMessage) -> PublishMessage {
     // Cloning is cheap even for a large message, because the body is reference-counted.
     let mut rest = message.clone();
     rest.content.body = Bytes::new();
-    // Hash the same fields as Dwell 0.1.0, so that a request retried after an upgrade has the same digest.
-    rest.clear_v0_2_fields();
     rest.content.header_types.clear();
     for header in TRACE_HEADERS {
         rest.content.headers.remove(header);

@@ -122,20 +122,15 @@ pub struct RoutingOverride {
 }
 
 impl PublishMessage {
-    /// Clears the fields that Dwell 0.1.0 does not decode.
-    pub(super) fn clear_v0_2_fields(&mut self) {
-        (self.from_x_delay, self.zero_ttl) = (false, false);
-    }
-
     /// Returns the routing keys that apply in addition to `routing_key`.
     pub(crate) fn additional_keys(&self) -> &[String] {
         self.routing_override.as_ref().map_or(&[], |routing_override| &routing_override.additional_keys)
     }
 
     /// Returns the additional routing keys to store with the message. For the default exchange, the keys are queue
-    /// names, which only AMQP messages keep. Dwell 0.1.0 never keeps them.
-    pub(crate) fn stored_keys(&self, has_v0_2: bool) -> &[String] {
-        if !self.exchange.is_empty() || has_v0_2 && self.content.is_amqp() { self.additional_keys() } else { &[] }
+    /// names, which only AMQP messages keep.
+    pub(crate) fn stored_keys(&self) -> &[String] {
+        if !self.exchange.is_empty() || self.content.is_amqp() { self.additional_keys() } else { &[] }
     }
 }
 

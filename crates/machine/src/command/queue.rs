@@ -170,10 +170,10 @@ impl QueueSettings {
     }
 
     /// Returns the name of the first setting that conflicts with a redeclaration. The AMQP options are compared only
-    /// if both sides have them, so that gRPC clients, AMQP clients and Dwell 0.1.0 can declare the same queue.
+    /// if both sides have them, so that gRPC and AMQP clients can declare the same queue.
     pub fn conflict_with(&self, requested: &QueueSettings) -> Option<&'static str> {
         let is_explicit = requested.dead_letter_strategy() != DeadLetterStrategy::Unspecified;
-        // Dwell 0.1.0 did not store the strategy of an AMQP queue.
+        // An AMQP client's strategy does not conflict with a queue that was declared over gRPC without one.
         let is_unknown = requested.amqp.is_some() && self.amqp.is_none() && self.dead_letter_strategy == 0;
         if is_explicit && !is_unknown && requested.retains_dead_letters() != self.retains_dead_letters() {
             return Some("dead_letter_strategy");

@@ -15,9 +15,6 @@ pub struct DeclareSchedule {
     /// Whether to replace an existing schedule whose definition differs. If `false`, such a conflict is an error.
     #[prost(bool, tag = "3")]
     pub replace: bool,
-    /// The version of the rules for replacing an existing schedule. Must be [`DeclareSchedule::RULES`].
-    #[prost(uint32, tag = "4")]
-    pub rules: u32,
     /// The user who declares the schedule, or empty if authentication is disabled. The schedule fires only while this
     /// user exists.
     #[prost(string, tag = "5")]
@@ -26,13 +23,6 @@ pub struct DeclareSchedule {
     /// missing schedule is not created.
     #[prost(fixed64, optional, tag = "6")]
     pub if_revision: Option<u64>,
-}
-
-impl DeclareSchedule {
-    /// The current version of the rules for replacing an existing schedule. Every `DeclareSchedule` command must set
-    /// `rules` to this value. Otherwise, a node running Dwell 0.1.0 would fall back to the behavior of pre-release
-    /// builds.
-    pub const RULES: u32 = 1;
 }
 
 /// The definition of a schedule: a message and the times at which to publish it.

@@ -6,9 +6,7 @@ use super::recurrence_error::{EXPRESSION_BYTES_MAX, RecurrenceError};
 /// Parses a cron expression and returns the times that it matches.
 pub fn parse_times(grammar: u32, expression: &str) -> Result<Times, RecurrenceError> {
     match grammar {
-        // Dwell 0.1.0 writes grammar version 0 until the cluster enables the 0.1 command format, but only for
-        // expressions that mean the same in both grammars. Version 0 can therefore be parsed as the current version.
-        0 | GRAMMAR => Ok(parse_expression(expression)?.times()),
+        GRAMMAR => Ok(parse_expression(expression)?.times()),
         grammar => Err(RecurrenceError::Grammar { grammar }),
     }
 }

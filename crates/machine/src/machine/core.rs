@@ -2,7 +2,7 @@
 
 use crate::apply;
 use crate::apply::tick;
-use crate::command::{Command, Stamp};
+use crate::command::{COMMAND_FORMAT, Command, Stamp, UnsupportedFormat};
 use crate::reply::Applied;
 use crate::state::{Catalog, State};
 use crate::store::{MemoryStore, Store, StoreRead, StoreResult};
@@ -16,12 +16,18 @@ use crate::store::{MemoryStore, Store, StoreRead, StoreResult};
 #[derive(Debug)]
 pub struct Machine {
     pub(super) state: State,
+    newest_format: u32,
 }
 
 impl Machine {
     /// Loads the state machine from a store. If the store is empty, the state machine starts in its initial state.
     pub fn open(store: &impl StoreRead) -> StoreResult<Machine> {
-        Ok(Machine { state: State::load(store)? })
+        Machine::open_supporting(store, COMMAND_FORMAT)
+    }
+
+    /// Like [`Machine::open`], but also accepts data and commands of the formats up to `newest_format`.
+    pub fn open_supporting(store: &impl StoreRead, newest_format: u32) -> StoreResult<Machine> {
+        Ok(Machine { state: State::load(store, newest_format)?, newest_format })
     }
 
     /// Applies the commands of one log entry in order. `stamp` is the entry's timestamp. All changes are written to the
@@ -32,6 +38,7 @@ impl Machine {
         stamp: impl Into<Stamp>,
         commands: Vec<Command>,
     ) -> StoreResult<Applied> {
+        commands.iter().try_for_each(|command| UnsupportedFormat::check(command.format(), self.newest_format))?;
         let applied = apply::entry(&mut self.state, store, stamp.into(), commands)?;
         self.state.flush(store)?;
         Ok(applied)

@@ -107,19 +107,14 @@ impl Inspector<'_> {
             return evicts_as_dead_letter.then_some(Problem::NoDeadLetters);
         };
         let expires_or_evicts = queue.settings.message_ttl_ms > 0 || evicts_as_dead_letter;
-        let has_v0_2 = self.state.meta.has_v0_2();
-        let is_own = dead_letter.routing_key.as_ref().map_or(!has_v0_2, |key| *key == queue.name);
+        let is_own = dead_letter.routing_key.as_ref().is_some_and(|key| *key == queue.name);
         if expires_or_evicts && dead_letter.exchange.is_empty() && is_own {
             return Some(Problem::OwnDeadLetters);
         }
         // The headers of a dead-lettered message are not known in advance. Its routing key is known only if the queue
         // has a dead-letter routing key.
         let end = self.dead_end(&dead_letter.exchange, dead_letter.routing_key.as_deref(), None);
-        end.map(if has_v0_2 && queue.settings.retains_dead_letters() {
-            Problem::Retaining
-        } else {
-            Problem::DeadLetters
-        })
+        end.map(if queue.settings.retains_dead_letters() { Problem::Retaining } else { Problem::DeadLetters })
     }
 
     /// Checks an exchange and its alternate exchange for routing problems.
@@ -149,11 +144,7 @@ impl Inspector<'_> {
             Some(0) => Some(Problem::FiringLimit(schedule.definition.firings_max)),
             _ => is_finished(schedule).then_some(Problem::NeverDue),
         };
-        let orphaned = self
-            .state
-            .users
-            .is_removed(&self.state.meta, &schedule.owner)
-            .then(|| Problem::Orphaned(schedule.owner.clone()));
+        let orphaned = self.state.users.is_removed(&schedule.owner).then(|| Problem::Orphaned(schedule.owner.clone()));
         never_due.into_iter().chain(orphaned).chain(self.firings(schedule)).collect()
     }
 
@@ -205,9 +196,7 @@ mod tests {
         fn new() -> Namespace {
             let store = MemoryStore::default();
             let machine = Machine::open(&store).unwrap();
-            let mut namespace = Namespace { store, machine };
-            namespace.apply(Command::adopt_current_format());
-            namespace
+            Namespace { store, machine }
         }
 
         fn apply(&mut self, command: Command) {

@@ -15,8 +15,8 @@ impl Machine {
     /// Returns whether each message would replace or keep a waiting message that is at least as large, in all its
     /// target queues. Returns `false` if routing fails or the lookups exceed the read limit of a query.
     pub fn only_replaces(&self, store: &impl StoreRead, batch: &[PublishMessage]) -> StoreResult<bool> {
-        let State { meta, queues, topology, .. } = &self.state;
-        let resolver = Resolver { state: Routes { meta, queues, topology }, now_ms: self.now_ms() };
+        let State { queues, topology, .. } = &self.state;
+        let resolver = Resolver { state: Routes { queues, topology }, now_ms: self.now_ms() };
         let (mut budget, mut bytes_read) = (ROUTING_COST_MAX, 0);
         for message in batch {
             let Ok(route) = resolver.route(message, &mut budget) else { return Ok(false) };

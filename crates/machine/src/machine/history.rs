@@ -56,7 +56,7 @@ impl Machine {
             before = queue.history.search_segment(store, wanted, before, &mut events)?;
         }
         events.retain(|event| field(event) == wanted);
-        let enabled = self.state.meta.has_v0_2() && !queue.history_settings().disabled;
+        let enabled = !queue.history_settings().disabled;
         // The time of the last deleted event would suggest that the history still covers that event.
         let retained_from_ms = self.now_ms().saturating_sub(queue.history_settings().effective_retention_ms());
         let since_ms = if row.is_complete { row.since_ms } else { row.since_ms.max(retained_from_ms) };

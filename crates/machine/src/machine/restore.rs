@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::command::COMMAND_FORMAT;
 use crate::limits::HOLDERS_MAX;
 use crate::record::MetaRecord;
 use crate::state::{Users, WriteGrants, read_catalog, read_meta};
@@ -24,7 +25,7 @@ pub fn rebootstrap(
     placed: &BTreeMap<u64, Vec<u64>>,
 ) -> StoreResult<()> {
     let holders = holders.into_iter().take(HOLDERS_MAX).collect();
-    store.put_record(Table::Meta, key::META, &MetaRecord { cluster_id, holders, ..read_meta(store)? });
+    store.put_record(Table::Meta, key::META, &MetaRecord { cluster_id, holders, ..read_meta(store, COMMAND_FORMAT)? });
     let (mut catalog, mut users) = (read_catalog(store)?, Users::load(store)?);
     catalog.reset_placement(store, placed);
     users.revoke_permissions(store, |name| catalog.get(name).is_none());
@@ -39,7 +40,7 @@ pub fn rebootstrap(
 /// # Errors
 /// Fails if the data has an unsupported format or cannot be read.
 pub fn bootstrap_namespace(store: &mut impl Store, time_changes: u64) -> StoreResult<()> {
-    let mut meta = MetaRecord { cluster_id: 0, holders: Vec::new(), ..read_meta(store)? };
+    let mut meta = MetaRecord { cluster_id: 0, holders: Vec::new(), ..read_meta(store, COMMAND_FORMAT)? };
     // Each cluster counts the number of times that its cluster time has been set. If the backup's count is higher than
     // this cluster's, the state machine would ignore this cluster's log timestamps as stale. Record the difference
     // between the counts to prevent that.
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
     use crate::StoreRead as _;
     use crate::command::{
-        BootstrapNode, COMMAND_FORMAT, Command, CreateNamespace, DeleteNamespace, DrainNode, Identify, PlaceNamespace,
+        BootstrapNode, Command, CreateNamespace, DeleteNamespace, DrainNode, Identify, PlaceNamespace,
     };
     use crate::store::value::decode;
     use crate::{Machine, MemoryStore};

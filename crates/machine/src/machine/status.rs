@@ -58,8 +58,7 @@ impl Machine {
         cluster_time::is_in_progress(&self.state.clock, &self.state.timers)
     }
 
-    /// Returns the newest command format version that has been enabled, or 0 if there is none. A version is enabled
-    /// only when all members support it.
+    /// Returns the newest format that has been adopted.
     pub fn command_format_applied(&self) -> u32 {
         self.state.meta.row().command_format
     }

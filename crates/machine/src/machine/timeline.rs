@@ -287,7 +287,7 @@ mod tests {
     fn run(commands: impl IntoIterator<Item = Command>, mut scan: TimelineScan) -> (Timeline, usize) {
         let mut store = CountsOnly(MemoryStore::default());
         let mut machine = Machine::open(&store.0).unwrap();
-        for command in [Command::adopt_current_format(), queue("q"), queue("secret")].into_iter().chain(commands) {
+        for command in [queue("q"), queue("secret")].into_iter().chain(commands) {
             let reply = machine.apply(&mut store.0, NOW_MS, vec![command]).unwrap().replies.remove(0);
             assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
         }
@@ -311,13 +311,7 @@ mod tests {
             firings_max,
             ..Default::default()
         };
-        let rules = DeclareSchedule::RULES;
-        Command::DeclareSchedule(Box::new(DeclareSchedule {
-            schedule: queue.into(),
-            definition,
-            rules,
-            ..Default::default()
-        }))
+        Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: queue.into(), definition, ..Default::default() }))
     }
 
     /// Counts the times in each bucket of `timeline`.
@@ -366,7 +360,7 @@ mod tests {
     fn cached_counts_follow_publishes_and_releases() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
-        machine.apply(&mut store, NOW_MS, vec![Command::adopt_current_format(), queue("q")]).unwrap();
+        machine.apply(&mut store, NOW_MS, vec![queue("q")]).unwrap();
         let mut due_times = Vec::new();
         for now_ms in [NOW_MS, NOW_MS + 60_000, NOW_MS + 120_000] {
             let delays = (1..=2 * CACHED_MESSAGES_MIN).map(|number| number * 1000);

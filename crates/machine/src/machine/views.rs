@@ -366,7 +366,7 @@ mod tests {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
         let declare = DeclareQueue { queue: "q".into(), settings: QueueSettings::default(), ..Default::default() };
-        machine.apply(&mut store, 50, vec![Command::adopt_current_format(), Command::DeclareQueue(declare)]).unwrap();
+        machine.apply(&mut store, 50, vec![Command::DeclareQueue(declare)]).unwrap();
         assert_eq!(machine.ready_since(&store, 10).unwrap(), [("q".to_owned(), 0)]);
         for (now_ms, priority, ttl_ms) in [(100_u64, 0, 10), (101, 9, 10), (105, 0, 0), (106, 9, 0)] {
             let content = Content { message_id: now_ms.to_string(), ..Content::default() };

@@ -195,10 +195,6 @@ pub(crate) struct Ticket {
     /// do not clear this flag.
     #[prost(bool, tag = "28")]
     pub lease_lost: bool,
-    /// Whether the message's release timer is its row in [`crate::Table::Due`], instead of a row in
-    /// [`crate::Table::Timers`]. It is meaningful only while the message is scheduled.
-    #[prost(bool, tag = "10")]
-    pub released_by_index: bool,
     /// The due time in the key of the message's record, or 0 if the record is stored in publish order.
     #[prost(uint64, tag = "9")]
     pub key_due_ms: u64,

@@ -7,7 +7,7 @@ use super::history::HistoryRecord;
 use super::policy::{AppliedPolicies, PolicyCursor};
 use super::time::TimeRecord;
 use super::token_bucket::TokenBucket;
-use crate::command::{QueueSettings, QueueType, UnsupportedFormat};
+use crate::command::{COMMAND_FORMAT, QueueSettings, QueueType};
 
 /// Namespace-wide metadata, stored as the only row of [`crate::Table::Meta`].
 #[derive(Clone, PartialEq, Message)]
@@ -30,9 +30,6 @@ pub(crate) struct MetaRecord {
     /// A lower bound on the keys in [`crate::Table::Timers`].
     #[prost(bytes = "bytes", tag = "6")]
     pub timer_floor: Bytes,
-    /// The version of the table layout. Always [`MetaRecord::LAYOUT`].
-    #[prost(uint32, tag = "7")]
-    pub layout: u32,
     /// The last allocated exchange ID.
     #[prost(uint64, tag = "8")]
     pub last_exchange: u64,
@@ -51,7 +48,7 @@ pub(crate) struct MetaRecord {
     /// The IDs of all nodes that have ever stored the cluster's data, in ascending order.
     #[prost(uint64, repeated, tag = "13")]
     pub holders: Vec<u64>,
-    /// The newest command format version that has been enabled, or 0 if there is none yet.
+    /// The newest format that has been adopted.
     #[prost(uint32, tag = "20")]
     pub command_format: u32,
     /// Bookkeeping for manual changes to cluster time. `None` until an administrator first sets the time.
@@ -69,23 +66,9 @@ pub(crate) struct MetaRecord {
 }
 
 impl MetaRecord {
-    /// The version of the table layout. It has never changed, but it must be stored because Dwell 0.1.0 tries to
-    /// migrate data that has no version.
-    const LAYOUT: u32 = 1;
-
     /// Returns the metadata for a new, empty store.
     pub fn initial() -> MetaRecord {
-        MetaRecord { layout: MetaRecord::LAYOUT, ..MetaRecord::default() }
-    }
-
-    /// Checks that this build supports the format of the stored data. A store without a format version is accepted only
-    /// if it has never been used.
-    pub fn check_supported(&self) -> Result<(), UnsupportedFormat> {
-        let is_unused = [self.last_queue, self.last_exchange, self.last_schedule] == [0; 3];
-        match self.command_format {
-            0 if is_unused && self.layout == MetaRecord::LAYOUT => Ok(()),
-            format => UnsupportedFormat::check(format),
-        }
+        MetaRecord { command_format: COMMAND_FORMAT, ..MetaRecord::default() }
     }
 }
 
@@ -193,9 +176,8 @@ pub(crate) struct QueueRecord {
     pub policies: Option<Box<AppliedPolicies>>,
     #[prost(message, optional, tag = "51")]
     pub throttle: Option<ThrottleRecord>,
-    /// `None` for a queue that Dwell 0.1.0 created, until its first event.
-    #[prost(message, optional, tag = "52")]
-    pub history: Option<HistoryRecord>,
+    #[prost(message, required, tag = "52")]
+    pub history: HistoryRecord,
 }
 
 /// The state of a queue's rate limit and round-robin delivery.

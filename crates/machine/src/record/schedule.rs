@@ -97,7 +97,8 @@ pub struct FiringRecord {
     /// The message's sequence number in each queue that stored it.
     #[prost(uint64, repeated, tag = "3")]
     pub sequences: Vec<u64>,
-    /// The reason why this firing failed to store its message, or empty if there was no error.
+    /// The reason why this firing failed to store its message, or empty if there was no error. It is replicated, so
+    /// rewording a refusal that a firing can meet changes the format.
     #[prost(string, tag = "4")]
     pub problem: String,
     /// Whether this firing was skipped. Consecutive missed firings share a single record.
@@ -107,9 +108,6 @@ pub struct FiringRecord {
 
 impl FiringRecord {
     /// Returns the outcome of the firing.
-    ///
-    /// The outcome is derived from the existing fields, because storing it in a new field would make replicas diverge
-    /// during a rolling upgrade.
     pub fn outcome(&self) -> FiringOutcome {
         let goes_nowhere = |problem: &str| {
             problem == UNROUTABLE || problem.ends_with(" does not exist") || problem.starts_with("no queue is bound ")

@@ -21,9 +21,6 @@ pub(crate) struct ConsumerRecord {
     /// deadline, the session expires and its messages are requeued.
     #[prost(uint64, tag = "6")]
     pub session_deadline_ms: u64,
-    /// The version of the lease rules. Always [`crate::Attach::RULES`].
-    #[prost(uint32, tag = "7")]
-    pub rules: u32,
     /// Whether the consumer's stream closed cleanly, meaning that the client disconnected gracefully or the leader
     /// changed. If so, the consumer's unacknowledged deliveries do not count as attempts.
     #[prost(bool, tag = "8")]

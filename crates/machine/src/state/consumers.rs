@@ -165,7 +165,6 @@ impl<S: Store> ConsumerHandler<'_, S> {
             attachment: command.attachment,
             credit: command.credit,
             session_timeout_ms: command.session_timeout_ms,
-            rules: Attach::RULES,
             user: command.user.clone(),
             priority: if self.queue.settings().single_active_consumer { 0 } else { command.priority },
             exclusive: command.exclusive,
@@ -193,13 +192,6 @@ impl<S: Store> ConsumerHandler<'_, S> {
         if command.cancel {
             self.elect_active();
         }
-    }
-
-    /// Records that a prefetching consumer supports on-demand mode. Returns whether it has entered that mode.
-    pub fn enable_demand(&mut self, key: u64) -> bool {
-        let on_demand = self.queue.settings().delivers_on_demand();
-        self.update(key, |row| (row.supports_demand, row.demand) = (true, on_demand.then_some(0)));
-        on_demand
     }
 
     /// Sets a consumer's outstanding demand. `None` lets the consumer prefetch.

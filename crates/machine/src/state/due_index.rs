@@ -1,7 +1,7 @@
 //! The index of scheduled messages by due time. It also keeps counts per time bucket to speed up forecasts.
 //!
 //! An index row that holds a ticket also serves as the message's release timer. The row is empty if the message expires
-//! before it is due, or if it was scheduled in format v0.1, which stores release timers in [`Table::Timers`].
+//! before it is due.
 //!
 //! There are three levels of buckets, and the buckets at each level are 256 times as wide as those at the level below.
 //! A count is stored for each of a queue's non-empty buckets. The number of messages due before a given time is

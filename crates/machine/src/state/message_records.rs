@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::id_index::IdIndex;
-use super::meta::Meta;
 use super::shared_bodies;
 use crate::record::{BodyRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::reply::Delivery;
@@ -21,10 +20,9 @@ const SORTED_BYTES_MAX: u64 = 4 << 10;
 
 /// Returns the [`Ticket::key_due_ms`] of a new message.
 #[inline]
-pub fn key_due_ms(meta: &Meta, message: &MessageRecord, now_ms: u64) -> u64 {
-    let is_sorted = message.ready_at_ms > now_ms
-        && meta.has_v0_2()
-        && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
+pub fn key_due_ms(message: &MessageRecord, now_ms: u64) -> u64 {
+    let is_sorted =
+        message.ready_at_ms > now_ms && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
     if is_sorted { message.ready_at_ms } else { 0 }
 }
 

@@ -99,12 +99,9 @@ pub fn locate_unleased(
 
 /// Locates a message that will be released at `position`.
 fn locate_scheduled(store: &impl StoreRead, queue: &Queue, position: Position) -> StoreResult<Option<Located>> {
-    let ticket = match store.get(Table::Due, &key::due(queue.id, position))? {
-        Some(value) if value.is_empty() => {
-            store.get_record(Table::Timers, &Timer::release(queue.id, position).key())?
-        }
-        value => value.map(|value| decode(Table::Due, value)).transpose()?,
-    };
+    // The row is empty if the message expires before it is due.
+    let value = store.get(Table::Due, &key::due(queue.id, position))?.filter(|value| !value.is_empty());
+    let ticket = value.map(|value| decode(Table::Due, value)).transpose()?;
     Ok(ticket.map(|ticket| Located { state: MessageState::Scheduled, position, ticket }))
 }
 

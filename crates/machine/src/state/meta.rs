@@ -2,7 +2,7 @@
 
 use super::clock::Clock;
 use super::timers::Timers;
-use crate::command::{Command, FORMAT_V0_2, Identify, QueueType, UnsupportedFormat};
+use crate::command::{Identify, QueueType, UnsupportedFormat};
 use crate::limits::HOLDERS_MAX;
 use crate::record::{MetaRecord, PolicyCursor, RetentionRecord};
 use crate::reply::Reply;
@@ -35,12 +35,6 @@ impl Meta {
         &self.0
     }
 
-    /// Returns whether [`FORMAT_V0_2`] has been adopted. Until then, the state machine must behave like Dwell 0.1.0.
-    #[inline]
-    pub fn has_v0_2(&self) -> bool {
-        self.0.command_format >= FORMAT_V0_2
-    }
-
     /// Returns the state of dead-letter retention, creating it if necessary.
     pub fn retention(&mut self) -> &mut RetentionRecord {
         self.0.retention.get_or_insert_default()
@@ -71,17 +65,10 @@ impl Meta {
         *last
     }
 
-    /// Raises the command format version if `command` enables a newer version. Fails if no version has been enabled yet
-    /// and the command requires one.
+    /// Raises the stored format to `format`, unless it is already at least as new.
     #[inline]
-    pub fn adopt_format(&mut self, command: &Command) -> Result<(), UnsupportedFormat> {
-        let format = &mut self.0.command_format;
-        match command.adopted_format() {
-            Some(adopted) => *format = adopted.max(*format),
-            None if *format == 0 && !command.may_precede_adoption() => return Err(UnsupportedFormat::PreRelease),
-            None => {}
-        }
-        Ok(())
+    pub fn adopt_format(&mut self, format: u32) {
+        self.0.command_format = self.0.command_format.max(format);
     }
 
     /// Sets the cluster ID if it is unset, and records which nodes store the cluster's data. Former members stay on the
@@ -109,10 +96,10 @@ impl Meta {
     }
 }
 
-/// Reads the metadata record. Fails if the stored data has an unsupported format.
-pub(crate) fn read_meta(store: &impl StoreRead) -> StoreResult<MetaRecord> {
+/// Reads the metadata record. Fails if the stored format is not supported by a node that supports `newest_format`.
+pub(crate) fn read_meta(store: &impl StoreRead, newest_format: u32) -> StoreResult<MetaRecord> {
     let Some(value) = store.get(Table::Meta, key::META)? else { return Ok(MetaRecord::initial()) };
     let meta: MetaRecord = decode(Table::Meta, value)?;
-    meta.check_supported()?;
+    UnsupportedFormat::check(meta.command_format, newest_format)?;
     Ok(meta)
 }

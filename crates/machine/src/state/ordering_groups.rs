@@ -12,7 +12,6 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::Clock;
-use super::meta::Meta;
 use super::queue::Queue;
 use super::timers::Timers;
 use crate::record::{CandidateRecord, GroupRecord, Ticket};
@@ -23,7 +22,6 @@ use crate::store::{
 /// Enforces the order and limits of a queue's groups by moving messages into and out of the ready index.
 pub(crate) struct OrderingGroups<'a, S> {
     pub store: &'a mut S,
-    pub meta: &'a Meta,
     pub clock: &'a Clock,
     pub timers: &'a mut Timers,
     pub queue: &'a mut Queue,
@@ -209,7 +207,7 @@ impl<S: Store> OrderingGroups<'_, S> {
         }
         if group.candidate.is_none() && group.waiting > 0 && self.may_deliver(&group, false) {
             let (position, ticket) = self.first_blocked(id, &group)?;
-            group.waiting_from = self.meta.has_v0_2().then(|| candidate(position, &ticket));
+            group.waiting_from = Some(candidate(position, &ticket));
             let ticket = self.with_next_turn(position, ticket);
             group.candidate = Some(candidate(position, &ticket));
             self.promote(&mut group, position, ticket);
@@ -257,7 +255,7 @@ impl<S: Store> OrderingGroups<'_, S> {
 
     fn block(&mut self, group: &mut GroupRecord, position: Position, ticket: Ticket) {
         let new = candidate(position, &ticket);
-        if group.waiting_from.map_or(group.waiting == 0 && self.meta.has_v0_2(), |from| order(&new) < order(&from)) {
+        if group.waiting_from.map_or(group.waiting == 0, |from| order(&new) < order(&from)) {
             group.waiting_from = Some(new);
         }
         self.queue.ready.insert_blocked(self.store, ticket.group, position, ticket);
@@ -305,7 +303,7 @@ pub fn delete(store: &mut impl Store, queue_id: u64, id: u64) -> StoreResult<()>
     let row_key = key::group(queue_id, id);
     let Some(group) = store.get_record::<GroupRecord>(Table::Groups, &row_key)? else { return Ok(()) };
     store.delete(Table::Groups, &row_key);
-    // An entry without an offset is deleted together with its message, as in Dwell 0.1.0.
+    // An entry without an offset is deleted together with its message.
     if let Some(candidate) = group.candidate.filter(|it| it.turn_offset_ms != 0) {
         store.delete(Table::Ready, &candidate_key(queue_id, &candidate));
     }

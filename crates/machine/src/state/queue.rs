@@ -14,9 +14,7 @@ use super::leases::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
-use crate::record::{
-    AppliedPolicies, Counts, HistoryEvent, HistoryRecord, QueueRecord, ThrottleRecord, Ticket, Totals,
-};
+use crate::record::{AppliedPolicies, Counts, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals};
 use crate::store::{Store, Timer, TimerKind, key};
 use dedupe::DedupeIndex;
 use history::History;
@@ -108,7 +106,7 @@ impl Queue {
             roster: Roster::restore(&row),
             dedupe: DedupeIndex::restore(id, row.dedupe_entries),
             outcomes: OutcomeLog::restore(row.endings),
-            history: History::restore(id, row.history.unwrap_or_default()),
+            history: History::restore(id, row.history),
             throttle: row.throttle.unwrap_or_default(),
             name: row.name,
             created_at_ms: row.created_at_ms,
@@ -163,7 +161,7 @@ impl Queue {
             retained_bytes: self.retained_bytes,
             newest_version: self.newest_version,
             throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
-            history: Some(*self.history.row()).filter(|row| *row != HistoryRecord::default()),
+            history: *self.history.row(),
         }
     }
 

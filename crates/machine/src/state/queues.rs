@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::FxHashMap;
 
 use super::clock::Clock;
-use super::meta::Meta;
 use super::queue::Queue;
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
@@ -209,20 +208,11 @@ impl Queues {
     }
 
     /// Writes the modified queues to the store.
-    pub(super) fn flush(
-        &mut self,
-        store: &mut impl Store,
-        timers: &mut Timers,
-        clock: &Clock,
-        meta: &Meta,
-    ) -> StoreResult<()> {
+    pub(super) fn flush(&mut self, store: &mut impl Store, timers: &mut Timers, clock: &Clock) -> StoreResult<()> {
         for id in self.dirty.drain(..) {
             if let Some(queue) = self.by_id.get_mut(&id) {
                 queue.is_dirty = false;
                 queue.outcomes.write(store, id);
-                if !meta.has_v0_2() {
-                    queue.history.discard_pending();
-                }
                 queue.history.flush(store, timers, clock, queue.history_settings())?;
                 store.put(Table::Queues, &key::id(id), queue.record());
             }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::clock::Clock;
 use crate::limits::{DEDUPE_WINDOW_MS_MAX, MOVE_STEP_MAX};
 use crate::record::{ExpiryRecord, MetaRecord, Ticket, encode};
-use crate::store::{Position, Store, StoreRead, StoreResult, Table, Timer, TimerKind, Value, WriteExt, key, malformed};
+use crate::store::{Position, Store, StoreRead, StoreResult, Table, Timer, Value, WriteExt, key, malformed};
 
 /// The timer tables and their scan positions.
 #[derive(Debug)]
@@ -23,8 +23,6 @@ pub(crate) struct Timers {
     /// The key at which to resume migrating timers to [`Table::Windows`]. Empty if no migration is in progress.
     migrate_from: Bytes,
     migrate_until_ms: u64,
-    /// The earliest due time of the `Release` timers that were cancelled since the last [`Self::refresh`].
-    first_cancelled_release_ms: u64,
 }
 
 /// A timer that was read from the store.
@@ -98,7 +96,6 @@ impl Timers {
             fired_below: time.fired_below,
             migrate_from: time.migrate_from,
             migrate_until_ms: time.migrate_until_ms,
-            first_cancelled_release_ms: u64::MAX,
         };
         timers.refresh(store)?;
         Ok(timers)
@@ -167,12 +164,6 @@ impl Timers {
         }
     }
 
-    /// Cancels the pending `Release` timer of a scheduled message.
-    pub fn cancel_release(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
-        store.delete(Table::Timers, &Timer::release(queue_id, position).key());
-        self.first_cancelled_release_ms = self.first_cancelled_release_ms.min(position.ready_at_ms);
-    }
-
     /// Sets a message's expiry timer, if the message can expire.
     #[inline]
     pub fn arm_expiry(&mut self, store: &mut impl Store, queue_id: u64, position: Position, ticket: Ticket) {
@@ -224,10 +215,7 @@ impl Timers {
     /// cancelled after the caller read it.
     pub fn pop(&mut self, store: &mut impl Store, table: Table, timer: Timer) -> StoreResult<bool> {
         let timer_key = timer.key();
-        // Handling an earlier timer may have cancelled this timer. That is rare for `Release` timers, so they usually
-        // skip the lookup.
-        let may_be_cancelled = timer.kind != TimerKind::Release || timer.at_ms >= self.first_cancelled_release_ms;
-        if may_be_cancelled && store.get(table, &timer_key)?.is_none() {
+        if store.get(table, &timer_key)?.is_none() {
             return Ok(false);
         }
         store.delete(table, &timer_key);
@@ -242,7 +230,6 @@ impl Timers {
 
     /// Refreshes each timer table's cached next due time from the store.
     pub fn refresh(&mut self, store: &impl StoreRead) -> StoreResult<()> {
-        self.first_cancelled_release_ms = u64::MAX;
         self.main.refresh(store)?;
         self.windows.as_mut().map_or(Ok(()), |windows| windows.refresh(store))
     }
@@ -296,7 +283,6 @@ impl Timers {
                 self.put_window(store, timer, value);
             }
         }
-        self.first_cancelled_release_ms = u64::MAX;
         self.main.refresh(store)?;
         Ok(examined)
     }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::catalog::Catalog;
-use super::meta::Meta;
-use crate::command::{FORMAT_V0_2, Permission, PutUser, PutUserWhen};
+use crate::command::{Permission, PutUser, PutUserWhen};
 use crate::limits::{NAMESPACE_PERMISSIONS_MAX, USERS_MAX};
 use crate::record::UserRecord;
 use crate::reply::Refusal;
@@ -30,10 +29,10 @@ impl Users {
     }
 
     /// Returns whether the user who owns a resource has been removed.
-    pub fn is_removed(&self, meta: &Meta, owner: &str) -> bool {
+    pub fn is_removed(&self, owner: &str) -> bool {
         // Only the system Raft group stores users, and it always has at least one administrator. If the user table is
         // empty, this must be a namespace's Raft group, which cannot tell whether the owner was removed.
-        let is_namespace = self.0.is_empty() && meta.row().command_format >= FORMAT_V0_2;
+        let is_namespace = self.0.is_empty();
         !owner.is_empty() && !self.0.contains_key(owner) && !is_namespace
     }
 

@@ -203,7 +203,7 @@ pub(crate) fn dedupe(queue: u64, dedupe_id: &str) -> Vec<u8> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum TimerKind {
-    /// Makes a scheduled message ready for delivery. Since format v0.2, the message's `Due` row serves as this timer.
+    /// Makes a scheduled message ready for delivery. It is stored as the message's `Due` row, never in `Timers`.
     Release = 1,
     /// Expires a message that is not leased.
     Expire = 2,

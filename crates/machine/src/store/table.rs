@@ -37,7 +37,7 @@ pub enum Table {
     /// The reference counts of shared bodies, keyed by body ID.
     BodyShares = 14,
     /// An index of scheduled messages by queue, due time and sequence number. The value is the message's summary, or
-    /// is empty if a row in `Timers` releases or expires the message.
+    /// is empty if the message expires before it is due.
     Due = 15,
     /// The number of messages due in each time bucket, keyed by queue, level and bucket.
     DueCounts = 16,

@@ -15,7 +15,7 @@ use reference::Reference;
 
 const USERS: [&str; 2] = ["ann", "bob"];
 
-/// A test state machine. Like a new Raft group, it starts with the current command format and no cluster ID.
+/// A test state machine. Like a new Raft group, it starts without a cluster ID.
 struct Node {
     store: MemoryStore,
     machine: Machine,
@@ -24,9 +24,7 @@ struct Node {
 impl Node {
     fn new() -> Node {
         let store = MemoryStore::default();
-        let mut node = Node { machine: Machine::open(&store).unwrap(), store };
-        node.run(Command::adopt_current_format());
-        node
+        Node { machine: Machine::open(&store).unwrap(), store }
     }
 
     fn run(&mut self, command: Command) -> Reply {

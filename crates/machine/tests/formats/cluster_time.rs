@@ -24,13 +24,7 @@ fn clock_ahead_log() -> Vec<(u64, Vec<Command>)> {
         message: message("hourly"),
         ..ScheduleDefinition::default()
     };
-    let schedule = DeclareSchedule {
-        schedule: "hourly".into(),
-        definition,
-        replace: false,
-        rules: DeclareSchedule::RULES,
-        ..Default::default()
-    };
+    let schedule = DeclareSchedule { schedule: "hourly".into(), definition, replace: false, ..Default::default() };
     let producer = |sequence| Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
     let publish = |message: PublishMessage, sequence| {
         Command::Publish(Publish { messages: vec![message], producer: producer(sequence) })
@@ -42,7 +36,6 @@ fn clock_ahead_log() -> Vec<(u64, Vec<Command>)> {
         session_timeout_ms: 20_000,
         holding: Vec::new(),
         attachment: 7,
-        rules: Attach::RULES,
         ..Default::default()
     };
     let receive = Receive { queue: orders(), messages_max: 1, lease_timeout_ms: 0, bytes_max: 0 };
@@ -122,14 +115,14 @@ fn check_correction(mut store: MemoryStore) {
 }
 
 #[test]
-fn a_state_that_is_ahead_can_be_corrected() {
-    check_log("v0.1/clock_ahead", clock_ahead_log());
-    check_correction(golden::rows("v0.1/clock_ahead"));
+fn a_clock_that_is_ahead_matches_the_recorded_files() {
+    check_log("clock_ahead", clock_ahead_log());
+    check_correction(golden::rows("clock_ahead"));
 }
 
 #[test]
 fn a_restored_state_that_is_ahead_can_be_corrected() {
-    let mut store = golden::rows("v0.1/clock_ahead");
+    let mut store = golden::rows("clock_ahead");
     rebootstrap(&mut store, 9, [1, 2, 3].into(), &[].into()).unwrap();
     check_correction(store);
 }
@@ -151,9 +144,9 @@ fn clock_corrected_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn time_corrections_are_compatible() {
-    check_log("v0.1/clock_corrected", clock_corrected_log());
-    let store = golden::rows("v0.1/clock_corrected");
+fn time_corrections_match_the_recorded_files() {
+    check_log("clock_corrected", clock_corrected_log());
+    let store = golden::rows("clock_corrected");
     let machine = Machine::open(&store).unwrap();
     assert_eq!((machine.now_ms(), machine.time_changes()), (START_MS + 1_500, 2));
 }

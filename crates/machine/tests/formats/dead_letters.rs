@@ -28,9 +28,9 @@ fn redrive_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn dead_letters_are_compatible() {
-    check_log("v0.1/dead_letters", redrive_log());
-    let mut store = golden::rows("v0.1/dead_letters");
+fn dead_letters_match_the_recorded_files() {
+    check_log("dead_letters", redrive_log());
+    let mut store = golden::rows("dead_letters");
     let mut machine = Machine::open(&store).unwrap();
     let letter = machine.message(&store, "dead", 4).unwrap().unwrap().record;
     assert_eq!(letter.deaths[0].explanation, "no order in it");
@@ -40,12 +40,11 @@ fn dead_letters_are_compatible() {
 }
 
 #[test]
-fn a_partially_routed_dead_letter_is_compatible() {
+fn a_partially_routed_dead_letter_matches_the_recorded_files() {
     let declare = |queue, settings| Command::DeclareQueue(DeclareQueue { queue, settings, ..DeclareQueue::default() });
     let dead_letter = Some(DeadLetter { exchange: "all".into(), routing_key: None });
     let kind = ExchangeKind::Fanout.into();
     let mut commands = vec![
-        Command::adopt_format(FORMAT_V0_1),
         declare(orders(), QueueSettings { dead_letter, message_ttl_ms: 1, ..QueueSettings::default() }),
         Command::DeclareExchange(DeclareExchange { exchange: "all".into(), kind, ..DeclareExchange::default() }),
     ];
@@ -62,12 +61,15 @@ fn a_partially_routed_dead_letter_is_compatible() {
     machine.apply(&mut store, START_MS + 10, vec![Command::Release(Release::default())]).unwrap();
 
     // The dead letter's copies take up megabytes, so compare only the records that track the fan-out's progress: the
-    // source queue and the timer for the remaining copies.
-    let prefixes = [format!("{} ", Table::Timers as u8), format!("{} 0000000000000001 ", Table::Queues as u8)];
+    // source queue and the timer for the remaining copies, which fires 1 ms later.
+    let prefixes = [
+        format!("{} {:016x}", Table::Timers as u8, START_MS + 11),
+        format!("{} 0000000000000001 ", Table::Queues as u8),
+    ];
     let has_progress = |row: &&str| prefixes.iter().any(|prefix| row.starts_with(prefix));
     let rows: String = golden::format_rows(&store).split_inclusive('\n').filter(has_progress).collect();
     assert_eq!(
         (rows.lines().count(), &rows),
-        (2, &golden::read_or_record("v0.1/partial_dead_letter.excerpt", || rows.clone()))
+        (2, &golden::read_or_record("partial_dead_letter.excerpt", || rows.clone()))
     );
 }

@@ -1,8 +1,11 @@
-//! Tests compatibility with the log entries and stored data of every release.
+//! Tests that the format of log entries and stored data does not change by accident.
 //!
-//! The golden files in `v0.1` and `v0.2` record the behavior of Dwell 0.1.0 and 0.2.0. Old and new replicas must store
-//! identical data during a rolling upgrade, so a failure here means that a change would break running clusters. Never
-//! regenerate the golden files of a released version. Set `WRITE_GOLDEN=1` to record files for new scenarios.
+//! Replicas must store identical data, so a failure here means that nodes with and without the change would diverge.
+//! After a deliberate change, raise `COMMAND_FORMAT` and record all golden files again:
+//!
+//! ```sh
+//! WRITE_GOLDEN=1 cargo test -p dwell-machine recorded
+//! ```
 
 #![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
@@ -24,8 +27,8 @@ use dwell_machine::Table;
 use dwell_test_support::golden;
 
 #[test]
-fn a_new_cluster_is_compatible() {
-    scenario::check_log("v0.1/empty", Vec::new());
+fn a_new_cluster_matches_the_recorded_files() {
+    scenario::check_log("empty", Vec::new());
 }
 
 #[test]

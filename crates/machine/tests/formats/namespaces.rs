@@ -1,4 +1,4 @@
-//! Golden-file tests for namespaces, which were introduced in Dwell 0.2.0.
+//! Golden-file tests for namespaces.
 
 use dwell_machine::*;
 use dwell_test_support::golden;
@@ -51,10 +51,9 @@ fn log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn namespaces_are_compatible() {
-    check_log("v0.2/namespaces", log());
-    assert!(log().iter().flat_map(|(_, commands)| commands).all(|command| command.format() == FORMAT_V0_2));
-    let machine = Machine::open(&golden::rows("v0.2/namespaces")).unwrap();
+fn namespaces_match_the_recorded_files() {
+    check_log("namespaces", log());
+    let machine = Machine::open(&golden::rows("namespaces")).unwrap();
     let (catalog, shop) = (machine.catalog(), machine.catalog().get("shop").unwrap());
     assert_eq!((&shop.nodes[..], &shop.joining[..], &shop.leaving[..]), (&[2, 5, 4][..], &[5][..], &[1][..]));
     assert_eq!((shop.epoch, shop.replicas, shop.quotas.messages), (2, 5, 2000));
@@ -63,26 +62,16 @@ fn namespaces_are_compatible() {
 }
 
 #[test]
-fn default_namespace_permissions_need_only_the_v0_1_format() {
-    let put = |namespace: &str| Command::PutUser(PutUser { namespace: namespace.into(), ..PutUser::default() });
-    assert_eq!(
-        ["", "default", "shop"].map(|namespace| put(namespace).format()),
-        [FORMAT_V0_1, FORMAT_V0_1, FORMAT_V0_2]
-    );
-}
-
-#[test]
 fn a_cluster_without_namespaces_has_no_catalog_rows() {
-    let adopt = Command::adopt_format(FORMAT_V0_2);
     let delete = Command::DeleteNamespace(DeleteNamespace { name: "shop".into() });
     let undrain = Command::DrainNode(DrainNode { node_id: 1, cancel: true });
-    let mut store = apply_all(&[Batch::encode(START_MS, [adopt, delete, undrain])]);
+    let mut store = apply_all(&[Batch::encode(START_MS, [delete, undrain])]);
     rebootstrap(&mut store, 8, [1].into(), &[].into()).unwrap();
     assert_eq!(tables_of(&store), [Table::Meta]);
 }
 
 #[test]
-fn a_restored_namespace_is_compatible() {
+fn a_restored_namespace_matches_the_recorded_files() {
     let restore = |origin| {
         let bootstrap_nodes =
             vec![BootstrapNode { node_id: 2, peer_address: "b:1".into(), client_address: "b:2".into() }];
@@ -95,9 +84,9 @@ fn a_restored_namespace_is_compatible() {
         })
     };
     let log = vec![(START_MS + 1, vec![restore(7)])];
-    check_log("v0.2/restored_namespace", log);
+    check_log("restored_namespace", log);
 
-    let mut store = golden::rows("v0.2/restored_namespace");
+    let mut store = golden::rows("restored_namespace");
     let mut machine = Machine::open(&store).unwrap();
     let replies = machine.apply(&mut store, START_MS + 2, vec![restore(7), restore(8)]).unwrap().replies;
     assert!(matches!(&replies[0], Reply::Namespace { record, created: false } if record.origin == 7));
@@ -106,7 +95,7 @@ fn a_restored_namespace_is_compatible() {
 
 #[test]
 fn a_restored_namespace_drops_users_and_follows_the_new_cluster_time() {
-    let mut store = golden::rows("v0.2/namespaces");
+    let mut store = golden::rows("namespaces");
     let mut machine = Machine::open(&store).unwrap();
     for expected_epoch in 0..2 {
         let now_ms = machine.now_ms();

@@ -56,9 +56,9 @@ fn outcomes_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn recorded_outcomes_are_compatible() {
-    check_log("v0.1/outcomes", outcomes_log());
-    let mut store = golden::rows("v0.1/outcomes");
+fn outcomes_match_the_recorded_files() {
+    check_log("outcomes", outcomes_log());
+    let mut store = golden::rows("outcomes");
     let mut machine = Machine::open(&store).unwrap();
     let producer = machine.producer(&store, "p").unwrap().unwrap();
     assert_eq!((producer.last_sequence, producer.oldest_sequence), (4, 1));
@@ -117,9 +117,9 @@ fn compact_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn the_compact_encoding_is_compatible() {
-    check_log("v0.1/compact", compact_log());
-    let mut store = golden::rows("v0.1/compact");
+fn the_compact_encoding_matches_the_recorded_files() {
+    check_log("compact", compact_log());
+    let mut store = golden::rows("compact");
     let mut machine = Machine::open(&store).unwrap();
     let counts = machine.queue("orders").unwrap().counts;
     assert_eq!((counts.ready, counts.leased), (2, 1));
@@ -140,11 +140,11 @@ fn the_compact_encoding_is_compatible() {
 }
 
 #[test]
-fn an_ended_producer_is_compatible() {
+fn an_ended_producer_matches_the_recorded_files() {
     let producer =
         ProducerSequence { producer_id: "p".into(), sequence: 1, close_on_error: true, ..Default::default() };
     let publish = Command::Publish(Publish { messages: vec![message("to no queue")], producer: Some(producer) });
-    check_log("v0.1/ended_producer", vec![(START_MS, vec![publish])]);
-    let store = golden::rows("v0.1/ended_producer");
+    check_log("ended_producer", vec![(START_MS, vec![publish])]);
+    let store = golden::rows("ended_producer");
     assert!(Machine::open(&store).unwrap().producer(&store, "p").unwrap().unwrap().has_ended);
 }

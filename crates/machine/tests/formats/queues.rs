@@ -6,8 +6,7 @@ use dwell_test_support::golden;
 
 use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders, tables_of};
 
-/// Returns a log that publishes, delivers and settles messages. The golden file uses the non-compact encoding, which
-/// Dwell 0.1.0 uses for the first entry in a log.
+/// Returns a log that publishes, delivers and settles messages.
 fn basic_log() -> Vec<(u64, Vec<Command>)> {
     let queue = || "orders".to_owned();
     let settings = QueueSettings { lease_timeout_ms: 30_000, delivery_limit: 3, ..QueueSettings::default() };
@@ -27,7 +26,6 @@ fn basic_log() -> Vec<(u64, Vec<Command>)> {
         session_timeout_ms: 10_000,
         holding: vec![Lease { sequence: 99, token: 99 }],
         attachment: 7,
-        rules: Attach::RULES,
         ..Default::default()
     };
     let first = vec![Lease { sequence: 1, token: 1 }];
@@ -82,9 +80,9 @@ fn basic_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn the_basic_lifecycle_is_compatible() {
-    check_log("v0.1/basic", basic_log());
-    let mut store = golden::rows("v0.1/basic");
+fn the_basic_lifecycle_matches_the_recorded_files() {
+    check_log("basic", basic_log());
+    let mut store = golden::rows("basic");
     let mut machine = Machine::open(&store).unwrap();
     let counts = machine.queue("orders").unwrap().counts;
     assert!(counts.scheduled > 0 && counts.leased > 0 && counts.ready > 0, "{counts:?}");
@@ -137,9 +135,9 @@ fn amqp_options_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn amqp_options_are_compatible() {
-    check_log("v0.1/amqp_options", amqp_options_log());
-    let store = golden::rows("v0.1/amqp_options");
+fn amqp_options_match_the_recorded_files() {
+    check_log("amqp_options", amqp_options_log());
+    let store = golden::rows("amqp_options");
     let machine = Machine::open(&store).unwrap();
     let counts = machine.queue("orders").unwrap().counts;
     assert_eq!((counts.ready, counts.leased), (1, 0));
@@ -166,7 +164,6 @@ fn imports_log() -> Vec<(u64, Vec<Command>)> {
         attachment: 1,
         priority: -3,
         exclusive: true,
-        rules: Attach::RULES,
         ..Attach::default()
     };
     vec![
@@ -177,9 +174,9 @@ fn imports_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn imported_definitions_are_compatible() {
-    check_log("v0.1/imports", imports_log());
-    let mut store = golden::rows("v0.1/imports");
+fn imported_definitions_match_the_recorded_files() {
+    check_log("imports", imports_log());
+    let mut store = golden::rows("imports");
     let mut machine = Machine::open(&store).unwrap();
     assert_eq!(machine.queue("orders").unwrap().settings.messages_max, 7);
     // Declaring the queue with its original settings still succeeds.
@@ -189,13 +186,13 @@ fn imported_definitions_are_compatible() {
 }
 
 #[test]
-fn eviction_under_a_byte_limit_is_compatible() {
+fn eviction_under_a_byte_limit_matches_the_recorded_files() {
     let settings = QueueSettings { bytes_max: 30, overflow: Overflow::DropHead.into(), ..QueueSettings::default() };
     let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..DeclareQueue::default() });
     let delayed = PublishMessage { delay_ms: 1000, ..message("delayed") };
     let messages = vec![delayed, message("a"), message("b"), message("does not fit"), message("fits")];
     let publish = Command::Publish(Publish { messages, producer: None });
-    check_log("v0.2/eviction", vec![(START_MS, vec![declare, publish])]);
-    let totals = Machine::open(&golden::rows("v0.2/eviction")).unwrap().queue("orders").unwrap().totals;
+    check_log("eviction", vec![(START_MS, vec![declare, publish])]);
+    let totals = Machine::open(&golden::rows("eviction")).unwrap().queue("orders").unwrap().totals;
     assert_eq!((totals.refused, totals.overflowed), (1, 1));
 }

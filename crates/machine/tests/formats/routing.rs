@@ -86,7 +86,6 @@ fn schedules() -> Vec<Command> {
             schedule: schedule.into(),
             definition,
             replace: true,
-            rules: DeclareSchedule::RULES,
             ..Default::default()
         }))
     };
@@ -146,7 +145,6 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
         session_timeout_ms: 10_000,
         holding: Vec::new(),
         attachment: 7,
-        rules: Attach::RULES,
         ..Default::default()
     };
     let receive = Receive { queue: orders(), messages_max: 2, lease_timeout_ms: 0, bytes_max: 0 };
@@ -204,9 +202,9 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn routed_messages_are_compatible() {
-    check_log("v0.1/routing", routing_log());
-    let mut store = golden::rows("v0.1/routing");
+fn routed_messages_match_the_recorded_files() {
+    check_log("routing", routing_log());
+    let mut store = golden::rows("routing");
     let mut machine = Machine::open(&store).unwrap();
     assert_eq!(machine.exchanges("", None, 10).len(), 2);
     assert_eq!(machine.schedules("", None, 10).len(), 2);
@@ -239,9 +237,9 @@ fn overrides_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn routing_overrides_are_compatible() {
-    check_log("v0.1/routing_overrides", overrides_log());
-    let store = golden::rows("v0.1/routing_overrides");
+fn routing_overrides_match_the_recorded_files() {
+    check_log("routing_overrides", overrides_log());
+    let store = golden::rows("routing_overrides");
     let machine = Machine::open(&store).unwrap();
     let ready = |queue| machine.queue(queue).unwrap().counts.ready;
     assert_eq!((ready("orders"), ready("copies")), (1, 2));
@@ -274,7 +272,6 @@ fn delayed_exchange_log() -> Vec<(u64, Vec<Command>)> {
         session_timeout_ms: 9000,
         attachment: 1,
         exclusive_owner: true,
-        rules: Attach::RULES,
         ..Attach::default()
     };
     let publish = |exchange: &str, delay_ms, sequence| {
@@ -307,9 +304,9 @@ fn delayed_exchange_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn delayed_exchanges_are_compatible() {
-    check_log("v0.1/delayed_exchange", delayed_exchange_log());
-    let mut store = golden::rows("v0.1/delayed_exchange");
+fn delayed_exchanges_match_the_recorded_files() {
+    check_log("delayed_exchange", delayed_exchange_log());
+    let mut store = golden::rows("delayed_exchange");
     let mut machine = Machine::open(&store).unwrap();
     let queue = machine.queue(&orders()).unwrap();
     assert_eq!((queue.counts.ready, queue.consumers, queue.exclusive_owner), (1, 0, Some(ExclusiveOwner::Attached)));

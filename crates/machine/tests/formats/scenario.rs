@@ -9,8 +9,7 @@ pub const START_MS: u64 = 1_800_000_000_000;
 /// Checks a scenario against its golden files. The recorded log entries must decode to `log`, and applying them must
 /// reproduce the recorded store contents.
 pub fn check_log(scenario: &str, mut log: Vec<(u64, Vec<Command>)>) {
-    let format = if scenario.starts_with("v0.1/") { FORMAT_V0_1 } else { FORMAT_V0_2 };
-    let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1], format });
+    let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0 });
     log.insert(0, (START_MS, vec![Command::DetachAll(DetachAll {}), identify]));
 
     let encode = || log.iter().map(|(at_ms, commands)| hex(&Batch::encode(*at_ms, commands.clone())) + "\n").collect();
@@ -22,7 +21,6 @@ pub fn check_log(scenario: &str, mut log: Vec<(u64, Vec<Command>)>) {
     }
     let store = apply_all(&entries);
     assert_eq!(format_rows(&store), read_or_record(&format!("{scenario}.rows"), || format_rows(&store)));
-    assert_eq!(Machine::open(&store).unwrap().command_format_applied(), format);
 }
 
 pub fn apply_all(entries: &[Bytes]) -> MemoryStore {

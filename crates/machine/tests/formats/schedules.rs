@@ -21,13 +21,7 @@ fn tzdb_log() -> Vec<(u64, Vec<Command>)> {
         message: message("scheduled"),
         ..ScheduleDefinition::default()
     };
-    let declare = DeclareSchedule {
-        schedule: "nine".into(),
-        definition,
-        replace: false,
-        rules: DeclareSchedule::RULES,
-        ..Default::default()
-    };
+    let declare = DeclareSchedule { schedule: "nine".into(), definition, replace: false, ..Default::default() };
     let renew = RenewTimeZones {
         tzdb_version: "2026f".into(),
         source: TimeZoneSource::Build.into(),
@@ -43,9 +37,9 @@ fn tzdb_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn tzdb_updates_are_compatible() {
-    check_log("v0.1/tzdb", tzdb_log());
-    let machine = Machine::open(&golden::rows("v0.1/tzdb")).unwrap();
+fn tzdb_updates_match_the_recorded_files() {
+    check_log("tzdb", tzdb_log());
+    let machine = Machine::open(&golden::rows("tzdb")).unwrap();
     assert_eq!((machine.zones().tzdb_version(), machine.zones().zone_count()), ("own", 2));
     // This is 09:00 on 15 January 2027 in Vancouver, which stays at UTC-7 all year in this tzdb version.
     assert_eq!(machine.schedule("nine", 1).unwrap().upcoming, [1_800_028_800_000]);
@@ -64,12 +58,10 @@ fn cron_log() -> Vec<(u64, Vec<Command>)> {
             message: message(body),
             ..ScheduleDefinition::default()
         };
-        let rules = DeclareSchedule::RULES;
         Command::DeclareSchedule(Box::new(DeclareSchedule {
             schedule: "cron".into(),
             definition,
             replace: true,
-            rules,
             ..Default::default()
         }))
     };
@@ -77,9 +69,9 @@ fn cron_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn replaced_cron_schedules_are_compatible() {
-    check_log("v0.1/cron", cron_log());
-    let machine = Machine::open(&golden::rows("v0.1/cron")).unwrap();
+fn replaced_cron_schedules_match_the_recorded_files() {
+    check_log("cron", cron_log());
+    let machine = Machine::open(&golden::rows("cron")).unwrap();
     let schedule = machine.schedule("cron", 0).unwrap();
     assert_eq!(schedule.held_due_ms, [START_MS + 1_800_000]);
 }
@@ -93,12 +85,7 @@ fn pending_firings_log() -> Vec<(u64, Vec<Command>)> {
         // Publish to a nonexistent queue, so that no messages are stored and the golden file stays small.
         let message = PublishMessage { routing_key: "missing".into(), ..message("tick") };
         let definition = ScheduleDefinition { recurrence, message, misfire_after_ms: 60_000, ..Default::default() };
-        Command::DeclareSchedule(Box::new(DeclareSchedule {
-            schedule: name.into(),
-            definition,
-            rules: DeclareSchedule::RULES,
-            ..Default::default()
-        }))
+        Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: name.into(), definition, ..Default::default() }))
     };
     vec![
         (START_MS, vec![queue, schedule("first"), schedule("second"), schedule("third")]),
@@ -108,9 +95,9 @@ fn pending_firings_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn pending_firings_are_compatible() {
-    check_log("v0.1/pending_firings", pending_firings_log());
-    let machine = Machine::open(&golden::rows("v0.1/pending_firings")).unwrap();
+fn pending_firings_match_the_recorded_files() {
+    check_log("pending_firings", pending_firings_log());
+    let machine = Machine::open(&golden::rows("pending_firings")).unwrap();
     let fired = ["first", "second", "third"].map(|name| machine.schedule(name, 0).unwrap().fired);
     assert_eq!((fired, machine.has_schedules_pending()), ([100, 100, 0], true));
 }

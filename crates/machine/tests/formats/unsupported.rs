@@ -1,79 +1,76 @@
 //! Tests that log entries and stored data in unsupported formats are rejected without being reported as corrupt.
 
 use bytes::Bytes;
-use dwell_machine::UnsupportedFormat::{Newer, PreRelease};
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, apply_all, orders};
+use crate::scenario::{START_MS, orders};
 
-/// Loads a scenario's recorded state store and appends `field`, an encoded protobuf field, to the first row of `table`.
-/// This overrides the field's original value.
-fn with_field(scenario: &str, table: Table, field: &[u8]) -> MemoryStore {
-    let recorded = golden::rows(scenario);
-    let (_, key, value) = recorded.rows().find(|row| row.0 == table).unwrap();
+/// Returns a recorded state store whose format has been changed to `format`.
+fn store_of_format(format: u32) -> MemoryStore {
+    let recorded = golden::rows("basic");
+    let (_, key, value) = recorded.rows().find(|row| row.0 == Table::Meta).unwrap();
     let mut store = recorded.clone();
-    store.put(table, key, Bytes::from([&value, field].concat()));
+    // A second value for protobuf field 20 (`command_format`) overrides the first.
+    store.put(Table::Meta, key, Bytes::from([&value, &[0xa0, 0x01, format as u8][..]].concat()));
     store
 }
 
 #[track_caller]
-fn assert_unsupported<T>(result: Result<T, StoreError>, expected: UnsupportedFormat) {
-    let error = result.err();
-    assert!(matches!(error, Some(StoreError::Unsupported(found)) if found == expected), "{error:?}");
+fn assert_unsupported<T>(result: Result<T, StoreError>, found: u32) {
+    let (error, expected) = (result.err(), UnsupportedFormat { found, supported: COMMAND_FORMAT });
+    assert!(matches!(error, Some(StoreError::Unsupported(refused)) if refused == expected), "{error:?}");
 }
 
 #[test]
 fn a_state_of_an_unsupported_format_is_neither_opened_nor_restored() {
-    for (format, expected) in
-        [(0, PreRelease), (FORMAT_V0_1 - 1, PreRelease), (COMMAND_FORMAT + 1, Newer(COMMAND_FORMAT + 1))]
-    {
-        // Field 20 is `command_format`.
-        let before = with_field("v0.1/basic", Table::Meta, &[0xa0, 0x01, format as u8]);
+    for format in [0, COMMAND_FORMAT - 1, NEXT_FORMAT] {
+        let before = store_of_format(format);
         let mut store = before.clone();
-        assert_unsupported(Machine::open(&store), expected);
-        assert_unsupported(rebootstrap(&mut store, 8, [1].into(), &[].into()), expected);
-        assert_unsupported(bootstrap_namespace(&mut store, 0), expected);
+        assert_unsupported(Machine::open(&store), format);
+        assert_unsupported(rebootstrap(&mut store, 8, [1].into(), &[].into()), format);
+        assert_unsupported(bootstrap_namespace(&mut store, 0), format);
         assert!(store == before);
     }
 }
 
 #[test]
-fn a_state_with_a_pre_release_consumer_is_refused() {
-    // These bytes set protobuf field 7 (`rules`) to 0.
-    assert_unsupported(Machine::open(&with_field("v0.1/leases", Table::Consumers, &[0x38, 0])), PreRelease);
-}
-
-#[test]
-fn a_schedule_declared_before_the_format_was_adopted_is_supported() {
-    // These bytes set the nested protobuf field `definition.recurrence.cron.grammar` to 0.
-    let grammar = [0x12, 6, 0x0a, 4, 0x0a, 2, 0x18, 0];
-    Machine::open(&with_field("v0.1/cron", Table::Schedules, &grammar)).unwrap();
-}
-
-#[test]
-fn an_entry_of_an_unsupported_format_is_refused() {
-    for (command, expected) in [
-        (Command::adopt_format(FORMAT_V0_1 - 1), PreRelease),
-        (Command::adopt_format(COMMAND_FORMAT + 1), Newer(COMMAND_FORMAT + 1)),
-        (Command::Attach(Attach::default()), PreRelease),
-        (Command::DeclareSchedule(Box::default()), PreRelease),
-    ] {
-        let error = Batch::decode(Batch::encode(START_MS, [command])).unwrap_err();
-        assert!(matches!(error, BatchError::Unsupported(found) if found == expected), "{error}");
+fn no_command_of_an_entry_in_an_unsupported_format_is_applied() {
+    for format in [COMMAND_FORMAT - 1, NEXT_FORMAT] {
+        let mut store = MemoryStore::default();
+        let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), ..DeclareQueue::default() });
+        let commands = vec![declare, Command::adopt_format(format)];
+        assert_unsupported(Machine::open(&store).unwrap().apply(&mut store, START_MS, commands), format);
+        assert!(store == MemoryStore::default());
     }
 }
 
 #[test]
-fn only_format_independent_commands_may_precede_adoption() {
-    let mut store =
-        apply_all(&[Batch::encode(START_MS, [Command::DetachAll(DetachAll {}), Command::Release(Release::default())])]);
-    let before = store.clone();
-    let mut machine = Machine::open(&store).unwrap();
-    assert_eq!(machine.command_format_applied(), 0, "the format must match that of a 0.1.0 replica");
-    let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), ..DeclareQueue::default() });
-    assert_unsupported(machine.apply(&mut store, START_MS, vec![declare]), PreRelease);
-    assert!(store == before);
+fn the_next_format_is_adopted_only_by_a_command_and_then_permanently() {
+    let mut store = MemoryStore::default();
+    let mut machine = Machine::open_supporting(&store, NEXT_FORMAT).unwrap();
+    for (command, adopted) in [
+        (Command::Release(Release::default()), COMMAND_FORMAT),
+        (Command::adopt_format(NEXT_FORMAT), NEXT_FORMAT),
+        (Command::adopt_format(COMMAND_FORMAT), NEXT_FORMAT),
+    ] {
+        machine.apply(&mut store, START_MS, vec![command]).unwrap();
+        assert_eq!(Machine::open_supporting(&store, NEXT_FORMAT).unwrap().command_format_applied(), adopted);
+        assert_eq!(Machine::open(&store).is_ok(), adopted == COMMAND_FORMAT);
+    }
+}
+
+#[test]
+fn the_error_names_both_formats_and_the_remedy() {
+    assert_eq!(
+        [16, 18].map(|found| UnsupportedFormat { found, supported: 17 }.to_string()),
+        [
+            "the data has format 16, but this version of Dwell supports format 17; older data cannot be converted, so \
+             use the version that wrote it, or start with an empty data directory",
+            "the data has format 18, but this version of Dwell supports format 17; use the newer version that wrote \
+             the data",
+        ]
+    );
 }
 
 #[test]

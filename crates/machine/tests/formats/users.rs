@@ -29,9 +29,9 @@ fn users_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn users_are_compatible() {
-    check_log("v0.1/users", users_log());
-    let machine = Machine::open(&golden::rows("v0.1/users")).unwrap();
+fn users_match_the_recorded_files() {
+    check_log("users", users_log());
+    let machine = Machine::open(&golden::rows("users")).unwrap();
     let users: Vec<_> = machine.users(None, 10).into_iter().map(|user| (user.name, user.administrator)).collect();
     assert_eq!(users, [("reader".to_owned(), false), ("root".to_owned(), true)]);
 }
@@ -50,19 +50,13 @@ fn owners_log() -> Vec<(u64, Vec<Command>)> {
     let recurrence = Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: 1000, anchor_ms: START_MS })) };
     let definition =
         ScheduleDefinition { recurrence, message: message("tick"), misfire_after_ms: 60_000, ..Default::default() };
-    let schedule = DeclareSchedule {
-        schedule: "tick".into(),
-        definition,
-        rules: DeclareSchedule::RULES,
-        ..DeclareSchedule::default()
-    };
+    let schedule = DeclareSchedule { schedule: "tick".into(), definition, ..DeclareSchedule::default() };
     let attach = Attach {
         queue: orders(),
         consumer_id: "worker".into(),
         credit: 1,
         session_timeout_ms: 60_000,
         attachment: 1,
-        rules: Attach::RULES,
         ..Attach::default()
     };
     let producer = ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() };
@@ -84,9 +78,9 @@ fn owners_log() -> Vec<(u64, Vec<Command>)> {
 }
 
 #[test]
-fn owned_resources_are_compatible() {
-    check_log("v0.1/owners", owners_log());
-    let mut store = golden::rows("v0.1/owners");
+fn owned_resources_match_the_recorded_files() {
+    check_log("owners", owners_log());
+    let mut store = golden::rows("owners");
     let mut machine = Machine::open(&store).unwrap();
     let owners = [
         machine.queue("orders").unwrap().owner,

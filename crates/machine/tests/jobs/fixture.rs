@@ -33,7 +33,6 @@ impl Node {
         let store = MemoryStore::default();
         let (machine, runs, effects) = (Machine::open(&store).unwrap(), Vec::new(), Vec::new());
         let mut node = Node { machine, store, runs, effects, ticks: 0, lateness_ms: 0, acks_at_once: false };
-        node.apply(Command::adopt_current_format());
         node.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }));
         node
     }
@@ -199,7 +198,6 @@ fn consumer(number: u64) -> Attach {
         credit: 100,
         attachment: number,
         session_timeout_ms: 10_000,
-        rules: Attach::RULES,
         ..Attach::default()
     }
 }

@@ -1,4 +1,4 @@
-//! Tests backlogs that exceed a tick and the cached part of the due index, and that mix both storage formats.
+//! Tests backlogs that exceed a tick and the cached part of the due index.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,12 @@ fn queue_of(sequence: u64) -> u64 {
     1 + sequence % QUEUES
 }
 
-/// Returns a backlog whose first half was stored in format v0.1, and the due time of each message that will be released.
-fn upgraded_backlog() -> (Fixture, BTreeMap<u64, u64>) {
-    let store = MemoryStore::default();
-    let mut fixture = Fixture { machine: Machine::open(&store).unwrap(), store, at_ms: 1 };
-    fixture.run(Command::adopt_format(FORMAT_V0_1));
+/// Returns a backlog, and the due time of each message that will be released.
+fn backlog() -> (Fixture, BTreeMap<u64, u64>) {
+    let mut fixture = Fixture::new();
     (1..=QUEUES).for_each(|queue| fixture.declare(&queue.to_string(), QueueSettings::default()));
     let mut due = BTreeMap::new();
     for sequence in 1..=MESSAGES {
-        if sequence == MESSAGES / 2 {
-            fixture.run(Command::adopt_current_format());
-        }
         let mut message = published("", &queue_of(sequence).to_string());
         message.deliver_at_ms = 100 + sequence * 7919 % 499;
         message.content.body = vec![0; if sequence % 13 == 0 { 5000 } else { 10 }].into();
@@ -66,8 +61,8 @@ fn in_release_order(due: BTreeMap<u64, u64>) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn messages_of_both_formats_are_recalled_rescheduled_and_released_in_one_order() {
-    let (mut fixture, mut due) = upgraded_backlog();
+fn messages_are_recalled_rescheduled_and_released_in_one_order() {
+    let (mut fixture, mut due) = backlog();
     for (sequence, due_ms) in due.clone() {
         // Recalling the earliest messages empties the cached part of each queue's index.
         if due_ms < 200 {
@@ -87,8 +82,8 @@ fn messages_of_both_formats_are_recalled_rescheduled_and_released_in_one_order()
 }
 
 #[test]
-fn deleting_a_queue_removes_its_messages_of_both_formats_without_releasing_them() {
-    let (mut fixture, mut due) = upgraded_backlog();
+fn deleting_a_queue_removes_its_messages_without_releasing_them() {
+    let (mut fixture, mut due) = backlog();
     fixture.run(Command::DeleteQueue(DeleteQueue { queue: "2".into(), ..DeleteQueue::default() }));
     due.retain(|sequence, _| queue_of(*sequence) != 2);
     assert_eq!(release_with_restarts(&mut fixture), in_release_order(due));

@@ -12,9 +12,7 @@ pub struct Fixture {
 impl Fixture {
     pub fn new() -> Fixture {
         let store = MemoryStore::default();
-        let mut fixture = Fixture { machine: Machine::open(&store).unwrap(), store, at_ms: 1 };
-        fixture.run(Command::adopt_current_format());
-        fixture
+        Fixture { machine: Machine::open(&store).unwrap(), store, at_ms: 1 }
     }
 
     pub fn run(&mut self, command: Command) -> Reply {
@@ -91,7 +89,7 @@ impl Fixture {
 pub fn schedule(name: &str, message: PublishMessage, pattern: &Pattern) -> Command {
     let recurrence = Recurrence { pattern: Some(pattern.clone()) };
     let definition = ScheduleDefinition { recurrence, message, misfire_after_ms: 60_000, ..Default::default() };
-    let declare = DeclareSchedule { schedule: name.into(), definition, replace: true, rules: 1, ..Default::default() };
+    let declare = DeclareSchedule { schedule: name.into(), definition, replace: true, ..Default::default() };
     Command::DeclareSchedule(Box::new(declare))
 }
 
@@ -103,7 +101,7 @@ pub fn attach(queue: &str, number: u64) -> Command {
         credit: limits::CREDIT_MAX,
         attachment: number,
         session_timeout_ms: limits::TIMEOUT_MS_MAX,
-        rules: 1,
+
         ..Attach::default()
     })
 }

@@ -17,7 +17,6 @@ fn lowering_credit_does_not_free_the_quota_of_held_leases() {
     let mut store = MemoryStore::default();
     let mut machine = Machine::open(&store).unwrap();
     let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
-    run(Command::adopt_current_format());
     run(Command::DeclareQueue(DeclareQueue {
         queue: "q".into(),
         settings: QueueSettings::default(),
@@ -34,7 +33,6 @@ fn lowering_credit_does_not_free_the_quota_of_held_leases() {
             attachment,
             session_timeout_ms: 100,
             holding: vec![],
-            rules: Attach::RULES,
             ..Default::default()
         })
     };
@@ -107,7 +105,6 @@ fn a_dead_letter_cycle_of_full_queues_does_bounded_work_per_entry() {
     let mut store = MemoryStore::default();
     let mut machine = Machine::open(&store).unwrap();
     let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
-    run(Command::adopt_current_format());
     let name = |queue: usize| format!("q{}", queue % QUEUES);
     let publish = |queue: usize| {
         let message = PublishMessage { routing_key: name(queue), ..PublishMessage::default() };

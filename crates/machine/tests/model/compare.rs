@@ -185,12 +185,11 @@ impl Pair {
     pub fn drain(&mut self) -> Checked {
         // Disable consumers, schedules, dead-lettering and backoff, so that they do not interfere with the receive
         // requests below.
-        let fields = ["paused", "dead_letter", "backoff", "default_delay_ms"];
-        let limit = self.reference.has_v0_2.then_some("concurrency_max");
+        let fields = ["paused", "dead_letter", "backoff", "default_delay_ms", "concurrency_max"];
         let calm = |queue: &str| UpdateQueue {
             queue: queue.into(),
             settings: QueueSettings::default(),
-            fields: fields.into_iter().chain(limit).map(str::to_owned).collect(),
+            fields: fields.map(str::to_owned).into(),
         };
         let mut commands = vec![Command::DetachAll(DetachAll {})];
         let schedules = SCHEDULES.map(|schedule| DeleteSchedule { schedule: schedule.into() });

@@ -93,7 +93,7 @@ impl Reference {
 
     /// Returns a record with only the version and conflict action that a message keeps when it leaves its queue.
     pub fn lineage(&self, sequence: u64, Message { record, queue, .. }: &Message) -> MessageRecord {
-        let has_version = self.has_v0_2 && !record.content.message_id.is_empty();
+        let has_version = !record.content.message_id.is_empty();
         MessageRecord {
             version: if has_version { version(record, sequence) } else { 0 },
             conflict_action: record.conflict_action,

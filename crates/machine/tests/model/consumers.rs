@@ -47,7 +47,7 @@ impl Reference {
                 self.last_consumer
             }
         };
-        let on_demand = attach.supports_demand && self.has_v0_2 && self.delivers_on_demand(queue);
+        let on_demand = attach.supports_demand && self.delivers_on_demand(queue);
         let session = Consumer {
             consumer_id: attach.consumer_id.clone(),
             queue,
@@ -61,7 +61,7 @@ impl Reference {
             exclusive: attach.exclusive,
             exclusive_owner: attach.exclusive_owner,
             cancelled: attach.cancelled,
-            supports_demand: attach.supports_demand && self.has_v0_2,
+            supports_demand: attach.supports_demand,
             demand: on_demand.then_some(0),
         };
         self.consumers.insert(consumer, session);
@@ -101,7 +101,7 @@ impl Reference {
             }
             if self.consumers[&consumer].demand.is_some() {
                 self.turns_ended.insert(delivery.queue);
-                self.message(lease.sequence).lease_lost |= self.has_v0_2;
+                self.message(lease.sequence).lease_lost = true;
                 self.requeue(lease.sequence, Return::InOrder, "");
             } else {
                 self.effects.push(Effect::Deliver { consumer, attachment, delivery });
@@ -230,7 +230,7 @@ impl Reference {
         }
         for (sequence, token) in held.iter().zip(tokens) {
             let has_tried = !gone.left_in_order && gone.tried_through.is_none_or(|last| token <= last);
-            self.message(*sequence).lease_lost |= self.has_v0_2;
+            self.message(*sequence).lease_lost = true;
             self.requeue(*sequence, if has_tried { how } else { Return::InOrder }, "");
         }
         if gone.exclusive_owner || self.queue(gone.queue).settings.auto_delete && self.consumer_count(gone.queue) == 0 {

@@ -88,8 +88,8 @@ impl Reference {
         let by_name = record.exchange.is_empty() && record.routing_key.is_empty();
         let came_with = if by_name { &dead.name } else { &record.routing_key };
         let by_default = letter.exchange.is_empty();
-        let keeps_keys = letter.routing_key.is_none() && (self.has_v0_2 || !by_default);
-        let routing_key = letter.routing_key.as_ref().unwrap_or(if keeps_keys { came_with } else { &dead.name });
+        let keeps_keys = letter.routing_key.is_none();
+        let routing_key = letter.routing_key.as_ref().unwrap_or(came_with);
         let additional_keys = if keeps_keys { record.additional_keys.clone() } else { Vec::new() };
         let all_keys = keys(routing_key, &additional_keys);
         let mut targets: BTreeSet<u64> = match by_default {
@@ -113,9 +113,9 @@ impl Reference {
         let content = with_headers(&record.content, &first, &deaths);
         targets.retain(|queue| !is_cycle(&deaths, &self.queue(*queue).name));
         let is_denied = by_default && keeps_keys && !targets.iter().all(|queue| self.may_write(dead, *queue));
-        let is_cascade = self.has_v0_2 && matches!(reason, DeathReason::Expired | DeathReason::Overflow);
+        let is_cascade = matches!(reason, DeathReason::Expired | DeathReason::Overflow);
         let cascade_copies = u32::from(is_cascade) * record.cascade_copies.max(1) * targets.len() as u32;
-        if is_denied || targets.is_empty() && self.has_v0_2 && retains(&dead.settings) {
+        if is_denied || targets.is_empty() && retains(&dead.settings) {
             return self.retain(dead, reason);
         }
         let stored = targets.len();

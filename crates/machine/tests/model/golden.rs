@@ -1,7 +1,7 @@
-//! Replays random workloads that a release recorded, to detect any change in the effect of its log entries.
+//! Replays random workloads that were recorded earlier, to detect any change in the effect of its log entries.
 //!
 //! Each line of a golden file is a log entry in hexadecimal, followed by a checksum of the state store after that
-//! entry. An empty line separates workloads. `tests/formats` explains when golden files may be written.
+//! entry. An empty line separates workloads. `tests/formats` explains how to record them again.
 
 #![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
@@ -36,8 +36,8 @@ fn record() -> String {
 }
 
 #[test]
-fn the_workloads_of_v0_2_produce_the_recorded_rows() {
-    for (number, workload) in golden::read_or_record("v0.2/workloads.txt", record).split("\n\n").enumerate() {
+fn the_recorded_workloads_produce_the_recorded_rows() {
+    for (number, workload) in golden::read_or_record("workloads.txt", record).split("\n\n").enumerate() {
         let log = workload.lines().map(|line| golden::unhex(line.split_once(' ').unwrap().0));
         for (index, (line, recorded)) in transcript(log).iter().zip(workload.lines()).enumerate() {
             assert_eq!(line, recorded, "entry {index} of workload {number}");

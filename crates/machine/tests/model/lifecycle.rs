@@ -133,12 +133,12 @@ impl Reference {
         message.requeued += u32::from(!is_try);
         let (queue, delivery_count) = (message.queue, message.delivery_count);
         self.totals(queue).returned += 1;
-        self.totals(queue).snoozed += u64::from(self.has_v0_2 && matches!(how, Return::Uncounted { .. }));
+        self.totals(queue).snoozed += u64::from(matches!(how, Return::Uncounted { .. }));
         self.totals(queue).requeued += u64::from(!is_try);
         let delivery_limit = self.queue(queue).settings.delivery_limit;
         let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
         let is_exhausted = is_try && delivery_limit > 0 && delivery_count >= tries_max;
-        self.message(sequence).lease_lost |= self.has_v0_2 && how == Return::Timeout;
+        self.message(sequence).lease_lost |= how == Return::Timeout;
         if how == Return::Death && delivery_limit > 0 {
             self.message(sequence).alone = true;
         }

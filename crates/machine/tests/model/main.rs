@@ -92,7 +92,7 @@ fn publish(queue: &str, delay_ms: u64, producer: Option<(&str, u64)>) -> Command
 #[test]
 fn a_producer_retry_is_idempotent_within_its_window_and_refused_beyond_it() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
-    pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0])])?;
+    pair.entry(vec![declare(QUEUES[0])])?;
     for sequence in 1..=600_u64 {
         // Every seventh request is refused, and its retries must be refused too.
         let queue = if sequence % 7 == 0 { "missing" } else { QUEUES[0] };
@@ -109,7 +109,7 @@ fn a_producer_retry_is_idempotent_within_its_window_and_refused_beyond_it() -> R
 #[test]
 fn a_multi_step_release_matches_a_single_step_release() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
-    pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0]), declare(QUEUES[1])])?;
+    pair.entry(vec![declare(QUEUES[0]), declare(QUEUES[1])])?;
     for delay_ms in [30, 10, 20] {
         pair.entry((0..500).map(|_| publish(QUEUES[0], delay_ms, None)).collect())?;
     }
@@ -122,7 +122,7 @@ fn a_multi_step_release_matches_a_single_step_release() -> Result<(), TestCaseEr
 #[test]
 fn a_queue_retains_only_recent_final_outcomes() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
-    pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0])])?;
+    pair.entry(vec![declare(QUEUES[0])])?;
     for round in 1..=30_u64 {
         pair.entry((0..50).map(|_| publish(QUEUES[0], 1000, None)).collect())?;
         // Recall every message published so far. The outcomes of the oldest messages may already have been evicted.
@@ -145,7 +145,7 @@ fn replace_all(messages: &[(&str, u64, &'static str)]) -> Result<Vec<bytes::Byte
         routing_key: queue.into(),
         ..Binding::default()
     };
-    pair.entry(vec![Command::adopt_current_format(), declare(queue)])?;
+    pair.entry(vec![declare(queue)])?;
     pair.entry(vec![Command::DeclareExchange(delayed), Command::Bind(binding)])?;
     let messages = messages.iter().map(|&(exchange, delay_ms, body)| PublishMessage {
         exchange: exchange.into(),

@@ -75,10 +75,7 @@ impl Reference {
         }
         if outcomes.is_empty() {
             let has_forgotten = self.endings.get(&queue).is_some_and(|all| all.len() > self.remembered(queue).len());
-            outcomes.push((
-                0,
-                if has_forgotten && self.has_v0_2 { MutationOutcome::Gone } else { MutationOutcome::Unknown },
-            ));
+            outcomes.push((0, if has_forgotten { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
         self.allow_wake(queue);
         Ok(Reply::Mutated { outcomes, has_more: sequences.len() > MUTATE_HANDLES_MAX, duplicate: false })
@@ -228,7 +225,7 @@ impl Reference {
         if is_leased && !revoke {
             return MutationOutcome::Leased;
         }
-        let mut is_revocation = is_leased && self.has_v0_2;
+        let mut is_revocation = is_leased;
         self.totals(queue).revoked += u64::from(is_revocation);
         self.message(sequence).lease_lost |= is_revocation;
         if matches!(mutation, Mutation::Recall(_)) {

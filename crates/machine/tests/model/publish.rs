@@ -159,7 +159,7 @@ impl Reference {
                 return rejected_by(self, queue);
             }
         }
-        if self.has_v0_2 && admission == Admission::IfItFits && !message.independent {
+        if admission == Admission::IfItFits && !message.independent {
             let mut new_targets = targets.iter().filter(|queue| !known.contains_key(queue));
             if let Some(&queue) = new_targets.find(|queue| self.rejects_without_evicting(**queue, message)) {
                 return rejected_by(self, queue);
@@ -169,7 +169,7 @@ impl Reference {
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
             let fits = match self.growth(queue, message) {
                 Some(growth) => self.has_room(queue, growth, (0, 0)),
-                None if self.has_v0_2 && admission == Admission::IfItFits => {
+                None if admission == Admission::IfItFits => {
                     let is_accepted = !self.rejects_without_evicting(queue, message);
                     if is_accepted {
                         self.evict_for(queue, &message.content, message.priority);

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dwell_machine::{
-    Binding, Command, ConflictAction, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FORMAT_V0_2,
-    FiringOutcome, FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow,
-    QueueSettings, Refusal, Reply, ScheduleDefinition, Totals, UserRecord,
+    Binding, Command, ConflictAction, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FiringOutcome,
+    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow, QueueSettings, Refusal,
+    Reply, ScheduleDefinition, Totals, UserRecord,
 };
 
 /// A queue that has not been deleted.
@@ -180,7 +180,6 @@ pub struct Reference {
     /// The number of times that cluster time has been set.
     pub time_changes: u64,
     pub is_time_being_set: bool,
-    pub has_v0_2: bool,
     /// Write patterns by user name.
     pub write_grants: BTreeMap<String, String>,
     /// Whether retained dead letters are waiting for another routing attempt.
@@ -238,7 +237,6 @@ impl Reference {
         self.waited_before = self.waiting();
         let mut replies = Vec::new();
         for command in commands {
-            self.has_v0_2 |= command.format() >= FORMAT_V0_2;
             self.request_retry(command);
             replies.push(self.command(command).unwrap_or_else(Reply::Refused));
             self.process_deaths();

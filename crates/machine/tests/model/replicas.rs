@@ -120,7 +120,6 @@ pub fn run(steps: &[Step], invariants: impl Invariants) -> Checked {
     let (store, follower) = (MemoryStore::default(), MemoryStore::default());
     let machine = Machine::open(&store).map_err(fault)?;
     let mut replicas = Replicas { invariants, machine, store, follower, client: Client::default(), clock_ms: START_MS };
-    replicas.entry(vec![Command::adopt_current_format()])?;
     for step in steps {
         replicas.step(step)?;
     }

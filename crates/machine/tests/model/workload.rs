@@ -156,8 +156,6 @@ pub enum Op {
     },
     Release,
     DetachAll,
-    /// Enables the given command format version.
-    Adopt(u32),
     DeclareExchange(DeclareExchange),
     DeleteExchange {
         exchange: usize,
@@ -356,11 +354,5 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => clocks().prop_map(|clock| Step::Settle { clock }),
         1 => time_corrections(),
     ];
-    // Most test cases start with the current command format, as a new cluster does. The others start with the format of
-    // Dwell 0.1 and upgrade at a random point.
-    let format = prop_oneof![4 => Just(dwell_machine::COMMAND_FORMAT), 1 => Just(dwell_machine::FORMAT_V0_1)];
-    (begin, prop::collection::vec(step, 1..60), format).prop_map(|(begin, steps, format)| {
-        let adopt = Step::Entry { clock: Clock::Forward(0), ops: vec![Op::Adopt(format)] };
-        [adopt, begin].into_iter().chain(steps).collect()
-    })
+    (begin, prop::collection::vec(step, 1..60)).prop_map(|(begin, steps)| std::iter::once(begin).chain(steps).collect())
 }

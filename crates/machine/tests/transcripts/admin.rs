@@ -167,7 +167,6 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
 
 fn schedule(words: &mut Words) -> Result<Command, String> {
     let (schedule, replace) = (words.next("schedule")?.into(), words.flag("replace"));
-    let rules = DeclareSchedule::RULES;
     let pattern = match (words.text("dates"), words.text("cron")) {
         (Some(dates), _) => {
             Pattern::Dates(Dates { at_ms: dates.split(',').map(number).collect::<Result<_, String>>()? })
@@ -191,11 +190,5 @@ fn schedule(words: &mut Words) -> Result<Command, String> {
         message: message(words)?,
         ..ScheduleDefinition::default()
     };
-    Ok(Command::DeclareSchedule(Box::new(DeclareSchedule {
-        schedule,
-        definition,
-        replace,
-        rules,
-        ..Default::default()
-    })))
+    Ok(Command::DeclareSchedule(Box::new(DeclareSchedule { schedule, definition, replace, ..Default::default() })))
 }

@@ -31,9 +31,8 @@ pub struct Runner {
 impl Runner {
     /// Creates a runner that uses the current command format, as a new cluster does.
     pub fn new() -> Result<Self, String> {
-        let mut store = MemoryStore::default();
-        let mut machine = open(&store)?;
-        machine.apply(&mut store, 0, vec![Command::adopt_current_format()]).map_err(|error| error.to_string())?;
+        let store = MemoryStore::default();
+        let machine = open(&store)?;
         Ok(Self {
             machine,
             store,

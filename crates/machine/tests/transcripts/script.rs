@@ -373,7 +373,6 @@ fn attach(words: &mut Words, names: &mut Names) -> Result<Command, String> {
         consumer_id: words.next("consumer")?.into(),
         credit: words.number("credit", 1)?,
         session_timeout_ms: words.number("session_timeout", 1000)?,
-        rules: Attach::RULES,
         exclusive: words.flag("exclusive"),
         is_new_client: words.flag("new_client"),
         exclusive_owner: words.flag("exclusive_owner"),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
-use dwell_machine::{Command, FORMAT_V0_2, Machine, SetWriteGrants};
+use dwell_machine::{Command, Machine, SetWriteGrants};
 
 use crate::auth::Access;
 use crate::broker::error::RequestError;
@@ -34,12 +34,12 @@ impl WriteGrants {
     }
 
     /// Proposes the patterns that have changed, if any. Returns false if the caller must retry, because the user cache
-    /// may be stale or the cluster does not support write grants yet.
+    /// may be stale.
     ///
     /// Only one task per replica may call this. Otherwise, an older pattern could overwrite a newer one.
     pub async fn replicate(&self, consistency: Consistency) -> Result<bool, RequestError> {
         loop {
-            let Some(patterns) = self.next_batch(consistency).await? else { return Ok(false) };
+            let patterns = self.next_batch(consistency).await?;
             if patterns.is_empty() {
                 return Ok(true);
             }
@@ -47,7 +47,7 @@ impl WriteGrants {
             if !self.access.catch_up().await {
                 return Ok(false);
             }
-            if self.next_batch(Consistency::Stale).await?.as_ref() == Some(&patterns) {
+            if self.next_batch(Consistency::Stale).await? == patterns {
                 // There is no timeout, because an abandoned proposal could be applied after the next comparison.
                 self.group.proposer.propose(Command::SetWriteGrants(SetWriteGrants { patterns })).await?;
             }
@@ -57,21 +57,17 @@ impl WriteGrants {
     /// Waits until the grants reflect the user changes that this node has applied. Fails if the node loses leadership.
     pub async fn wait_until_current(&self) -> Result<(), RequestError> {
         self.access.refresh().await;
-        while self.next_batch(Consistency::Linearizable).await?.is_some_and(|patterns| !patterns.is_empty()) {
+        while !self.next_batch(Consistency::Linearizable).await?.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Returns the next changes to propose, or `None` if the group's command format predates write grants.
-    async fn next_batch(&self, consistency: Consistency) -> Result<Option<Patterns>, RequestError> {
-        // A new namespace supports the format even before it has applied its first entry.
-        let is_supported = self.group.proposer.supports_format(FORMAT_V0_2);
+    /// Returns the next changes to propose.
+    async fn next_batch(&self, consistency: Consistency) -> Result<Patterns, RequestError> {
         let wanted = self.access.write_patterns();
-        let compare = move |machine: &Machine| {
-            (is_supported || machine.command_format_applied() >= FORMAT_V0_2)
-                .then(|| changes(&machine.write_grants(), wanted.unwrap_or_else(|| unrestricted(machine))))
-        };
+        let compare =
+            move |machine: &Machine| changes(&machine.write_grants(), wanted.unwrap_or_else(|| unrestricted(machine)));
         Ok(self.group.read(consistency, compare).await?)
     }
 }

@@ -61,7 +61,7 @@ pub enum NamespaceRestoreError {
     /// The backup's last applied log ID could not be decoded.
     #[error("failed to decode the backup's log position: {0}")]
     Applied(#[from] CodecError),
-    /// The backup's records are unreadable or were written by a newer version of Dwell.
+    /// The backup's records are unreadable or have an unsupported format.
     #[error("failed to read the backup's data: {0}")]
     Rows(#[from] StoreError),
     /// At least one member does not support the backup's command format.

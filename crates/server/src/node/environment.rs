@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dwell_consensus::clock::{Clock, SystemClock};
+use dwell_machine::COMMAND_FORMAT;
 use dwell_storage::log::GroupLogs;
 use dwell_transport::{Tcp, Transport};
 
@@ -22,6 +23,8 @@ pub struct Environment {
     pub logs: Option<Arc<dyn GroupLogs>>,
     /// See [`dwell_storage::state::StateOptions::compacts`].
     pub state_compacts: bool,
+    /// The newest format that the node supports and announces. Only tests of rolling upgrades change it.
+    pub newest_format: u32,
 }
 
 impl Default for Environment {
@@ -35,6 +38,7 @@ impl Default for Environment {
             peer_transport: Arc::new(Tcp::default()),
             logs: None,
             state_compacts: true,
+            newest_format: COMMAND_FORMAT,
         }
     }
 }

@@ -4,9 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use dwell_api::Broker;
-use dwell_consensus::group::Group;
 use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Reservation, Server};
-use dwell_machine::FORMAT_V0_2;
 use dwell_transport::{Incoming, Remote, Transport};
 use futures::future::BoxFuture;
 use http::header::AUTHORIZATION;
@@ -22,7 +20,6 @@ use crate::config::Config;
 use crate::node::error::ServerError;
 use crate::router::admit::Router;
 use crate::router::node_broker::NodeBroker;
-use crate::status::unavailable;
 
 /// The HTTP API server and, if it is listening, its incoming connections.
 pub(crate) struct HttpApi {
@@ -57,8 +54,8 @@ impl HttpApi {
     /// Serves clients until the node drains and all responses have been sent.
     pub async fn serve(self, router: Arc<Router>, system: &Resources) {
         let Some(incoming) = self.incoming else { return };
-        let Resources { group, access, in_flight, .. } = system.clone();
-        let backend = NodeBackend { router, group, access, limits: in_flight };
+        let Resources { access, in_flight, .. } = system.clone();
+        let backend = NodeBackend { router, access, limits: in_flight };
         self.server.serve(incoming, Arc::new(backend), system.stopping.drain_token()).await;
     }
 }
@@ -85,26 +82,8 @@ async fn listen(configured: Option<SocketAddr>, transport: &dyn Transport) -> Re
 
 struct NodeBackend {
     router: Arc<Router>,
-    group: Group,
     access: Access,
     limits: PerUserLimits,
-}
-
-impl NodeBackend {
-    /// Fails during a rolling upgrade from 0.1.0. As the leader, that version would list other users' queues, and would
-    /// ignore options such as `on_conflict` without an error.
-    fn check_upgraded(&self) -> Result<(), Status> {
-        if self.group.proposer.supports_format(FORMAT_V0_2) {
-            return Ok(());
-        }
-        let status = self.group.status();
-        let mut peers = status.members.iter().map(|(id, ..)| *id).filter(|id| *id != self.group.node_id);
-        let old = peers.find(|id| match self.group.announcements.get(*id) {
-            Some(announced) => announced.command_format < FORMAT_V0_2,
-            None => status.leader_id == Some(*id),
-        });
-        old.map_or(Ok(()), |id| Err(unavailable(format!("the HTTP API is available once node {id} has been upgraded"))))
-    }
 }
 
 impl Backend for NodeBackend {
@@ -120,7 +99,6 @@ impl Backend for NodeBackend {
             // No catalog lease is required here, so that the cluster's status is available without a quorum. The broker
             // authenticates each operation again, and requires the lease for all others.
             Login::verify(&self.access, None, &mut head).await?;
-            self.check_upgraded()?;
             Ok(Arc::new(NodeAccount {
                 broker: NodeBroker::new(self.router.clone(), client),
                 caller: Caller::new(head.headers(), &self.access)?,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
+use dwell_machine::{COMMAND_FORMAT, NEXT_FORMAT};
 use dwell_metrics::RegistryExt as _;
 use dwell_transport::{Checksummed, KnownHosts, Tls};
 use futures::future::{BoxFuture, join_all};
@@ -25,6 +26,8 @@ use crate::telemetry::process;
 
 /// The time allowed for exporting the remaining spans at shutdown.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The environment variable with which a test makes a node behave like the next release.
+const NEXT_FORMAT_VARIABLE: &str = "DWELL_TEST_NEXT_FORMAT";
 
 /// Runs a node until the process receives SIGTERM or SIGINT, or until storage fails.
 pub fn run(config: Config) -> BoxFuture<'static, Result<(), ServerError>> {
@@ -33,8 +36,19 @@ pub fn run(config: Config) -> BoxFuture<'static, Result<(), ServerError>> {
     Box::pin(run_inner(config))
 }
 
+/// Returns the newest format to support. A production build refuses the test format, because no release could open the
+/// data of a cluster that has adopted it.
+fn newest_format() -> Result<u32, ServerError> {
+    match std::env::var_os(NEXT_FORMAT_VARIABLE) {
+        None => Ok(COMMAND_FORMAT),
+        Some(_) if cfg!(debug_assertions) => Ok(NEXT_FORMAT),
+        Some(_) => Err(ServerError::TestOnly(NEXT_FORMAT_VARIABLE)),
+    }
+}
+
 async fn run_inner(config: Config) -> Result<(), ServerError> {
     memory_budget::check(&config).map_err(ServerError::Memory)?;
+    let newest_format = newest_format()?;
     let signals = Signals::listen()?;
     let http_listener = TcpListener::bind(config.http_address).await.map_err(|source| ServerError::Listen {
         address: config.http_address,
@@ -66,6 +80,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
         amqp_transport: tls.clients.transport(limits.amqp, |tls| tls),
         api_transport: Some(tls.clients.transport(limits.api, Tls::with_http1)),
         peer_transport,
+        newest_format,
         ..Environment::default()
     };
     let node = Box::pin(Node::start_inner(config, environment, registry.clone(), None)).await?;

@@ -13,7 +13,8 @@ use dwell_consensus::replica::lifecycle::{
     Action, Assignment, Condition, Halted, Inventory, Outcome, Placement, ReplicaStorage, ReplicaStores, decide,
 };
 use dwell_consensus::types::DEFAULT_GROUP;
-use dwell_storage::corruption::{CorruptPart, Corruption, CorruptionSignal};
+use dwell_machine::UnsupportedFormat;
+use dwell_storage::corruption::{Corruption, CorruptionSignal};
 use dwell_storage::data_directory::DataDirectory;
 use dwell_storage::file::FileError;
 use dwell_storage::log::{GroupLogs, Log, LogError, LogOptions, has_vote_table, has_witnessed_writes, read_votes};
@@ -36,6 +37,14 @@ pub enum StoresError {
         /// The problems that were found, with recovery instructions for the operator.
         halted: Halted,
     },
+    /// The data was written by an incompatible version of Dwell.
+    #[error("cannot use the data directory {}: {unsupported}", directory.display())]
+    Unsupported {
+        /// The data directory.
+        directory: PathBuf,
+        /// The format that was found, and the one that this node supports.
+        unsupported: UnsupportedFormat,
+    },
     /// The log failed to open for a reason other than corruption.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -50,6 +59,8 @@ pub struct StoresOptions {
     pub logs: Option<Arc<dyn GroupLogs>>,
     /// See [`StateOptions::compacts`].
     pub state_compacts: bool,
+    /// See [`StateOptions::newest_format`].
+    pub newest_format: u32,
     /// Whether lost data can be recovered from other nodes.
     pub has_peers: bool,
 }
@@ -69,6 +80,10 @@ impl Stores {
     /// log is quarantined and replaced with an empty log.
     pub fn open(config: &Config, options: StoresOptions, registry: &Registry) -> Result<Stores, StoresError> {
         let directory = DataDirectory::new(&config.data_dir);
+        // This comes first, because everything else can write to the directory.
+        if let Some(unsupported) = directory.unsupported_format(options.newest_format)? {
+            return Err(StoresError::Unsupported { directory: config.data_dir.clone(), unsupported });
+        }
         let lock = directory.lock()?;
         restrict_to_owner(&config.data_dir);
         let placement = Placement { assignment: Assignment::Assigned, is_current: true, has_peers: options.has_peers };
@@ -82,7 +97,7 @@ impl Stores {
         if directory.node_id()?.is_none() {
             directory.write_node_id(config.node_id)?;
         }
-        let resources = StateResources::new(state_options(config, options.state_compacts));
+        let resources = StateResources::new(state_options(config, options.state_compacts, options.newest_format));
         let resources = resources.map_err(|error| opener.failed(io::Error::other(error)))?;
         let replicas = ReplicaStorage { logs, directories: directory.replicas(), resources };
         Ok(Stores { replicas, log_corruption, opener, _lock: lock })
@@ -153,15 +168,8 @@ impl Opener {
 
     /// Checks the Raft log for problems that can be detected without opening the log.
     fn known_log_fault(&self, vote: Condition) -> Result<Option<(Condition, String)>, FileError> {
-        match self.directory.corruption()? {
-            Some(corruption) if corruption.part == CorruptPart::Log => {
-                return Ok(Some((Condition::Corrupt, corruption.to_string())));
-            }
-            Some(corruption) => self.directory.confine_corruption(DEFAULT_GROUP, &corruption)?,
-            None => {}
-        }
-        if self.directory.has_unfinished_recovery()? {
-            return Ok(Some((Condition::Older, "the previous version did not finish recovering the log".to_owned())));
+        if let Some(corruption) = self.directory.corruption()? {
+            return Ok(Some((Condition::Corrupt, corruption.to_string())));
         }
         let is_lost = vote != Condition::Missing && !self.directory.has_log()?;
         Ok(is_lost.then(|| (Condition::Missing, format!("{} is missing or empty", self.directory.log().display()))))
@@ -172,9 +180,8 @@ impl Opener {
     fn vote_without_log(&self) -> io::Result<Condition> {
         let votes = self.directory.votes();
         let has_system_vote = !read_votes(&votes, DEFAULT_GROUP)?.is_empty();
-        // Data directories created by v0.1.0 have no Raft vote table, so require it only if a later version has used
-        // the directory. That is the case if the witness file has recorded log writes, or if there are namespaces other
-        // than `default`.
+        // A crash during the first start can leave a system vote without a vote table. The table must exist once the
+        // witness file has recorded log writes, or if there are namespaces other than `default`.
         let needs_table = has_witnessed_writes(&self.directory.witness())?
             || self.directory.replicas().list()?.iter().any(|group_id| has_system_vote && *group_id != DEFAULT_GROUP);
         Ok(match (has_system_vote, needs_table) {
@@ -238,11 +245,12 @@ fn background_jobs() -> i32 {
     std::thread::available_parallelism().map_or(1, usize::from).clamp(3, 8) as i32
 }
 
-fn state_options(config: &Config, compacts: bool) -> StateOptions {
+fn state_options(config: &Config, compacts: bool, newest_format: u32) -> StateOptions {
     let defaults = StateOptions::default();
     StateOptions {
         memory_bytes: MemoryBudget::new(config).state_bytes,
         compacts,
+        newest_format,
         background_jobs: if compacts { background_jobs() } else { defaults.background_jobs },
         open_files_max: defaults.open_files_max.min(connection_limits::state_files_max()),
         shared_open_files: defaults.shared_open_files.min(connection_limits::state_files_max()),

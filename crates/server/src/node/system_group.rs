@@ -2,10 +2,12 @@
 //! namespace.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock, ManualClock};
 use dwell_consensus::group::{Group, GroupOptions};
 use dwell_consensus::identity::ClusterIdentity;
+use dwell_consensus::peer::announcements::Announcements;
 use dwell_consensus::peer::announcer::Announcer;
 use dwell_consensus::peer::{PeerGroups, PeerLinks, PeerMetrics, PeerNetwork};
 use dwell_consensus::raft::options::RaftOptions;
@@ -22,6 +24,8 @@ use crate::config::Config;
 use crate::namespaces::recovery::{self, RecoveryMetrics};
 use crate::node::stores::{Stores, StoresError, StoresOptions};
 use crate::telemetry::metrics::DispatcherMetrics;
+
+const ADOPTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The running system Raft group, and the node components that are created along with it.
 pub struct SystemGroup {
@@ -51,6 +55,7 @@ impl SystemGroup {
         let options = StoresOptions {
             logs: environment.logs.clone(),
             state_compacts: environment.state_compacts,
+            newest_format: environment.newest_format,
             has_peers: config.join || config.members.len() > 1,
         };
         let stores = Stores::open(config, options, registry)?;
@@ -60,7 +65,7 @@ impl SystemGroup {
         let snapshot_directory = system.state.snapshot_directory().to_owned();
         let state_corruption = system.state.resources().corruption().clone();
         let raft = config.raft_options().on_disk(disk_bytes(&config.data_dir));
-        let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), COMMAND_FORMAT);
+        let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), environment.newest_format);
         let announcer = announcer.with_clock(clock.clone()).in_zone(config.zone.clone());
         let options = GroupOptions {
             node_id: config.node_id,
@@ -82,6 +87,10 @@ impl SystemGroup {
         }
         let group = started?;
         group.spawn(recovery::complete(group.clone(), storage.clone(), recovery.clone()));
+        if environment.newest_format > COMMAND_FORMAT {
+            let directory = DataDirectory::new(&config.data_dir);
+            group.spawn(record_adoption(group.announcements.clone(), environment.newest_format, directory));
+        }
         let groups = PeerGroups::new(config.node_id, peer_metrics)
             .over(environment.peer_transport.clone())
             .reporting(group.reports.clone())
@@ -94,6 +103,18 @@ impl SystemGroup {
             group.hibernation().timers().clone(),
         );
         Ok(SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft })
+    }
+}
+
+/// Waits until the cluster has adopted `format`, and records that in the data directory. A node that does not support
+/// the format can then refuse the directory without opening any store.
+async fn record_adoption(announcements: Announcements, format: u32, directory: DataDirectory) {
+    while !announcements.has_applied(format) {
+        tokio::time::sleep(ADOPTION_POLL_INTERVAL).await;
+    }
+    match directory.write_adopted_format(format) {
+        Ok(()) => tracing::info!(format, "the cluster has adopted the newest format"),
+        Err(error) => tracing::warn!(%error, format, "failed to record the adopted format in the data directory"),
     }
 }
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use dwell_consensus::clock::ManualClock;
 use dwell_consensus::group::Group;
-use dwell_machine::COMMAND_FORMAT;
 use dwell_transport::{Connection, Incoming, Tcp, Transport};
 use futures::future::{BoxFuture, join_all};
 use prometheus::Registry;
@@ -90,9 +89,9 @@ impl TestServer {
     }
 }
 
-/// Waits until the cluster has an ID and accepts every command of this version.
+/// Waits until the cluster has an ID.
 async fn formed(group: &Group) {
-    while group.identity.id().is_none() || !group.proposer.supports_format(COMMAND_FORMAT) {
+    while group.identity.id().is_none() {
         tokio::time::sleep(READY_POLL_INTERVAL).await;
     }
 }

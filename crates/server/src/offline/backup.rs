@@ -46,7 +46,7 @@ pub enum RestoreError {
     /// The state store could not be written.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The backup's records are unreadable or were written by a newer version of Dwell.
+    /// The backup's records are unreadable or have an unsupported format.
     #[error(transparent)]
     Rows(#[from] StoreError),
     /// One namespace in the backup could not be verified or restored.

@@ -55,11 +55,9 @@ pub async fn client_of_a_follower() -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Like [`client_of_a_follower`], but also declares the queue `q` once the newest command format is in use.
+/// Like [`client_of_a_follower`], but also declares the queue `q`.
 pub async fn client_with_queue(settings: v1::QueueSettings) -> (Cluster, Client) {
     let (cluster, mut client) = client_of_a_follower().await;
-    client.declare("probe", v1::QueueSettings::default()).await;
-    client.remembers_outcomes("probe").await;
     client.declare("q", settings).await;
     (cluster, client)
 }
@@ -153,25 +151,6 @@ pub fn connect(address: SocketAddr) -> Client {
 }
 
 impl Client {
-    /// Waits until the cluster starts recording message outcomes. This feature requires the newest command format,
-    /// which the cluster enables shortly after startup.
-    pub async fn remembers_outcomes(&mut self, queue: &str) {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while Instant::now() < deadline {
-            let handle = self.publish(vec![delayed(queue, 1_000_000)]).await.unwrap().remove(0).handle.unwrap();
-            let sequences = v1::Sequences { sequences: vec![handle.sequence; 2] };
-            let by = Some(v1::target::By::Sequences(sequences));
-            let target = Some(v1::Target { queue: queue.into(), by, revoke: false, after: 0 });
-            let recall = v1::RecallRequest { target, ..Default::default() };
-            let answer = self.inventory.recall(recall).await.unwrap().into_inner();
-            if answer.mutated[1].outcome() == v1::MutationOutcome::Recalled {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        panic!("the cluster did not adopt the newest command format");
-    }
-
     pub async fn declare(&mut self, queue: &str, settings: v1::QueueSettings) {
         let request = v1::DeclareQueueRequest { queue: queue.into(), settings: Some(settings), ..Default::default() };
         self.queues.declare_queue(request).await.unwrap();

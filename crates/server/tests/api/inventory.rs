@@ -51,7 +51,6 @@ async fn progress_of(stream: tonic::Streaming<v1::MutationProgress>) -> Vec<v1::
 async fn recall_reschedule_and_expire_report_the_outcome_of_each_message() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
-    client.remembers_outcomes("q").await;
     let results = client.publish(vec![message("q", "leased"), delayed("q", HOUR_MS), delayed("q", HOUR_MS)]).await;
     let sequences: Vec<u64> = results.unwrap().iter().map(sequence_of).collect();
     let held = client.receive("q", 1).await;
@@ -105,7 +104,6 @@ fn number(sequence: u64) -> Option<v1::ProducerSequence> {
 async fn a_recall_with_a_producer_sequence_is_idempotent() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
-    client.remembers_outcomes("q").await;
     let content = v1::Message { message_id: "a".into(), ..Default::default() };
     let timer = v1::PublishMessage { message: Some(content), dedupe_id: "a".into(), ..delayed("q", HOUR_MS) };
     client.publish(vec![timer.clone()]).await.unwrap();

@@ -67,7 +67,6 @@ async fn publish_as(
 async fn a_reused_producer_sequence_is_rejected_and_the_next_one_can_be_queried() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
-    client.remembers_outcomes("q").await;
     let next = async |client: &mut Client| {
         let request = v1::GetProducerRequest { producer_id: "billing".into() };
         client.messages.get_producer(request).await.unwrap().into_inner()
@@ -120,7 +119,6 @@ async fn responses_with_large_headers_stay_within_the_client_size_limit() {
     const MESSAGES: usize = 100;
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
-    client.remembers_outcomes("q").await;
     let mut annotated = message("q", "small");
     annotated.message.as_mut().unwrap().headers.insert("note".into(), "x".repeat(60 * 1024));
     for _ in 0..MESSAGES / 10 {

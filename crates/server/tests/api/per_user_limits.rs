@@ -175,7 +175,6 @@ async fn a_publish_stream_with_additional_routing_keys_does_not_deadlock() {
     for queue in ["one", "two"] {
         client.declare(queue, v1::QueueSettings::default()).await;
     }
-    client.remembers_outcomes("one").await;
     let requests = (1..=REQUESTS).map(|request_id| {
         let messages =
             vec![v1::PublishMessage { additional_routing_keys: vec!["two".into()], ..message("one", "both") }];

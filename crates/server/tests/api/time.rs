@@ -86,7 +86,6 @@ async fn simultaneous_schedules_each_fire_once() {
     const SCHEDULES: u64 = 300;
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
-    client.remembers_outcomes("q").await;
     let seen = status(&client).await;
     let due_ms = seen.cluster_time_us() / 1000 + HOUR_MS;
     let recurrence = Some(v1::schedule_definition::Recurrence::Dates(v1::Dates { at_ms: vec![due_ms] }));

@@ -7,7 +7,7 @@ use super::error::BackupError;
 use crate::file::sealed::Seal;
 use crate::snapshot::SnapshotFile;
 
-const SEAL: Seal = Seal { magic: b"DWELLBAK", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLBAK" };
 
 /// A member of the cluster that was backed up.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -116,7 +116,7 @@ mod tests {
                 backup_id: 0x0123_4567_89ab_cdef,
                 cluster_id: "00000000000000aa".into(),
                 node_id: 2,
-                node_version: "0.1.0".into(),
+                node_version: "1.2.3".into(),
                 index: 77,
                 term: 3,
                 started_at_ms: 1_800_000_000_000,

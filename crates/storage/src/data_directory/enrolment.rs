@@ -12,7 +12,7 @@ use super::layout::DataDirectory;
 use crate::file::sealed::{Seal, SealError};
 use crate::file::{FileError, IoResultExt, durable, read_optional};
 
-const SEAL: Seal = Seal { magic: b"DWELLENR", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLENR" };
 const FILE: &str = "ENROLMENT";
 
 /// A node's progress in joining its cluster.
@@ -41,7 +41,7 @@ pub enum EnrolmentError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The file is corrupt or was written by a newer version.
+    /// The file is corrupt or has an unsupported format.
     #[error(
         "cannot read {}: {source}. Restore this node's data if possible; otherwise, empty the data directory to rejoin \
          the cluster with a new node ID", path.display()

@@ -5,22 +5,23 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::Bytes;
+use dwell_machine::UnsupportedFormat;
 
 use super::replicas::ReplicaDirectories;
 use crate::corruption::{self, Corruption, CorruptionSignal};
-use crate::file::sealed::Seal;
+use crate::file::sealed::{Seal, SealError};
 use crate::file::{FileError, IoResultExt, durable, file_names, read_optional};
 
-const CLUSTER_SEAL: Seal = Seal { magic: b"DWELLCLU", version: 1 };
-const CLOCK_SEAL: Seal = Seal { magic: b"DWELLCLK", version: 1 };
-const NODE_SEAL: Seal = Seal { magic: b"DWELLNOD", version: 1 };
+const CLUSTER_SEAL: Seal = Seal { magic: b"DWELLCLU" };
+const CLOCK_SEAL: Seal = Seal { magic: b"DWELLCLK" };
+const NODE_SEAL: Seal = Seal { magic: b"DWELLNOD" };
+const FORMAT_SEAL: Seal = Seal { magic: b"DWELLFMT" };
 const CLUSTER: &str = "CLUSTER";
 const NODE: &str = "NODE";
+const FORMAT: &str = "FORMAT";
 const CLOCK: &str = "CLOCK";
 const WITNESS: &str = "WITNESS";
 pub(super) const LOCK: &str = "LOCK";
-/// The marker file that a v0.1.0 node writes while recovering its data from its peers.
-const RECOVERING: &str = "RECOVERING";
 const QUARANTINE_PREFIX: &str = "damaged-";
 const LOG: &str = "log";
 pub(super) const GROUPS: &str = "groups";
@@ -52,6 +53,28 @@ impl DataDirectory {
     /// Returns the directory for backup copies of the Raft votes, which is separate from the log directory.
     pub fn votes(&self) -> PathBuf {
         self.root.join(VOTES)
+    }
+
+    /// Returns the reason why a node that supports the formats up to `newest_format` must not use this directory, if
+    /// any. Modifies nothing.
+    ///
+    /// Missing and corrupt files are ignored, because the log and each state store check their own format as well.
+    pub fn unsupported_format(&self, newest_format: u32) -> Result<Option<UnsupportedFormat>, FileError> {
+        for (name, seal) in [(NODE, &NODE_SEAL), (CLUSTER, &CLUSTER_SEAL)] {
+            let path = self.root.join(name);
+            if let Some(sealed) = read_optional(&path).at(&path)?
+                && let Err(SealError::Unsupported(unsupported)) = seal.open(&sealed)
+            {
+                return Ok(Some(unsupported));
+            }
+        }
+        let adopted = self.read_id(FORMAT, &FORMAT_SEAL)?.and_then(|format| u32::try_from(format).ok());
+        Ok(adopted.and_then(|format| UnsupportedFormat::check(format, newest_format).err()))
+    }
+
+    /// Durably records that the data has adopted a newer format than the one in which it was created.
+    pub fn write_adopted_format(&self, format: u32) -> Result<(), FileError> {
+        self.write_id(FORMAT, &FORMAT_SEAL, format.into())
     }
 
     /// Returns the ID of the cluster that the data belongs to, or `None` if the ID file is missing or corrupt. The ID
@@ -137,25 +160,12 @@ impl DataDirectory {
         CorruptionSignal::new(None, move |corruption| corruption::write_marker(&root, corruption))
     }
 
-    /// Returns the stored corruption report for the Raft log, if any. A report written by v0.1.0 may refer to the state
-    /// store instead.
+    /// Returns the stored corruption report for the Raft log, if any.
     pub fn corruption(&self) -> Result<Option<Corruption>, FileError> {
         corruption::read_marker(&self.root).at(&self.root)
     }
 
-    /// Reassigns the node-wide corruption report (see [`DataDirectory::corruption`]) to the replica of `group`, so that
-    /// only that replica is treated as corrupt.
-    pub fn confine_corruption(&self, group: u64, corruption: &Corruption) -> Result<(), FileError> {
-        self.replicas().record_corruption(group, corruption).at(&self.groups())?;
-        self.remove(corruption::MARKER)
-    }
-
-    /// Returns whether a v0.1.0 node was stopped while recovering from its peers, leaving an incomplete Raft log.
-    pub fn has_unfinished_recovery(&self) -> Result<bool, FileError> {
-        self.root.join(RECOVERING).try_exists().at(&self.root)
-    }
-
-    /// Durably moves the Raft log to a new `damaged-N` directory, and removes the corruption and recovery marker files.
+    /// Durably moves the Raft log to a new `damaged-N` directory, and removes the corruption marker file.
     /// The log must be closed. Returns the new location, or `None` if there was no log.
     pub fn quarantine_log(&self) -> Result<Option<PathBuf>, FileError> {
         let move_log = || {
@@ -170,7 +180,6 @@ impl DataDirectory {
             Ok(target)
         };
         let target = self.has_log()?.then(move_log).transpose().at(&self.log())?;
-        self.remove(RECOVERING)?;
         self.remove(corruption::MARKER)?;
         Ok(target)
     }
@@ -215,8 +224,32 @@ fn check_user(uid: u32, owner_uid: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use dwell_machine::{COMMAND_FORMAT, NEXT_FORMAT};
+    use dwell_test_support::stores::reseal_directory;
+
     use super::*;
     use crate::corruption::CorruptPart;
+
+    #[test]
+    fn either_id_file_reveals_an_older_format() {
+        for write in [DataDirectory::write_node_id, DataDirectory::write_cluster_id] {
+            let root = tempfile::tempdir().unwrap();
+            let directory = DataDirectory::new(root.path());
+            write(&directory, 3).unwrap();
+            assert_eq!(directory.unsupported_format(COMMAND_FORMAT).unwrap(), None);
+            reseal_directory(root.path(), 1);
+            assert_eq!(directory.unsupported_format(COMMAND_FORMAT).unwrap().unwrap().found, 1);
+        }
+    }
+
+    #[test]
+    fn an_adopted_format_must_be_supported() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::new(root.path());
+        directory.write_adopted_format(NEXT_FORMAT).unwrap();
+        assert_eq!(directory.unsupported_format(NEXT_FORMAT).unwrap(), None);
+        assert_eq!(directory.unsupported_format(COMMAND_FORMAT).unwrap().unwrap().found, NEXT_FORMAT);
+    }
 
     #[test]
     fn ids_persist_and_a_corrupt_one_counts_as_missing() {

@@ -1,7 +1,8 @@
-//! The "sealed" format for small metadata files. Each file consists of magic bytes, a format version, a body and a
-//! checksum.
+//! The "sealed" format for small metadata files. Each file consists of magic bytes, the number of the
+//! [format](COMMAND_FORMAT), a body and a checksum.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use dwell_machine::{COMMAND_FORMAT, UnsupportedFormat};
 
 const MAGIC_BYTES: usize = 8;
 const VERSION_BYTES: usize = 4;
@@ -19,14 +20,9 @@ pub enum SealError {
     /// The file does not start with the expected magic bytes.
     #[error("file does not start with the expected magic bytes")]
     Magic,
-    /// The file is intact, but has an unsupported format version.
-    #[error("file has format version {got}, but this build supports only version {known}")]
-    Version {
-        /// The file's format version.
-        got: u32,
-        /// The version that this node reads and writes.
-        known: u32,
-    },
+    /// The file is intact, but has an unsupported format.
+    #[error(transparent)]
+    Unsupported(#[from] UnsupportedFormat),
     /// The file has changed since it was written.
     #[error("checksum mismatch (computed {computed:08x}, stored {stored:08x})")]
     Checksum {
@@ -37,10 +33,9 @@ pub enum SealError {
     },
 }
 
-/// The magic bytes and format version that identify one kind of metadata file.
+/// The magic bytes that identify one kind of metadata file.
 pub(crate) struct Seal {
     pub magic: &'static [u8; MAGIC_BYTES],
-    pub version: u32,
 }
 
 impl Seal {
@@ -48,7 +43,7 @@ impl Seal {
     pub fn close(&self, body: &[u8]) -> Bytes {
         let mut buffer = BytesMut::with_capacity(MAGIC_BYTES + VERSION_BYTES + body.len() + CHECKSUM_BYTES);
         buffer.put_slice(self.magic);
-        buffer.put_u32(self.version);
+        buffer.put_u32(COMMAND_FORMAT);
         buffer.put_slice(body);
         let checksum = crc32fast::hash(&buffer);
         buffer.put_u32(checksum);
@@ -57,7 +52,7 @@ impl Seal {
 
     /// Validates the header and checksum of a metadata file, and returns the file's body.
     ///
-    /// The checksum is verified first, so that a flipped bit in the version field is not mistaken for a newer format.
+    /// The checksum is verified first, so that a flipped bit in the version field is not mistaken for another format.
     /// It is reported as corruption instead, which a node can recover from. For this to work, every format version must
     /// end the file with a checksum of the preceding bytes.
     pub fn open(&self, sealed: &Bytes) -> Result<Bytes, SealError> {
@@ -74,10 +69,7 @@ impl Seal {
         if computed != stored {
             return Err(SealError::Checksum { computed, stored });
         }
-        let got = big_endian(&sealed[MAGIC_BYTES..body_start]);
-        if got != self.version {
-            return Err(SealError::Version { got, known: self.version });
-        }
+        UnsupportedFormat::check(big_endian(&sealed[MAGIC_BYTES..body_start]), COMMAND_FORMAT)?;
         Ok(sealed.slice(body_start..body_end))
     }
 }
@@ -89,11 +81,12 @@ fn big_endian(bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use dwell_test_support::decoding::{Bound, cases, decode_within, tampered};
+    use dwell_test_support::stores::resealed;
     use proptest::prelude::*;
 
     use super::*;
 
-    const SEAL: Seal = Seal { magic: b"DWELLTST", version: 3 };
+    const SEAL: Seal = Seal { magic: b"DWELLTST" };
 
     #[test]
     fn a_sealed_frame_round_trips() {
@@ -125,11 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_kind_or_version_is_reported() {
-        let other_kind = Seal { magic: b"DWELLOTH", version: 3 }.close(b"a body");
+    fn a_wrong_kind_or_format_is_reported() {
+        let other_kind = Seal { magic: b"DWELLOTH" }.close(b"a body");
         assert_eq!(SEAL.open(&other_kind), Err(SealError::Magic));
-        let newer = Seal { magic: b"DWELLTST", version: 4 }.close(b"a body");
-        assert_eq!(SEAL.open(&newer), Err(SealError::Version { got: 4, known: 3 }));
+        for found in [1, COMMAND_FORMAT + 1] {
+            let unsupported = UnsupportedFormat { found, supported: COMMAND_FORMAT };
+            assert_eq!(SEAL.open(&resealed(&SEAL.close(b"a body"), found).into()), Err(unsupported.into()));
+        }
     }
 
     proptest! {

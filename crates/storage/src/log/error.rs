@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use dwell_machine::UnsupportedFormat;
+
 /// A Raft log error. If a write fails, each caller that is waiting for it receives a clone of the error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
@@ -33,14 +35,9 @@ pub enum LogError {
     /// The directory holds another node's log, or an old log that this node no longer has a record of.
     #[error("Raft log ID mismatch: the log belongs to another node or is outdated")]
     Foreign,
-    /// The log is intact, but was written by a newer version or by a pre-release build.
-    #[error("unsupported log format version {got} (expected {known}); use the Dwell version that wrote the log")]
-    Version {
-        /// The version found.
-        got: u32,
-        /// The version that this node writes.
-        known: u32,
-    },
+    /// The log is intact, but has an unsupported format.
+    #[error("cannot open the log: {0}")]
+    Unsupported(#[from] UnsupportedFormat),
     /// A read failed with an I/O error. The data may still be intact.
     #[error("failed to read the log: {0}")]
     Read(String),
@@ -99,7 +96,7 @@ impl From<LogError> for std::io::Error {
             LogError::Options(_) | LogError::Hole { .. } | LogError::Purged { .. } | LogError::ReservedGroup => {
                 std::io::ErrorKind::InvalidInput
             }
-            LogError::Open { .. } | LogError::Version { .. } | LogError::Read(_) | LogError::Failed(_) => {
+            LogError::Open { .. } | LogError::Unsupported(_) | LogError::Read(_) | LogError::Failed(_) => {
                 std::io::ErrorKind::Other
             }
         };

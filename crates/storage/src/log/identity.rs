@@ -14,7 +14,7 @@ use crate::file::sealed::{Seal, SealError};
 use crate::file::{durable, file_names};
 
 const FILE: &str = "IDENTITY";
-const SEAL: Seal = Seal { magic: b"dwellLOG", version: 2 };
+const SEAL: Seal = Seal { magic: b"dwellLOG" };
 
 /// Returns the ID of the Raft log in `directory`. Generates an ID if the log is new.
 pub(super) fn open(directory: &Path) -> Result<Stamp, LogError> {
@@ -64,7 +64,7 @@ fn create(directory: &Path) -> Result<Stamp, LogError> {
 
 fn decode(sealed: &Bytes) -> Result<Stamp, LogError> {
     let body = SEAL.open(sealed).map_err(|error| match error {
-        SealError::Version { got, known } => LogError::Version { got, known },
+        SealError::Unsupported(error) => error.into(),
         error => LogError::Corrupt(format!("{FILE}: {error}")),
     })?;
     Stamp::try_from(&body[..]).map_err(|_| LogError::Corrupt(format!("{FILE} has an invalid log ID")))
@@ -96,12 +96,6 @@ mod tests {
             assert!(matches!(decode(&corrupt.into()), Err(LogError::Corrupt(_))), "byte {position}");
             assert!(matches!(decode(&bytes.slice(..position)), Err(LogError::Corrupt(_))), "length {position}");
         }
-    }
-
-    #[test]
-    fn a_newer_log_format_is_not_reported_as_corruption() {
-        let newer = Seal { version: 3, ..SEAL }.close(b"whatever it holds");
-        assert_eq!(decode(&newer), Err(LogError::Version { got: 3, known: 2 }));
     }
 
     #[test]

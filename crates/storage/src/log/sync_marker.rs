@@ -24,7 +24,7 @@ use crate::file::durable;
 use crate::file::sealed::Seal;
 
 const FILE: &str = "DURABLE";
-const SEAL: Seal = Seal { magic: b"DWELLDUR", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLDUR" };
 const BODY_LENGTH: usize = STAMP_LENGTH + 8;
 const FRAME_LENGTH: usize = 8 + 4 + BODY_LENGTH + 4;
 const SLOTS: u64 = 2;

@@ -19,8 +19,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::file::sealed::Seal;
 use crate::file::{durable, read_optional};
 
-const SEAL: Seal = Seal { magic: b"DWELLVOT", version: 1 };
-const TABLE_SEAL: Seal = Seal { magic: b"DWELLVTS", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLVOT" };
+const TABLE_SEAL: Seal = Seal { magic: b"DWELLVTS" };
 const FIRST_GROUP: u64 = 1;
 /// The file name prefix for the system group's Raft vote.
 const FIRST: &str = "1";

@@ -28,7 +28,7 @@ use super::stamp::{STAMP_LENGTH, Stamp};
 use crate::file::sealed::Seal;
 use crate::file::{durable, read_optional};
 
-const SEAL: Seal = Seal { magic: b"DWELLWIT", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLWIT" };
 
 /// The contents of a witness file. The record fits in one sector, so a write cannot be torn.
 #[derive(Clone, Copy)]

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fmt, io};
 
 use bytes::{Bytes, BytesMut};
@@ -19,7 +18,6 @@ use crate::verify::verify_file;
 #[derive(Clone)]
 pub struct Snapshot {
     directory: Arc<DirectoryGuard>,
-    verified: Arc<AtomicBool>,
     pub(super) manifest: Arc<Manifest>,
     encoded: Bytes,
     corruption: CorruptionSignal,
@@ -41,8 +39,8 @@ impl ReadCheck {
 impl Snapshot {
     /// Wraps a directory whose files and manifest are complete.
     pub(super) fn new(directory: DirectoryGuard, manifest: Manifest, encoded: Bytes) -> Snapshot {
-        let (verified, corruption) = (Arc::new(manifest.verified.into()), CorruptionSignal::default());
-        Snapshot { directory: Arc::new(directory), verified, manifest: Arc::new(manifest), encoded, corruption }
+        let corruption = CorruptionSignal::default();
+        Snapshot { directory: Arc::new(directory), manifest: Arc::new(manifest), encoded, corruption }
     }
 
     /// Sets the signal through which corruption in this snapshot is reported.
@@ -118,15 +116,7 @@ impl Snapshot {
     /// Verifies all files against their embedded checksums and the manifest, and reports any corruption. Blocks on disk
     /// I/O.
     pub fn verify(&self) -> Result<(), SnapshotError> {
-        self.reported(self.files().iter().try_for_each(|file| verify(self.directory(), file)))?;
-        self.verified.store(true, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Returns `true` if the files were verified when the manifest was created. Snapshots created by Dwell 0.1.0 were
-    /// not verified, and must be checked with [`Snapshot::verify`].
-    pub fn is_verified(&self) -> bool {
-        self.verified.load(Ordering::Relaxed)
+        self.reported(self.files().iter().try_for_each(|file| verify(self.directory(), file)))
     }
 
     fn reported<T>(&self, result: Result<T, SnapshotError>) -> Result<T, SnapshotError> {

@@ -9,7 +9,7 @@ use super::error::SnapshotError;
 use crate::file::sealed::Seal;
 use crate::verify::FileSummary;
 
-const SEAL: Seal = Seal { magic: b"DWELLSNP", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLSNP" };
 
 /// Name of the manifest in a snapshot's directory.
 pub(crate) const MANIFEST: &str = "MANIFEST";
@@ -57,10 +57,6 @@ pub(crate) struct Manifest {
     pub applied: Bytes,
     #[prost(message, repeated, tag = "2")]
     pub files: Vec<SnapshotFile>,
-    /// Whether the files' embedded checksums were verified when this manifest was created. Dwell 0.1.0 did not verify
-    /// them.
-    #[prost(bool, tag = "3")]
-    pub verified: bool,
 }
 
 impl Manifest {
@@ -132,7 +128,7 @@ mod tests {
     fn manifest(names: &[&str]) -> Manifest {
         let files =
             names.iter().map(|name| SnapshotFile { name: (*name).to_owned(), length: 3, crc32: 0xfeed }).collect();
-        Manifest { applied: Bytes::from_static(b"applied"), files, verified: true }
+        Manifest { applied: Bytes::from_static(b"applied"), files }
     }
 
     #[test]
@@ -168,6 +164,13 @@ mod tests {
     fn bodies() -> Vec<Bytes> {
         let manifests = [&["CURRENT", "MANIFEST-000005", "000012.sst", "OPTIONS-000007"][..], &["../x"], &[]];
         manifests.into_iter().map(|names| manifest(names).encode_to_vec().into()).collect()
+    }
+
+    #[test]
+    fn a_manifest_of_an_older_format_is_refused_but_not_as_corrupt() {
+        let older = dwell_test_support::stores::resealed(&manifest(&["CURRENT"]).encode(), 1);
+        let refused = Manifest::decode(&older.into()).unwrap_err();
+        assert!(!refused.is_corruption() && refused.to_string().contains("the data has format 1,"), "{refused}");
     }
 
     proptest! {

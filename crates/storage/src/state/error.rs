@@ -72,11 +72,11 @@ impl StateError {
         error
     }
 
-    /// Returns `true` if files are corrupt or missing. Returns `false` for I/O failures and for files in a newer
-    /// format.
+    /// Returns `true` if files are corrupt or missing. Returns `false` for I/O failures and for files in an
+    /// unsupported format.
     pub fn is_corruption(&self) -> bool {
         match self {
-            StateError::Pointer { source, .. } => !matches!(source, SealError::Version { .. }),
+            StateError::Pointer { source, .. } => !matches!(source, SealError::Unsupported(_)),
             StateError::PointerMissing { .. } | StateError::DatabaseMissing { .. } | StateError::ManifestFraming(_) => {
                 true
             }

@@ -37,6 +37,8 @@ pub struct StateOptions {
     /// Whether compaction is enabled. Deterministic simulations disable it, so that files change only through flushes,
     /// at reproducible points.
     pub compacts: bool,
+    /// The newest format that a state store or snapshot may have.
+    pub newest_format: u32,
     /// The signal to notify when a read or write detects corruption.
     pub corruption: CorruptionSignal,
 }
@@ -50,6 +52,7 @@ impl Default for StateOptions {
             background_jobs: 2,
             blob_bytes_min: 4 << 10,
             compacts: true,
+            newest_format: dwell_machine::COMMAND_FORMAT,
             corruption: CorruptionSignal::default(),
         }
     }
@@ -132,6 +135,11 @@ impl StateResources {
     /// Returns the signal used to report corruption.
     pub fn corruption(&self) -> &CorruptionSignal {
         &self.options.corruption
+    }
+
+    /// See [`StateOptions::newest_format`].
+    pub fn newest_format(&self) -> u32 {
+        self.options.newest_format
     }
 
     /// See [`StateOptions::compacts`].

@@ -10,7 +10,7 @@ use super::error::StateError;
 use crate::file::sealed::{Seal, SealError};
 use crate::file::{IoResultExt, durable, file_names, read_optional};
 
-const SEAL: Seal = Seal { magic: b"DWELLSTA", version: 1 };
+const SEAL: Seal = Seal { magic: b"DWELLSTA" };
 const FILE: &str = "CURRENT";
 const GENERATION_PREFIX: &str = "db-";
 

@@ -84,7 +84,7 @@ impl SnapshotBuilder {
         committed.write_out_to(database)?;
         database.checkpoint(path)?;
         let names = checkpoint_files(path)?;
-        let previous = catalog.current().filter(Snapshot::is_verified);
+        let previous = catalog.current();
         let known = previous.as_ref().map(known_checksums).unwrap_or_default();
         let mut files = names.iter().map(|name| describe(path, name.clone(), &known)).collect::<Result<Vec<_>, _>>()?;
         // RocksDB numbers the files of an atomic flush in an order that depends on heap addresses. Sorting by size
@@ -93,7 +93,7 @@ impl SnapshotBuilder {
         let applied = Database::open_read_only(path, resources)?.applied()?.unwrap_or_default();
         remove_others(path, &names)?;
         durable::sync_directory(path).at(path)?;
-        catalog.publish(staging, Manifest { applied, files, verified: true })
+        catalog.publish(staging, Manifest { applied, files })
     }
 }
 

@@ -232,7 +232,8 @@ impl StateStore {
             return Err(StateError::SnapshotMismatch);
         }
         let committed = Arc::new(Committed::new(database.clone(), 0, Arc::default()));
-        match Machine::open(&StateReader { committed, corruption: CorruptionSignal::default(), compacts: false }) {
+        let reader = StateReader { committed, corruption: CorruptionSignal::default(), compacts: false };
+        match Machine::open_supporting(&reader, self.resources.newest_format()) {
             Err(StoreError::Unsupported(error)) => Err(error.into()),
             // Ignore unreadable records here. The caller reports them when it loads the installed snapshot.
             _ => Ok(()),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dwell_storage::log::{GroupLogs, Log, LogError, LogOptions, read_votes};
+use dwell_test_support::stores::{file_contents, reseal_directory};
 
 use crate::support::*;
 
@@ -149,23 +150,22 @@ fn a_lost_truncation_is_detected() {
 }
 
 #[test]
-fn a_missing_marker_is_corruption_and_a_pre_release_log_is_unsupported() {
+fn a_missing_marker_is_corruption() {
     let directory = tempfile::tempdir().unwrap();
     written(directory.path(), 2);
     fs::remove_file(directory.path().join(MARK)).unwrap();
     assert!(is_refused(directory.path()));
-    // Make the log look like format version 1, which had no sync marker file, by patching the version in `IDENTITY`.
-    // That file consists of the magic number, version, log ID and checksum.
-    let identity = directory.path().join("IDENTITY");
-    let mut bytes = fs::read(&identity).unwrap();
-    bytes[11] = 1;
-    let end = bytes.len() - 4;
-    let checksum = crc32fast::hash(&bytes[..end]).to_be_bytes();
-    bytes[end..].copy_from_slice(&checksum);
-    fs::write(&identity, bytes).unwrap();
+}
+
+#[test]
+fn a_log_of_an_older_format_is_refused_and_left_untouched() {
+    let directory = tempfile::tempdir().unwrap();
+    written(directory.path(), 2);
+    reseal_directory(directory.path(), 2);
+    let before = file_contents(directory.path());
     let refused = Log::open(directory.path(), LogOptions::default());
-    assert!(matches!(refused, Err(LogError::Version { got: 1, known: 2 })));
-    assert!(!directory.path().join(MARK).exists());
+    assert!(matches!(refused, Err(LogError::Unsupported(error)) if error.found == 2));
+    assert!(file_contents(directory.path()) == before);
 }
 
 #[test]

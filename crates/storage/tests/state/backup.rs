@@ -8,7 +8,7 @@ use dwell_machine::{Store, StoreRead, Table};
 use dwell_storage::backup::{Backup, BackupDescription, BackupError, BackupFolder, BackupWriter};
 use dwell_storage::snapshot::Snapshot;
 use dwell_storage::state::StateStore;
-use dwell_test_support::stores::rows;
+use dwell_test_support::stores::{file_contents, reseal_directory, rows};
 use tempfile::TempDir;
 
 use crate::support::{open, resources};
@@ -131,6 +131,16 @@ fn a_flipped_byte_is_reported_with_the_file_name() {
     }
     assert!(flipped > 200, "{flipped}");
     written.verify().unwrap();
+}
+
+#[test]
+fn a_backup_of_an_older_format_is_refused_and_left_untouched() {
+    let written = Written::new();
+    reseal_directory(&written.path(), 1);
+    let before = file_contents(&written.path());
+    let refused = Backup::open(&written.path()).err().unwrap().to_string();
+    assert!(refused.contains("the data has format 1,"), "{refused}");
+    assert!(file_contents(&written.path()) == before);
 }
 
 #[test]

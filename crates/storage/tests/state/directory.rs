@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use dwell_machine::{Store, StoreRead, Table};
 use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
-use dwell_test_support::stores::copy_directory;
+use dwell_test_support::stores::{copy_directory, file_contents, reseal_directory};
 
 use crate::support::{incompressible, open, resources};
 
@@ -20,6 +20,17 @@ fn used_state(directory: &Path, applied: &[u8]) -> StateStore {
     store.put(Table::Queues, b"q", Bytes::from_static(b"row"));
     store.commit(applied).unwrap();
     store
+}
+
+#[test]
+fn a_store_of_an_older_format_is_refused_and_left_untouched() {
+    let directory = tempfile::tempdir().unwrap();
+    used_state(directory.path(), b"first").snapshot_builder().build().unwrap();
+    reseal_directory(directory.path(), 1);
+    let before = file_contents(directory.path());
+    let refused = reopen(directory.path()).err().unwrap();
+    assert!(!refused.is_corruption() && refused.to_string().contains("the data has format 1,"), "{refused}");
+    assert!(file_contents(directory.path()) == before);
 }
 
 #[test]

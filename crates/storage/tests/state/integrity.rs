@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dwell_machine::{Store, Table};
+use dwell_machine::{COMMAND_FORMAT, Store, Table};
 use dwell_storage::backup::{Backup, BackupDescription};
 use dwell_storage::corruption::{CorruptPart, CorruptionSignal};
 use dwell_storage::snapshot::{Snapshot, SnapshotFile};
@@ -138,12 +138,12 @@ fn describe(directory: &Path, name: &str) -> SnapshotFile {
 }
 
 fn write_sealed(path: &Path, magic: &[u8], body: &[u8]) {
-    let sealed = [magic, &1_u32.to_be_bytes(), body].concat();
+    let sealed = [magic, &COMMAND_FORMAT.to_be_bytes(), body].concat();
     fs::write(path, [&sealed[..], &crc32fast::hash(&sealed).to_be_bytes()].concat()).unwrap();
 }
 
-/// Writes a snapshot manifest as Dwell 0.1.0 did, computing checksums without first verifying the files.
-fn write_unverified_manifest(snapshot: &Snapshot, directory: &Path) {
+/// Writes a snapshot manifest whose checksums match the files as they are, even if they are corrupt.
+fn write_matching_manifest(snapshot: &Snapshot, directory: &Path) {
     let mut body = Vec::new();
     encoding::bytes::encode(1, snapshot.applied(), &mut body);
     for file in snapshot.files() {
@@ -153,20 +153,18 @@ fn write_unverified_manifest(snapshot: &Snapshot, directory: &Path) {
 }
 
 #[test]
-fn corruption_hidden_by_an_unverified_manifest_is_always_detected() {
+fn corruption_that_matches_the_manifest_is_detected_by_the_embedded_checksums() {
     let (directory, store) = filled(3);
     let snapshot = store.snapshot_builder().build().unwrap();
     drop(store);
     let (files, scratch) = (directory.path().join("snapshots/1"), tempdir().unwrap());
     flip(&largest(&files, ".blob"), 80);
-    write_unverified_manifest(&snapshot, &files);
+    write_matching_manifest(&snapshot, &files);
 
     let store = open(directory.path());
     let snapshot = store.current_snapshot().unwrap();
-    assert!(!snapshot.is_verified());
     assert!(snapshot.verify().unwrap_err().is_corruption());
     assert!(ship(&snapshot, scratch.path(), |_, _, _| {}).unwrap_err().is_corruption());
-    assert!(store.snapshot_builder().build().unwrap_err().is_corruption());
 
     copy_directory(&files, &scratch.path().join("snapshot"));
     let mut body = Vec::new();

@@ -72,14 +72,13 @@ fn publish(batch: u64) -> Command {
     Command::Publish(Publish { messages: (batch * BATCH..(batch + 1) * BATCH).map(message).collect(), producer: None })
 }
 
-fn measure(format: u32) -> Cost {
+fn measure() -> Cost {
     let directory = tempfile::tempdir().unwrap();
     // Compaction is disabled, because its progress would make the result depend on timing.
     let options = StateOptions { memory_bytes: MEMORY_BYTES, compacts: false, ..StateOptions::default() };
     let store = StateStore::open(directory.path(), &StateResources::new(options).unwrap()).unwrap();
     let (machine, reader) = (&mut Machine::open(&store).unwrap(), store.reader());
     let mut store = CountingStore { store, writes: 0 };
-    store.apply(machine, 1, Command::adopt_format(format));
     store.apply(machine, 1, Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..DeclareQueue::default() }));
     for batch in 0..MESSAGES / BATCH {
         store.apply(machine, 1, publish(batch));
@@ -115,13 +114,8 @@ fn measure(format: u32) -> Cost {
 
 #[test]
 fn a_shuffled_message_is_read_once_and_writes_ten_rows() {
-    let cost = measure(FORMAT_V0_2);
+    let cost = measure();
     assert!(cost.bytes_read < 1.5 * BODY_BYTES as f64, "{cost:?}");
     // There is a put and a delete in `Messages`, `Places`, `Due`, `Ready` and `Leases`. The rest is shared by a batch.
     assert!(cost.rows_written < 10.25, "{cost:?}");
-
-    // Publish order must cost more. Otherwise, the backlog is too small or too orderly to detect a regression.
-    let unsorted = measure(FORMAT_V0_1);
-    println!("due order: {cost:?}; publish order: {unsorted:?}");
-    assert!(unsorted.bytes_read > 5.0 * cost.bytes_read);
 }

@@ -1,12 +1,15 @@
 //! Tests that a leader resumes serving after a failed leadership transfer, even if no election is possible.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use dwell_client::{NamespaceSettings, PublishMessage, QueueSettings};
+use dwell_machine::COMMAND_FORMAT;
 use dwell_proto::peer::AnnounceResponse;
 use dwell_proto::request::RequestCodec;
 use dwell_test_support::environment::{STEADY, TestCluster, until};
+use dwell_transport::{Checksummed, Tcp, Transport as _};
 use futures::future::{Ready, ready};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -35,7 +38,8 @@ impl Service<http::Request<Body>> for FailingSuccessor {
         }
         if request.uri().path().ends_with("/Announce") {
             let encoder = RequestCodec::<AnnounceResponse, AnnounceResponse>::default().encoder();
-            let messages = futures::stream::iter([Ok(AnnounceResponse::default())]);
+            let messages =
+                futures::stream::iter([Ok(AnnounceResponse { command_format: COMMAND_FORMAT, ..Default::default() })]);
             let body = EncodeBody::new_server(encoder, messages, None, Default::default(), None);
             return ready(Ok(http::Response::new(Body::new(body))));
         }
@@ -68,8 +72,10 @@ async fn a_namespace_with_two_live_voters_keeps_its_leader_if_the_successor_lose
     let (asked, mut was_asked) = mpsc::unbounded_channel();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let address = successor.peer_address().parse().unwrap();
+    let incoming = Checksummed::new(Arc::new(Tcp::default()), || {}).listen(address).await.unwrap();
     let fake = tokio::spawn(
-        Server::builder().serve_with_shutdown(address, FailingSuccessor(asked), async { drop(stopped.await) }),
+        Server::builder()
+            .serve_with_incoming_shutdown(FailingSuccessor(asked), incoming, async { drop(stopped.await) }),
     );
     tokio::select! {
         outcome = shop.transfer_leader(Some(successor.id())) => panic!("no transfer request arrived: {outcome:?}"),

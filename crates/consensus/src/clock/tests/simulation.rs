@@ -112,7 +112,7 @@ impl Cluster {
                 let reading = self.nodes[asked].reading();
                 self.pass(self.latency);
                 let answered_us = self.nodes[asking].monotonic_us();
-                self.nodes[asking].record(*asked, Some(reading), asked_us, answered_us);
+                self.nodes[asking].record(*asked, reading, asked_us, answered_us);
                 self.conclude_in(*asking, Round::InFlight);
             }
             self.conclude(*asking);

@@ -64,9 +64,6 @@ pub(crate) async fn send_snapshot(
     option: &RPCOption,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
     let link = client.link()?;
-    if !snapshot.is_verified() {
-        verify(snapshot.clone()).await.map_err(|error| streaming_error(link, error))?;
-    }
     let stall_limit = option.soft_ttl();
     let install_limit = stall_limit + Duration::from_secs(snapshot.length() / INSTALL_BYTES_PER_SECOND_MIN);
     let (parts, sent) = mpsc::channel(PARTS_AHEAD);

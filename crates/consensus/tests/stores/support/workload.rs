@@ -81,10 +81,7 @@ impl Writer {
 
     fn proposal(&mut self, effects: &mut Vec<Effect>) -> Proposal {
         self.clock_ms += self.random.below(40);
-        let mut commands: Vec<Command> = (0..1 + self.random.below(6)).map(|_| self.command()).collect();
-        if self.machine.command_format_applied() < dwell_machine::COMMAND_FORMAT {
-            commands.insert(0, Command::adopt_current_format());
-        }
+        let commands: Vec<Command> = (0..1 + self.random.below(6)).map(|_| self.command()).collect();
         let encoded = Batch::encode(self.clock_ms, commands.clone());
         let applied = self.machine.apply(&mut self.store, self.clock_ms, commands.clone()).unwrap();
         self.learn(&commands, &applied.replies, &applied.effects);
@@ -178,7 +175,6 @@ impl Writer {
             session_timeout_ms: 150,
             holding: Vec::new(),
             attachment: self.last_attachment,
-            rules: Attach::RULES,
             ..Default::default()
         })
     }

@@ -139,7 +139,7 @@ mod tests {
             machine.apply(&mut store, Stamp { at_ms, settings: Some(settings) }, vec![command]).unwrap();
             machine.now_ms()
         };
-        assert_eq!(apply(900_000, 0, Command::adopt_current_format()), 900_000);
+        assert_eq!(apply(900_000, 0, Command::adopt_format(crate::COMMAND_FORMAT)), 900_000);
         let set = SetClusterTime { at_ms: 5000, expected_now_ms: 900_000, expected_epoch: 0 };
         assert_eq!(apply(900_001, 0, Command::SetClusterTime(set)), 5000);
         // This entry's timestamp comes from a leader that had not applied the time change yet, so it is ignored.

@@ -86,8 +86,6 @@ pub fn demand(step: &mut Step<'_, impl Store>, command: &Demand) -> ApplyResult 
     if let Some(demand) = consumer.row.demand {
         step.consumer_handler(queue_id).set_demand(command.consumer, Some(demand.saturating_add(command.count)));
         dispatch::run(step, queue_id)?;
-    } else if command.count == 0 && step.consumer_handler(queue_id).enable_demand(command.consumer) {
-        step.emit(Effect::FlowChanged { consumer: command.consumer, attachment: command.attachment, on_demand: true });
     }
     Ok(Reply::Done)
 }

@@ -19,18 +19,16 @@ pub fn send(
     mut message: MessageRecord,
 ) -> StoreResult<Progress> {
     let Departure { queue_id, row, .. } = departure;
-    let (queue, has_v0_2) = (&step.queues[*queue_id], step.meta.has_v0_2());
-    let Some(DeadLetter { exchange, routing_key }) = queue.settings().dead_letter.clone() else {
+    let queue = &step.queues[*queue_id];
+    let Some(DeadLetter { exchange, routing_key: fixed_key }) = queue.settings().dead_letter.clone() else {
         return Ok(if row.retained_at_ms == 0 { Progress::Done } else { Progress::Blocked });
     };
-    // Dwell 0.1.0 never lets the message's own key select a queue.
-    let fixed_key = routing_key.or_else(|| (exchange.is_empty() && !has_v0_2).then(|| queue.name.clone()));
     // Only an explicit strategy drops a dead letter that is already retained.
     let stays_retained =
         row.retained_at_ms != 0 && queue.settings().dead_letter_strategy() != DeadLetterStrategy::AtMostOnce;
-    let retains = has_v0_2 && queue.settings().retains_dead_letters() || stays_retained;
+    let retains = queue.settings().retains_dead_letters() || stays_retained;
     let is_amqp = queue.settings().amqp.is_some();
-    let had_additional_keys = has_v0_2 && message.content.is_amqp() && !message.additional_keys.is_empty();
+    let had_additional_keys = message.content.is_amqp() && !message.additional_keys.is_empty();
     let death = Death { had_additional_keys, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
     let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
     record_death(&mut message, death, is_amqp);
@@ -40,8 +38,8 @@ pub fn send(
 
     let mut targets = fan_out::targets(step, &exchange, &key, &message);
     targets.queues.retain(|target| !is_cycle(&step.queues[*target].name, &message.deaths, is_amqp));
-    let is_denied = has_v0_2 && exchange.is_empty() && !declarer_may_write(step, *queue_id, &targets);
-    let is_cascade = has_v0_2 && !row.reason().is_verdict();
+    let is_denied = exchange.is_empty() && !declarer_may_write(step, *queue_id, &targets);
+    let is_cascade = !row.reason().is_verdict();
     let cascade_copies = if is_cascade { message.cascade_copies.max(1) * targets.queues.len() as u32 } else { 0 };
     if is_denied || cascade_copies > CASCADE_COPIES_MAX || retains && targets.queues.is_empty() && row.reached == 0 {
         step.budget.charge_background(0, 1, encoded_len(&message));
@@ -52,7 +50,7 @@ pub fn send(
     let published_at_ms = step.clock.now_ms();
     let letter = MessageRecord { exchange, routing_key, published_at_ms, ttl_ms: 0, expire_at_ms: 0, ..message };
     let mut draft = Draft::moved(letter, &row.ticket, Due::Unset);
-    version::preserve(step.meta, &mut draft.row, departure.sequence);
+    version::preserve(&mut draft.row, departure.sequence);
     draft.row.confine_action(*queue_id);
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();

@@ -8,24 +8,17 @@ use crate::reply::Released;
 use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Schedules a message for a time in the future.
-pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, mut ticket: Ticket) {
+pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: Ticket) {
     let becomes_ready = !ticket.is_expired(position.ready_at_ms);
-    ticket.released_by_index = becomes_ready && step.meta.has_v0_2();
     step.queues.modify(queue_id).scheduled += 1;
-    step.due.insert(step.store, queue_id, position, ticket.released_by_index.then_some(ticket));
+    step.due.insert(step.store, queue_id, position, becomes_ready.then_some(ticket));
     step.timers.arm_expiry(step.store, queue_id, position, ticket);
-    if becomes_ready && !ticket.released_by_index {
-        step.timers.put(step.store, Timer::release(queue_id, position), ticket);
-    }
 }
 
 /// Cancels the scheduled delivery of a message that is not yet due. The message's expiry timer is not cancelled.
-pub fn unschedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: &Ticket) {
+pub fn unschedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position) {
     step.queues.modify(queue_id).scheduled -= 1;
     step.due.remove(step.store, queue_id, position);
-    if !ticket.is_expired(position.ready_at_ms) && !ticket.released_by_index {
-        step.timers.cancel_release(step.store, queue_id, position);
-    }
 }
 
 /// Releases a delayed message that has become due. Returns `true` if the message was waiting in an exchange's holding

@@ -21,7 +21,7 @@ pub fn send(
     mut message: MessageRecord,
 ) -> StoreResult<Progress> {
     let Departure { queue_id, row, .. } = departure;
-    targets::mark_delay_applied(step.meta, &mut message.content);
+    targets::mark_delay_applied(&mut message.content);
     // Routing resumes at the delayed exchange, which is not always the exchange that the message was published to.
     let exchange = step.queues[*queue_id].name.strip_suffix(HOLDING_QUEUE_SUFFIX).unwrap_or_default().to_owned();
     let mut targets = fan_out::targets(step, &exchange, &message.routing_key, &message);
@@ -32,7 +32,7 @@ pub fn send(
     }
     let runs = HeldRun::find(step, departure, &message);
     let mut draft = Draft::moved(message, &row.ticket, Due::After(0));
-    version::preserve(step.meta, &mut draft.row, departure.sequence);
+    version::preserve(&mut draft.row, departure.sequence);
     draft.row.cascade_copies = cascade_copies.saturating_mul(targets.queues.len() as u32).min(CASCADE_COPIES_MAX);
     if !at_least_once {
         fan_out::skip_full(step, &mut targets, &draft)?;

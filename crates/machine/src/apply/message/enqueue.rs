@@ -148,7 +148,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
         headers_bytes: row.content.headers_bytes() as u64,
         routes_due: draft.routes_due,
         zero_ttl: row.zero_ttl,
-        key_due_ms: message_records::key_due_ms(step.meta, row, now_ms),
+        key_due_ms: message_records::key_due_ms(row, now_ms),
         ..Ticket::default()
     };
     queue.record_activity(step.clock);

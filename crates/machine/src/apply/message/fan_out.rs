@@ -38,7 +38,7 @@ pub fn targets(step: &mut Step<'_, impl Store>, exchange: &str, key: &str, messa
             .into();
     }
     let mut budget = ROUTING_COST_MAX;
-    let routes = Routes { meta: step.meta, queues: step.queues, topology: step.topology };
+    let routes = Routes { queues: step.queues, topology: step.topology };
     let found = routes.find(exchange, &keys, &message.content, &mut budget);
     step.budget.charge_background(ROUTING_COST_MAX - budget, 0, 0);
     // The message is unroutable if the exchange does not exist or a routing limit is exceeded.

@@ -24,10 +24,6 @@ const COST_PER_PREVIEWED: usize = 20;
 /// Applies the queue's overflow policy for a published message. Returns whether the queue accepts the message, and
 /// evicts nothing if it does not.
 pub fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
-    // Dwell 0.1.0 decides after it has evicted.
-    if !step.meta.has_v0_2() {
-        return make_room(step, queue_id, message);
-    }
     let is_accepted = accepts(step, queue_id, message)?;
     if is_accepted {
         make_room(step, queue_id, message)?;
@@ -35,13 +31,13 @@ pub fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMe
     Ok(is_accepted)
 }
 
-/// Evicts as much as the overflow policy allows for a published message. Returns whether the message then fits.
-pub fn make_room(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
+/// Evicts as much as the overflow policy allows for a published message.
+pub fn make_room(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<()> {
     let (queue, size) = (&step.queues[queue_id], Load::from(&message.content));
-    if queue.settings().trims_front() {
-        return Ok(can_trim(queue));
+    if !queue.settings().trims_front() && queue.can_ever_fit(size) {
+        evict_for(step, queue_id, size, message.priority)?;
     }
-    Ok(queue.can_ever_fit(size) && evict_for(step, queue_id, size, message.priority)?)
+    Ok(())
 }
 
 /// Returns whether a published message fits, or evictions would make room for it.

@@ -42,10 +42,10 @@ pub fn requeue(
     queue.totals.returned += 1;
     let (mut event, mut is_exhausted) = (failure, false);
     // Only a nack shows that no handler has the message. A consumer can start it after its last progress report.
-    ticket.lease_lost |= event.kind() != HistoryEventKind::Failed && step.meta.has_v0_2();
+    ticket.lease_lost |= event.kind() != HistoryEventKind::Failed;
     if let Requeue::Uncounted(delay_ms) = mode {
         queue.totals.requeued += 1;
-        queue.totals.snoozed += u64::from(delay_ms > 0 && step.meta.has_v0_2());
+        queue.totals.snoozed += u64::from(delay_ms > 0);
         ticket.requeued = ticket.requeued.saturating_add(1);
         event.set_kind(if delay_ms > 0 { HistoryEventKind::Snoozed } else { HistoryEventKind::Returned });
     } else {

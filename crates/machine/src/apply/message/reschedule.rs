@@ -11,7 +11,7 @@ use crate::store::{Position, Store, StoreResult};
 /// leased message, use [`super::lease::revoke`] instead.
 pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located) -> StoreResult<()> {
     match found.state {
-        MessageState::Scheduled => delay::unschedule(step, queue_id, found.position, &found.ticket),
+        MessageState::Scheduled => delay::unschedule(step, queue_id, found.position),
         MessageState::Ready => ready::remove(step, queue_id, found.position, &found.ticket)?,
         MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket),
         MessageState::Leased => {}

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::command::Content;
 use crate::limits::HORIZON_MS;
 use crate::reply::Refusal;
-use crate::state::{Meta, Queues, Topology};
+use crate::state::{Queues, Topology};
 
 const DELAY_HEADER: &str = "x-delay";
 
@@ -34,7 +34,6 @@ impl From<BTreeSet<u64>> for Targets {
 
 /// A read-only view of the state that routing depends on.
 pub(crate) struct Routes<'a> {
-    pub meta: &'a Meta,
     pub queues: &'a Queues,
     pub topology: &'a Topology,
 }
@@ -48,7 +47,7 @@ impl Routes<'_> {
         content: &Content,
         budget: &mut usize,
     ) -> Result<Targets, Refusal> {
-        let (pending_ms, mut targets) = (pending_delay_ms(self.meta, content), Targets::default());
+        let (pending_ms, mut targets) = (pending_delay_ms(content), Targets::default());
         let hold = |delayed_exchange: &str| {
             targets.delay_ms = Some(pending_ms?);
             let queue_id = self.queues.holding_queue(delayed_exchange);
@@ -62,15 +61,15 @@ impl Routes<'_> {
 }
 
 /// Returns the delay that an AMQP message requests with `x-delay`, unless it is invalid or has already been applied.
-fn pending_delay_ms(meta: &Meta, content: &Content) -> Option<u64> {
-    let text = content.headers.get(DELAY_HEADER).filter(|_| content.is_amqp() && meta.has_v0_2())?;
+fn pending_delay_ms(content: &Content) -> Option<u64> {
+    let text = content.headers.get(DELAY_HEADER).filter(|_| content.is_amqp())?;
     let whole = text.split_once('.').map_or(text.as_str(), |(whole, _)| whole);
     whole.parse().ok().filter(|delay_ms| (1..=HORIZON_MS).contains(delay_ms))
 }
 
 /// Negates `x-delay` to record that the delay has elapsed.
-pub fn mark_delay_applied(meta: &Meta, content: &mut Content) {
-    if let Some(delay_ms) = pending_delay_ms(meta, content) {
+pub fn mark_delay_applied(content: &mut Content) {
+    if let Some(delay_ms) = pending_delay_ms(content) {
         content.headers.insert(DELAY_HEADER.to_owned(), format!("-{delay_ms}"));
     }
 }

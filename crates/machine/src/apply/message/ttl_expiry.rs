@@ -12,7 +12,7 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
     }
     let position = Position { ready_at_ms: row.ready_at_ms, sequence: timer.sequence };
     if row.ticket.is_expired(row.ready_at_ms) {
-        delay::unschedule(step, timer.queue, position, &row.ticket);
+        delay::unschedule(step, timer.queue, position);
     } else {
         // The message must be ready by now, because its due time precedes its expiry time and timers fire in order.
         ready::remove(step, timer.queue, position, &row.ticket)?;

@@ -8,15 +8,15 @@ use super::removal::Removal;
 use super::{conflict, removal, reschedule};
 use crate::apply::step::Step;
 use crate::record::MessageRecord;
-use crate::state::{Located, MessageState, Meta, message_records};
+use crate::state::{Located, MessageState, message_records};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// The number of final outcomes that can be searched for one unit of the work budget.
 const OUTCOMES_PER_COST_UNIT: usize = 4;
 
 /// Records the version of a message that is about to get a new sequence number in another queue.
-pub fn preserve(meta: &Meta, row: &mut MessageRecord, sequence: u64) {
-    if meta.has_v0_2() && !row.content.message_id.is_empty() {
+pub fn preserve(row: &mut MessageRecord, sequence: u64) {
+    if !row.content.message_id.is_empty() {
         row.version = row.version_or(sequence);
     }
 }

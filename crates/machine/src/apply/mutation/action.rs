@@ -20,9 +20,8 @@ pub fn mutate(
     mutation: Mutation,
 ) -> StoreResult<MutationOutcome> {
     let (sequence, mut has_successor) = (found.position.sequence, false);
-    // Dwell 0.1.0 records a revocation as an ordinary recall.
-    let is_revocation = found.state == MessageState::Leased && step.meta.has_v0_2();
-    if found.state == MessageState::Leased {
+    let is_revocation = found.state == MessageState::Leased;
+    if is_revocation {
         let reason = match mutation {
             Mutation::Recall(_) => RevokeReason::Recalled,
             Mutation::Reschedule(_) => RevokeReason::Rescheduled,
@@ -67,7 +66,7 @@ pub fn redrive(
 ) -> StoreResult<()> {
     let Some((target, message)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
     let mut row = Arc::unwrap_or_clone(message);
-    version::preserve(step.meta, &mut row, found.position.sequence);
+    version::preserve(&mut row, found.position.sequence);
     row.confine_action(scan.queue_id);
     if version::is_superseded(step, target, &row, row.version)? {
         scan.progress.mutated += 1;

@@ -49,12 +49,12 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
             // A replaced message lives on in its replacement, so only the newest message can end that way.
             let newest = latest.keys().next_back().copied();
             latest.retain(|sequence, outcome| *outcome != MutationOutcome::Replaced || Some(*sequence) == newest);
-            let skipped = if step.meta.has_v0_2() { latest.len().saturating_sub(MUTATE_HANDLES_MAX) } else { 0 };
-            outcomes.extend(latest.into_iter().skip(skipped).take(MUTATE_HANDLES_MAX));
+            let skipped = latest.len().saturating_sub(MUTATE_HANDLES_MAX);
+            outcomes.extend(latest.into_iter().skip(skipped));
         }
         if outcomes.is_empty() {
             // The client could mistake an empty list of outcomes for success.
-            let may_be_forgotten = step.meta.has_v0_2() && step.queues[queue_id].outcomes.has_evicted();
+            let may_be_forgotten = step.queues[queue_id].outcomes.has_evicted();
             outcomes.push((0, if may_be_forgotten { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
         Ok(Reply::Mutated { outcomes, has_more, duplicate: false })

@@ -93,7 +93,7 @@ fn store_routed(
         }
     }
     // One queue must not evict messages for a publish that another one rejects.
-    if step.meta.has_v0_2() && limits == Limits::Enforce && !message.independent && targets.len() > 1 {
+    if limits == Limits::Enforce && !message.independent && targets.len() > 1 {
         for &queue_id in &targets {
             let fits = fits_without_eviction(step, queue_id, &message)?;
             if !fits.map_or_else(|| overflow::accepts(step, queue_id, &message), Ok)? {
@@ -143,7 +143,7 @@ fn admit(
     match (fits_without_eviction(step, queue_id, message)?, limits) {
         (Some(fits), _) => Ok(fits || limits == Limits::Checked),
         (None, Limits::Enforce) => overflow::admit(step, queue_id, message),
-        (None, Limits::Checked) => overflow::make_room(step, queue_id, message).map(|_| true),
+        (None, Limits::Checked) => overflow::make_room(step, queue_id, message).map(|()| true),
     }
 }
 
@@ -177,7 +177,7 @@ fn store_copies(
     if message.from_x_delay && targets.delay_ms.is_none() {
         queues.iter().for_each(|queue_id| report_ignored_delay(step, *queue_id));
     }
-    let keys = message.stored_keys(step.meta.has_v0_2()).to_vec();
+    let keys = message.stored_keys().to_vec();
     let primary_key = (!keys.is_empty()).then(|| message.routing_key.clone());
     let mut draft = Draft::published(message, step.clock.now_ms());
     draft.routes_due = matches!(route, Route::Held(_));

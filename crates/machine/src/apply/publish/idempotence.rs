@@ -61,7 +61,6 @@ mod tests {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
         let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
-        run(Command::adopt_current_format());
         run(Command::DeclareQueue(DeclareQueue {
             queue: "q".into(),
             settings: QueueSettings::default(),

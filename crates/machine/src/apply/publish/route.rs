@@ -40,7 +40,7 @@ impl Route {
 
 /// Routes all messages of a command without storing any of them.
 pub fn all(step: &mut Step<'_, impl Store>, messages: &[PublishMessage]) -> Result<Vec<Route>, Refusal> {
-    let state = Routes { meta: step.meta, queues: step.queues, topology: step.topology };
+    let state = Routes { queues: step.queues, topology: step.topology };
     let resolver = Resolver { state, now_ms: step.clock.now_ms() };
     let mut budget = ROUTING_COST_MAX;
     let routes: Result<Vec<Route>, _> = messages.iter().map(|message| resolver.route(message, &mut budget)).collect();
@@ -56,7 +56,7 @@ pub fn all(step: &mut Step<'_, impl Store>, messages: &[PublishMessage]) -> Resu
     let (mut additional, mut bytes) = (0, 0);
     for (message, route) in messages.iter().zip(&routes).filter(|(_, route)| route.len() > 1) {
         additional += route.len() - 1;
-        let keys = message.stored_keys(step.meta.has_v0_2());
+        let keys = message.stored_keys();
         bytes += (route.len() - 1) * (message.content.copy_bytes() + keys_bytes(keys));
     }
     if bytes > COPIED_BYTES_MAX {

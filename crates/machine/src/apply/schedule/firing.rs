@@ -80,8 +80,7 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     }
     match step.schedules[id].row().next_due_ms {
         // If the clock was set back, a new search could find a due time that has already passed once.
-        0 if step.meta.has_v0_2() => step.schedule_handler().set_next_due(id, None),
-        0 => step.schedule_handler().plan(id, now_ms),
+        0 => step.schedule_handler().set_next_due(id, None),
         // `plan` treats the given time as an exclusive lower bound.
         due_ms => step.schedule_handler().plan(id, due_ms - 1),
     }
@@ -92,8 +91,8 @@ fn fire_or_skip(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, is_missed
     let owner = &step.schedules[id].row().owner;
     let problem = if is_missed {
         String::new()
-    } else if step.users.is_removed(step.meta, owner) {
-        stored_text(&Refusal::UserNotFound { user: owner.clone() })
+    } else if step.users.is_removed(owner) {
+        Refusal::UserNotFound { user: owner.clone() }.to_string()
     } else if overlap::is_running(step, id)? {
         OVERLAPPED.to_owned()
     } else {
@@ -121,51 +120,15 @@ pub fn fire(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResul
         Ok(Some(PublishResult::Routed(copies))) => {
             firing.sequences.extend(copies.iter().filter(|copy| copy.first.is_none()).map(|copy| copy.sequence));
         }
-        Ok(Some(PublishResult::Rejected { queue })) => firing.problem = stored_text(&Refusal::QueueFull { queue }),
+        Ok(Some(PublishResult::Rejected { queue })) => firing.problem = Refusal::QueueFull { queue }.to_string(),
         Ok(Some(PublishResult::Unroutable) | None) => firing.problem = UNROUTABLE.to_owned(),
-        Err(ApplyError::Refused(refusal)) => firing.problem = stored_text(&refusal),
+        Err(ApplyError::Refused(refusal)) => firing.problem = refusal.to_string(),
         Err(ApplyError::Store(error)) => return Err(error),
     }
     let copies = firing.sequences.len();
     step.budget.charge_background(step.budget.routing - routing_before, copies + 1, body_bytes + copy_bytes * copies);
     report(step, id, firing.clone());
     Ok(firing)
-}
-
-/// Returns the error string to record in a schedule's history when the schedule's message is rejected.
-///
-/// Never change these strings. They are part of the replicated state, so every Dwell version must write the same bytes.
-/// `FiringRecord::outcome` also matches on them.
-fn stored_text(refusal: &Refusal) -> String {
-    match refusal {
-        Refusal::UserNotFound { user } => format!("user `{user}` does not exist"),
-        Refusal::QueueNotFound { queue } => format!("queue `{queue}` does not exist"),
-        Refusal::QueueFull { queue } => format!("queue `{queue}` is full"),
-        Refusal::ExchangeNotFound { exchange } => format!("exchange `{exchange}` does not exist"),
-        Refusal::ExchangeIsInternal { exchange } => {
-            format!("exchange `{exchange}` is internal: other exchanges may lead to it, and nobody may publish to it")
-        }
-        Refusal::Unroutable { exchange, routing_key } => format!(
-            "no queue is bound to exchange `{exchange}` for the key `{routing_key}`, and the message is mandatory"
-        ),
-        Refusal::TooManyTargets { limit } => format!("a message would reach more than {limit} queues, the limit"),
-        Refusal::TooManyCopies { copies, limit } => format!(
-            "the messages of the request would be stored {copies} times, over the limit of {limit} for so many \
-             queues: publish fewer at a time"
-        ),
-        Refusal::TooMuchCopying { bytes, limit } => format!(
-            "the headers and properties of the request's messages would take {bytes} bytes of memory in further \
-             queues, over the limit of {limit}: publish fewer at a time, or put what is large into the body, which \
-             is stored once"
-        ),
-        Refusal::TooMuchRouting { limit } => format!(
-            "finding the queues of the request's messages takes more than {limit} looks at patterns and headers, \
-             the limit: publish fewer at a time, or use exchanges with fewer bindings, or with simpler ones"
-        ),
-        // A schedule's message cannot currently be rejected for any other reason. If a reason is added, give it its own
-        // match arm above.
-        _ => "rejected".to_owned(),
-    }
 }
 
 fn report(step: &mut Step<'_, impl Store>, id: u64, firing: FiringRecord) {
@@ -189,51 +152,13 @@ mod tests {
     use crate::record::FiringOutcome;
 
     #[test]
-    fn stored_texts_match_version_0_1_0() {
-        for (refusal, text) in [
-            (Refusal::UserNotFound { user: "u".into() }, "user `u` does not exist"),
-            (Refusal::QueueNotFound { queue: "q".into() }, "queue `q` does not exist"),
-            (Refusal::QueueFull { queue: "q".into() }, "queue `q` is full"),
-            (Refusal::ExchangeNotFound { exchange: "e".into() }, "exchange `e` does not exist"),
-            (
-                Refusal::ExchangeIsInternal { exchange: "e".into() },
-                "exchange `e` is internal: other exchanges may lead to it, and nobody may publish to it",
-            ),
-            (
-                Refusal::Unroutable { exchange: "e".into(), routing_key: "k".into() },
-                "no queue is bound to exchange `e` for the key `k`, and the message is mandatory",
-            ),
-            (Refusal::TooManyTargets { limit: 2 }, "a message would reach more than 2 queues, the limit"),
-            (
-                Refusal::TooManyCopies { copies: 3, limit: 2 },
-                "the messages of the request would be stored 3 times, over the limit of 2 for so many queues: \
-                 publish fewer at a time",
-            ),
-            (
-                Refusal::TooMuchCopying { bytes: 3, limit: 2 },
-                "the headers and properties of the request's messages would take 3 bytes of memory in further \
-                 queues, over the limit of 2: publish fewer at a time, or put what is large into the body, which is \
-                 stored once",
-            ),
-            (
-                Refusal::TooMuchRouting { limit: 2 },
-                "finding the queues of the request's messages takes more than 2 looks at patterns and headers, the \
-                 limit: publish fewer at a time, or use exchanges with fewer bindings, or with simpler ones",
-            ),
-        ] {
-            assert_eq!(stored_text(&refusal), text);
-        }
-        assert_eq!(UNROUTABLE, "unroutable");
-    }
-
-    #[test]
     fn a_firing_outcome_is_derived_from_its_record() {
         let with = |sequences: &[u64], problem: &str| FiringRecord {
             sequences: sequences.to_vec(),
             problem: problem.to_owned(),
             ..FiringRecord::default()
         };
-        let refused = |refusal: Refusal| with(&[], &stored_text(&refusal));
+        let refused = |refusal: Refusal| with(&[], &refusal.to_string());
         let name = || "q` does not exist".to_owned();
         for (firing, outcome) in [
             (with(&[1], ""), FiringOutcome::Stored),

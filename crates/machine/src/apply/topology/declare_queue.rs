@@ -4,7 +4,7 @@ use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
 use crate::apply::message::throttle;
 use crate::apply::step::Step;
-use crate::command::{DeclareQueue, QueueSettings, UpdateQueue};
+use crate::command::{DeclareQueue, UpdateQueue};
 use crate::record::{HistoryRecord, QueueRecord};
 use crate::reply::{Effect, Refusal, Reply};
 use crate::state::{Counter, Resource};
@@ -19,23 +19,12 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
         if let Some(field) = conflict.or_else(|| queue.conflicting_setting(&settings)) {
             return Err(Refusal::QueueDiffers { queue: name, field }.into());
         }
-        let id = queue.id;
-        // Dwell 0.1.0 did not store a queue's AMQP options, so they are taken from the first redeclaration.
-        if queue.declared_with == declared_with
-            && queue.settings().amqp.is_none()
-            && settings.amqp.is_some()
-            && !declared_with.is_empty()
-        {
-            let upgraded = with_amqp_options(queue.own_settings(), &settings);
-            step.queues.update_settings(id, upgraded);
-        }
-        (id, false)
+        (queue.id, false)
     } else {
         let account = step.quotas.account(&owner);
         step.quotas.check(&account, Resource::Queues, 1)?;
         let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
         let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
-        let history = step.meta.has_v0_2().then_some(history);
         let row =
             QueueRecord { name, settings, owner, declared_with, created_at_ms, history, ..QueueRecord::default() };
         step.queues.insert(step.quotas, id, row);
@@ -44,20 +33,6 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
     policy::apply_to_queue(step, id);
     step.queues.modify(id).touch(step.store, step.timers, step.clock);
     Ok(Reply::QueueDeclared { created })
-}
-
-/// Adds a declaration's AMQP options to a queue's settings, without overriding settings that have been updated.
-fn with_amqp_options(own: &QueueSettings, declared: &QueueSettings) -> QueueSettings {
-    let mut settings = QueueSettings { amqp: declared.amqp, ..own.clone() };
-    if own.dead_letter_strategy == 0 {
-        settings.dead_letter_strategy = declared.dead_letter_strategy;
-    }
-    if let Some(amqp) = &mut settings.amqp {
-        amqp.zero_ttl &= own.message_ttl_ms == declared.message_ttl_ms;
-        amqp.zero_length &=
-            own.messages_max == declared.messages_max && own.ready_bytes_max == declared.ready_bytes_max;
-    }
-    settings
 }
 
 /// Changes the queue settings that are listed in `command.fields`.

@@ -83,8 +83,7 @@ fn overflow(own: &QueueSettings, queue_type: Option<QueueType>, policy: AmqpOver
     let has_own = argument != AmqpOverflow::Unspecified || rejects || (evicts && queue_type.is_none());
     let selected = if policy != AmqpOverflow::Unspecified && (is_quorum || !has_own) {
         policy
-    } else if rejects || queue_type.is_none() || (own.amqp.is_none() && !evicts) {
-        // Dwell 0.1.0 stored `x-overflow` only together with a limit, so its queues get the option that loses nothing.
+    } else if rejects || queue_type.is_none() {
         return None;
     } else if evicts && own.has_limit() {
         AmqpOverflow::DropHead

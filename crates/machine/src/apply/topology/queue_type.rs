@@ -11,13 +11,8 @@ const TRANSIENT: &str = "durable=false";
 
 /// Returns `Classic` or `Quorum` for an AMQP queue, and `None` for any other queue.
 pub fn of(queue: &Queue) -> Option<QueueType> {
-    match &queue.settings().amqp {
-        Some(amqp) if amqp.queue_type() == QueueType::Quorum => Some(QueueType::Quorum),
-        Some(_) => Some(QueueType::Classic),
-        // Dwell 0.1.0 records the type only in `declared_with`.
-        None if queue.declared_with.contains(QUORUM) => Some(QueueType::Quorum),
-        None => queue.declared_with.contains(CLASSIC).then_some(QueueType::Classic),
-    }
+    let is_quorum = queue.settings().amqp?.queue_type() == QueueType::Quorum;
+    Some(if is_quorum { QueueType::Quorum } else { QueueType::Classic })
 }
 
 /// Adds the namespace's default queue type to an AMQP declaration that has no type. The redeclaration of a classic

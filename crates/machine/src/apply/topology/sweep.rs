@@ -5,7 +5,7 @@ use crate::apply::step::Step;
 use crate::command::HistorySettings;
 use crate::record::{MessageRecord, encoded_len};
 use crate::state::{Queue, Timers, messages, ordering_groups, shared_bodies};
-use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, Timer, WriteExt, decode, key};
+use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, WriteExt, decode, key};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
 ///
@@ -76,7 +76,6 @@ fn sweep_message(
     let (ready_at_ms, expires_at_ms) = message.current_times(place);
     let (position, priority) = (Position { ready_at_ms, sequence }, key::priority(message.priority));
     store.delete_if_present(Table::Ready, &key::ready(queue_id, priority, position))?;
-    store.delete_if_present(Table::Timers, &Timer::release(queue_id, position).key())?;
     // A retained message has no expiry timer, and a write-once row must not be deleted twice.
     if retained.is_none() {
         step.timers.disarm_expiry(store, queue_id, sequence, expires_at_ms)?;

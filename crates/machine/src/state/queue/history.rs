@@ -46,10 +46,6 @@ impl History {
         self.pending.push(event);
     }
 
-    pub fn discard_pending(&mut self) {
-        self.pending = Vec::new();
-    }
-
     /// Records that events up to `now_ms` may be missing.
     pub fn mark_incomplete(&mut self, now_ms: u64) {
         (self.row.since_ms, self.row.is_complete) = (self.row.since_ms.max(now_ms), false);
@@ -65,9 +61,6 @@ impl History {
     ) -> StoreResult<()> {
         if self.pending.is_empty() {
             return Ok(());
-        }
-        if self.row == HistoryRecord::default() {
-            self.mark_incomplete(clock.now_ms());
         }
         // If the limit was lowered, the timer deletes the excess in batches.
         let bytes_max = settings.effective_bytes_max().max(self.row.bytes);

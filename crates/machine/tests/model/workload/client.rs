@@ -90,7 +90,6 @@ impl Client {
                     session_timeout_ms: *session_timeout_ms,
                     holding: holding.iter().flat_map(|pick| self.picked(*pick)).map(|(_, lease)| lease).collect(),
                     attachment: self.last_attachment,
-                    rules: Attach::RULES,
                     priority: *priority,
                     exclusive: *exclusive,
                     exclusive_owner: *exclusive_owner,
@@ -139,7 +138,6 @@ impl Client {
             }
             Op::Release => Command::Release(Release::default()),
             Op::DetachAll => Command::DetachAll(DetachAll {}),
-            Op::Adopt(format) => Command::adopt_format(*format),
             op => self.plan(op, clock_ms),
         }
     }
@@ -199,7 +197,6 @@ impl Client {
                     schedule: schedule_name(schedule),
                     definition: definition(new, clock_ms),
                     replace: *replace,
-                    rules: DeclareSchedule::RULES,
                     ..Default::default()
                 }))
             }

@@ -11,10 +11,7 @@ use super::{CONSUMERS, Clock, LeasePick, LeasePicks, Op, Step, clocks};
 pub fn floods() -> impl Strategy<Value = Vec<Step>> {
     let settings = QueueSettings { lease_timeout_ms: 150, delivery_limit: 3, ..QueueSettings::default() };
     let declare = move |queue| Op::Declare { declared_with: "", queue, settings: settings.clone() };
-    let begin = Step::Entry {
-        clock: Clock::Forward(0),
-        ops: vec![Op::Adopt(dwell_machine::COMMAND_FORMAT), declare(0), declare(1)],
-    };
+    let begin = Step::Entry { clock: Clock::Forward(0), ops: vec![declare(0), declare(1)] };
     let newest = || (1_usize..200).prop_map(|count| LeasePicks { queue: None, picks: vec![LeasePick::Newest(count)] });
     let op = prop_oneof![
         5 => (0_usize..2, 40_u64..250, 0_u64..60, prop_oneof![Just(0_u64), 20_u64..300])

@@ -134,7 +134,7 @@ pub fn jobs(limits: Limits) -> impl Strategy<Value = Vec<Step>> {
     ([settings(limits), settings(limits)], prop::collection::vec(step, 1..50)).prop_map(|(queues, mut steps)| {
         let (exchange, kind) = (EXCHANGES[0], ExchangeKind::Fanout.into());
         let delayed = DeclareExchange { exchange: exchange.into(), kind, routes_when_due: true, ..Default::default() };
-        let mut ops = vec![Op::Adopt(dwell_machine::COMMAND_FORMAT), Op::DeclareExchange(delayed)];
+        let mut ops = vec![Op::DeclareExchange(delayed)];
         for (queue, settings) in queues.into_iter().enumerate() {
             let (destination_kind, destination) = (DestinationKind::Queue.into(), QUEUES[queue].into());
             let binding = Binding { exchange: exchange.into(), destination_kind, destination, ..Binding::default() };

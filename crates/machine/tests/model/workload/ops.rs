@@ -53,7 +53,6 @@ fn message_ops() -> impl Strategy<Value = Op> {
         5 => (prop::collection::vec(lease_picks(), 0..3), prop::collection::vec(messages(), 0..3), producers())
             .prop_map(|(acks, messages, producer)| Op::Transact { acks, messages, producer }),
         6 => Just(Op::Release),
-        1 => Just(Op::Adopt(dwell_machine::COMMAND_FORMAT)),
     ]
 }
 

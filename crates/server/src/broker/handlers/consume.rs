@@ -16,7 +16,7 @@ use dwell_api::MessageStream;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;
-use dwell_machine::{CloseReason, FORMAT_V0_2, Reply};
+use dwell_machine::{CloseReason, Reply};
 use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use dwell_proto::{metadata, v1};
@@ -246,7 +246,6 @@ impl ConsumerStream {
                 _ = heartbeats.tick() => {
                     self.heartbeat();
                     Box::pin(self.retry_deferred_credit()).await;
-                    Box::pin(self.enable_deferred_demand()).await;
                     Ok(())
                 }
                 () = self.output.chunks.closed() => Err(StreamEnd::Gone),
@@ -424,8 +423,6 @@ impl ConsumerStream {
         let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
         let (holding, phase, exclusive_owner) =
             (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
-        let is_demand_deferred =
-            attach.supports_demand && !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2);
         let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, exclusive_owner_id);
         let consumer = StreamConsumer {
             queue,
@@ -439,7 +436,6 @@ impl ConsumerStream {
             is_credit_deferred: false,
             deferred_ticks: 0,
             on_demand: false,
-            is_demand_deferred,
             started,
             phase,
         };

@@ -30,7 +30,6 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         session_timeout_ms,
         holding: attach.holding.into_iter().map(lease).collect(),
         attachment: 0,
-        rules: machine::Attach::RULES,
         priority: attach.priority,
         exclusive: attach.exclusive,
         exclusive_owner: attach.exclusive_owner,

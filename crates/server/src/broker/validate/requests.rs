@@ -435,7 +435,6 @@ fn with_a_queue() -> (Machine, MemoryStore) {
     let published = v1::PublishRequest { messages, ..Default::default() };
     let received = dwell_machine::Receive { queue: "q".to_owned(), messages_max: 2, lease_timeout_ms: 0, bytes_max: 0 };
     let commands = vec![
-        Command::adopt_current_format(),
         Command::DeclareQueue(declared),
         Command::Publish(publish(published, &LIMITS, NOW_MS).unwrap()),
         Command::Receive(received),

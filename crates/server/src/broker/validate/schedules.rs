@@ -46,7 +46,6 @@ pub fn declare_schedule(
         definition,
         replace: request.replace,
         if_revision: request.if_revision,
-        rules: machine::DeclareSchedule::RULES,
         ..Default::default()
     })
 }

@@ -152,7 +152,6 @@ mod tests {
             |settings| Command::DeclareQueue(DeclareQueue { queue: "q".to_owned(), settings, ..Default::default() });
         let received = Receive { queue: "q".to_owned(), messages_max: 1, lease_timeout_ms: 0, bytes_max: 0 };
         let commands = vec![
-            Command::adopt_current_format(),
             declared(queue_settings(None).unwrap()),
             Command::Publish(publish(published, &LIMITS, NOW_MS).unwrap()),
             Command::Receive(received),

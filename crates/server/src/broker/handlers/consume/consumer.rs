@@ -24,8 +24,6 @@ pub(super) struct StreamConsumer {
     pub(super) deferred_ticks: u64,
     /// Whether the consumer is in on-demand mode, as last reported to the client.
     pub(super) on_demand: bool,
-    /// Whether the client supports on-demand mode, but attached before the command format could record that.
-    pub(super) is_demand_deferred: bool,
     /// The lease token of the newest delivery that the client has started to process, or `None` if the client does not
     /// report its progress.
     pub(super) started: Option<u64>,

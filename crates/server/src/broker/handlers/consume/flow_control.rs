@@ -3,10 +3,8 @@
 //! Credit limits the number of leases that a consumer holds. In on-demand mode, each delivery also uses one unit of
 //! demand. Clients track their outstanding demand and never repeat it, so a lost unit would idle a worker indefinitely.
 
-use std::collections::BTreeSet;
-
 use dwell_consensus::proposer::Batching;
-use dwell_machine::{Command, Demand, FORMAT_V0_2, Reply, SetCredit};
+use dwell_machine::{Command, Demand, Reply, SetCredit};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response;
 use futures::future::FutureExt as _;
@@ -51,11 +49,8 @@ impl ConsumerStream {
         };
         let (attachment, credit) = (target.attachment_id, if set.pause { 0 } else { set.credit });
         target.attachment.record_credit(credit);
-        // A leader that runs Dwell 0.1.0 could not resume a consumer that has used extra credit.
-        let extra = if set.pause { 0 } else { set.extra_credit };
-        let is_deferred = extra > 0 && !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2);
-        (target.requested_credit, target.is_credit_deferred) = (set, is_deferred);
-        let total = if is_deferred { credit } else { credit + extra };
+        let total = if set.pause { 0 } else { credit + set.extra_credit };
+        (target.requested_credit, target.is_credit_deferred) = (set, false);
         let command = Command::SetCredit(SetCredit { consumer, attachment, credit: total, cancel: set.cancel });
         // Submit the credit change before reading the next request, so that a later ack cannot trigger more deliveries
         // than the new credit allows.
@@ -85,25 +80,6 @@ impl ConsumerStream {
         deferred.sort_unstable_by_key(|(number, _)| *number);
         for (number, set) in deferred {
             self.set_credit(number, set).await;
-        }
-    }
-
-    /// Enables on-demand mode for consumers that attached during a rolling upgrade, once the upgrade is complete.
-    pub(super) async fn enable_deferred_demand(&mut self) {
-        if !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2) || self.stopping_node().is_some() {
-            return;
-        }
-        let deferred: BTreeSet<(u32, u64, u64)> = self
-            .consumers
-            .iter_mut()
-            .filter_map(|(number, target)| {
-                let Phase::Attached { consumer } = target.phase else { return None };
-                std::mem::take(&mut target.is_demand_deferred).then_some((*number, consumer, target.attachment_id))
-            })
-            .collect();
-        for (number, consumer, attachment) in deferred {
-            let command = Command::Demand(Demand { consumer, attachment, count: 0 });
-            self.submit(command, move |outcome| Done::Demanded { number, attachment, outcome }).await;
         }
     }
 
