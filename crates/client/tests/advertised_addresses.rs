@@ -1,17 +1,14 @@
 //! Tests for advertised addresses that the client cannot connect to.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::fake::consume::{attached, deliver, lease, next};
+use crate::fake::{FakeNode, cluster_status, delivery, long_timeouts};
 use dwell_client::{Client, ConsumeOptions, QueueSettings};
 use dwell_transport::{Connection, Incoming, Tcp, Transport};
-use fake::consume::{attached, deliver, lease, next};
-use fake::{FakeNode, cluster_status, delivery, long_timeouts};
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 

@@ -1,16 +1,13 @@
 //! Consumer tests against a scripted node.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::time::Duration;
 
+use crate::fake::consume::{ack, attached, deliver, ended, lease, nack, next, respond_to, settled, start};
+use crate::fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
 use dwell_client::{Client, ConsumeOptions, Consumer, Delivery, Error};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
-use fake::consume::{ack, attached, deliver, ended, lease, nack, next, respond_to, settled, start};
-use fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};

@@ -1,16 +1,13 @@
 //! On-demand delivery, revocation and retries, tested against a scripted node.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::time::Duration;
 
+use crate::fake::consume::{attached, deliver, ended, lease, nack, next, respond, start};
+use crate::fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
 use dwell_client::{Client, ConsumeOptions, Consumer, Error};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
-use fake::consume::{attached, deliver, ended, lease, nack, next, respond, start};
-use fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
 use futures::FutureExt;
 use tonic::{Code, Status};
 

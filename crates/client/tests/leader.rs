@@ -1,12 +1,9 @@
 //! Tests for leader discovery and failover.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::time::{Duration, Instant};
 
+use crate::fake::{FakeNode, cluster_status, dead_address, long_timeouts};
 use dwell_client::{Client, Consistency, Declared, Error, PublishMessage, PublisherOptions, QueueSettings};
-use fake::{FakeNode, cluster_status, dead_address, long_timeouts};
 
 async fn declare(client: &Client, queue: &str) -> Result<Declared, Error> {
     client.declare_queue(queue, QueueSettings::default()).await

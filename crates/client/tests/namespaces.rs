@@ -1,12 +1,9 @@
 //! Namespace tests against a scripted node.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::time::Duration;
 
+use crate::fake::{FakeNode, delivery, long_timeouts};
 use dwell_client::{Client, ConsumeOptions, Error, PublishMessage, PublisherOptions, Target, Transaction};
-use fake::{FakeNode, delivery, long_timeouts};
 use tonic::Status;
 
 fn client(node: &FakeNode) -> Client {

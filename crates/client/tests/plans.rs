@@ -1,16 +1,13 @@
 //! Tests for settings, transactions, mutations and schedules against a scripted node.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::time::Duration;
 
+use crate::fake::{FakeNode, long_timeouts};
 use dwell_client::{
     BrowseOptions, Client, Consistency, Error, Filter, MessageState, MutationOutcome, PublishMessage, QueueSettings,
     Selection, Target, Transaction,
 };
 use dwell_proto::v1;
-use fake::{FakeNode, long_timeouts};
 use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
 

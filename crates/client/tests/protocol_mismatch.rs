@@ -1,5 +1,4 @@
 //! Tests the errors reported when the client and server use different protocols.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 use std::time::Duration;
 

@@ -1,14 +1,11 @@
 //! Publisher tests against a scripted node.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::time::Duration;
 
+use crate::fake::{FakeNode, PublishSession, dead_address, long_timeouts, stored};
 use dwell_client::{Client, Confirm, Error, PublishMessage, PublishOutcome, Publisher, PublisherOptions};
 use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
-use fake::{FakeNode, PublishSession, dead_address, long_timeouts, stored};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};

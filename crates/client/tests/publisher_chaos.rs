@@ -1,15 +1,12 @@
 //! Randomized publisher tests. The fake node checks producer sequence numbers like a real server, but randomly rejects
 //! requests and breaks streams. These failures can occur either before or after a request's messages are stored.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-
-mod fake;
 
 use std::collections::{HashMap, HashSet};
 
+use crate::fake::{FakeNode, stored};
 use dwell_client::{Client, Error, PublishMessage, PublisherOptions};
 use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
-use fake::{FakeNode, stored};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tonic::{Code, Status};

@@ -1,7 +1,5 @@
 //! Checks that every rule in `docs/reference/semantics.md` refers to tests, and that those tests exist.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! Tests policies and the default queue type.
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
 use dwell_machine::*;
 

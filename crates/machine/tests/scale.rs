@@ -1,7 +1,5 @@
 //! Tests that cost and latency do not grow with the number of messages.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 use std::cell::Cell;
 
 use bytes::Bytes;

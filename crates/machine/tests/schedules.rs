@@ -1,7 +1,5 @@
 //! Tests the firing limit and the overlap policy of schedules, and the effects of redeclaring a schedule.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 use dwell_machine::FiringOutcome::{Overlapped, Stored};
 use dwell_machine::limits::SCHEDULE_KEPT_MS;
 use dwell_machine::*;

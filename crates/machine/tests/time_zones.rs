@@ -1,7 +1,5 @@
 //! Tests updates of the replicated time zone database.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 use bytes::Bytes;
 use dwell_machine::*;
 

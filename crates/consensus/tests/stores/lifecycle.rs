@@ -20,8 +20,8 @@ use openraft::{RaftLogReader as _, StorageHelper};
 use prometheus::Registry;
 use tempfile::TempDir;
 
-use crate::support::workload::Workload;
-use crate::support::{Recorder, apply};
+use crate::stores::support::workload::Workload;
+use crate::stores::support::{Recorder, apply};
 
 const OWNER: Owner = Owner { cluster_id: Some(7), group_id: 2 };
 const ALONE: Placement = Placement { assignment: Assignment::Assigned, is_current: true, has_peers: false };

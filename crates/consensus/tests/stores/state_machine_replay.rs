@@ -11,8 +11,8 @@ use dwell_test_support::stores::{copy_directory, rows};
 use openraft::EntryPayload;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
-use crate::support::workload::{Random, Workload};
-use crate::support::{Recorder, applied, apply, open_observed, open_state, transfer};
+use crate::stores::support::workload::{Random, Workload};
+use crate::stores::support::{Recorder, applied, apply, open_observed, open_state, transfer};
 
 const ENTRIES: usize = 600;
 

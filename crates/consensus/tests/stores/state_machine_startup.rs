@@ -8,8 +8,8 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, 
 use openraft::{RaftState, StorageHelper};
 use tempfile::TempDir;
 
-use crate::support::workload::Workload;
-use crate::support::{applied, apply, open_log, open_state, transfer};
+use crate::stores::support::workload::Workload;
+use crate::stores::support::{applied, apply, open_log, open_state, transfer};
 
 /// A node's stores.
 struct Node {

@@ -7,7 +7,7 @@ use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use crate::support::{open_log, open_state};
+use crate::stores::support::{open_log, open_state};
 
 struct OnDisk;
 

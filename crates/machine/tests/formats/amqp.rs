@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
+use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
 
 /// Returns the settings of a queue with a TTL of 0 that dead-letters to the default exchange.
 fn wait_settings() -> QueueSettings {

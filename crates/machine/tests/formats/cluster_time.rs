@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, message, orders, tables_of};
+use crate::formats::scenario::{START_MS, check_log, message, orders, tables_of};
 
 /// The simulated clock error: 400 days ahead of real time.
 const AHEAD_MS: u64 = 400 * 86_400_000;

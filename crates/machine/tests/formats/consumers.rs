@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
+use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
 
 /// Returns a log that leases messages from two queues, only one of which sets `work_timeout_ms`.
 fn leases_log() -> Vec<(u64, Vec<Command>)> {

@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
+use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
 
 fn limited() -> QueueSettings {
     QueueSettings {

@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, apply_all, check_log, tables_of};
+use crate::formats::scenario::{START_MS, apply_all, check_log, tables_of};
 
 const QUOTAS: Quotas = Quotas { queues: 10, messages: 1000, bytes: 1 << 20, connections: 5 };
 

@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, message, orders};
+use crate::formats::scenario::{START_MS, check_log, message, orders};
 
 /// Returns a log of idempotent publishes and mutations that covers every way in which a message can be removed.
 fn outcomes_log() -> Vec<(u64, Vec<Command>)> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders, tables_of};
+use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders, tables_of};
 
 /// Returns a log that publishes, delivers and settles messages.
 fn basic_log() -> Vec<(u64, Vec<Command>)> {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
+use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
 
 fn full_settings() -> QueueSettings {
     QueueSettings {

@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, message, orders};
+use crate::formats::scenario::{START_MS, check_log, message, orders};
 
 /// Returns recorded time zone rules, which do not depend on the tzdb version of this build.
 fn zone(name: &str) -> TimeZoneRules {

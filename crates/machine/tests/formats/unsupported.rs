@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, orders};
+use crate::formats::scenario::{START_MS, orders};
 
 /// Returns a recorded state store whose format has been changed to `format`.
 fn store_of_format(format: u32) -> MemoryStore {

@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::golden;
 
-use crate::scenario::{START_MS, check_log, message, orders};
+use crate::formats::scenario::{START_MS, check_log, message, orders};
 
 /// Returns a log that creates, updates and removes users.
 fn users_log() -> Vec<(u64, Vec<Command>)> {

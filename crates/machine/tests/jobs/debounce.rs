@@ -3,7 +3,7 @@
 use dwell_machine::ConflictOutcome::{Inserted, Kept, Replaced, Successor};
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, job, keyed, named, postpone, replacing};
+use crate::jobs::fixture::{HOUR_MS, Node, job, keyed, named, postpone, replacing};
 
 fn debounced(body: &str, delay_ms: u64, max_wait_ms: u64) -> PublishMessage {
     let on_conflict = Some(OnConflict { action: ConflictAction::Replace.into(), max_wait_ms });

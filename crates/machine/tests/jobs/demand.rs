@@ -2,7 +2,7 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, job, rate};
+use crate::jobs::fixture::{HOUR_MS, Node, job, rate};
 
 fn timed(work_timeout_ms: u64, attempts: u32) -> QueueSettings {
     QueueSettings { work_timeout_ms, delivery_limit: attempts - 1, ..Default::default() }

@@ -2,7 +2,7 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, QUEUE, job, rate};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, rate};
 
 /// Returns a message whose body is its group.
 fn member(group: &str) -> PublishMessage {

@@ -6,7 +6,7 @@ use dwell_machine::HistoryEventKind::{
 use dwell_machine::HistorySubject::{MessageId, Sequence};
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
 
 fn keeping(history: HistorySettings) -> QueueSettings {
     QueueSettings { history: Some(history), ..Default::default() }

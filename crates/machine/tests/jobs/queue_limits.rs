@@ -2,7 +2,7 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, job, rate};
+use crate::jobs::fixture::{HOUR_MS, Node, job, rate};
 
 fn backlog(settings: QueueSettings, count: usize) -> Node {
     let mut node = Node::new(settings);

@@ -4,7 +4,7 @@ use dwell_machine::ConflictAction::{Keep, Replace, ReplaceBody, ReplaceDueTime};
 use dwell_machine::ConflictOutcome::{Inserted, Kept, Replaced, Rescheduled, Successor};
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, replacing};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, replacing};
 
 #[test]
 fn each_conflict_action_selects_a_body_and_a_due_time() {

@@ -3,7 +3,7 @@
 use dwell_machine::MutationOutcome::{Acknowledged, Gone, Leased, Recalled, Revoked, Unknown};
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
 
 const RECALL: Mutation = Mutation::Recall(Recall {});
 

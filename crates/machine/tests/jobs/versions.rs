@@ -2,8 +2,8 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, postpone, replacing};
-use crate::replace::with_delayed_exchange;
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, postpone, replacing};
+use crate::jobs::replace::with_delayed_exchange;
 
 fn dead_letters_to(queue: &str) -> QueueSettings {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dwell_machine::*;
 
-use crate::fixture::{Fixture, published};
+use crate::limits::fixture::{Fixture, published};
 
 const MESSAGES: u64 = 3000;
 const QUEUES: u64 = 3;

@@ -2,7 +2,7 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{Fixture, attach, published};
+use crate::limits::fixture::{Fixture, attach, published};
 
 #[test]
 fn closing_a_consumer_with_extra_credit_requeues_in_steps() {

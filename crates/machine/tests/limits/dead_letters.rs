@@ -2,7 +2,7 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{Fixture, published};
+use crate::limits::fixture::{Fixture, published};
 
 fn dead_letters_to(queue: &str) -> QueueSettings {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) });

@@ -2,7 +2,7 @@
 
 use dwell_machine::*;
 
-use crate::fixture::{Fixture, published};
+use crate::limits::fixture::{Fixture, published};
 
 fn evicting(bytes_max: u64) -> QueueSettings {
     QueueSettings { bytes_max, overflow: Overflow::DropHead.into(), ..QueueSettings::default() }

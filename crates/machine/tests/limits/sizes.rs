@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dwell_machine::*;
 
-use crate::fixture::{Fixture, once_at, published, schedule};
+use crate::limits::fixture::{Fixture, once_at, published, schedule};
 
 const MIB: usize = 1024 * 1024;
 

@@ -6,10 +6,10 @@ use dwell_machine::{
 };
 use proptest::prelude::*;
 
-use crate::compare::Checked;
-use crate::config;
-use crate::replicas::{self, Invariants};
-use crate::workload::{self, EXCHANGES, Limits, QUEUES};
+use crate::model::compare::Checked;
+use crate::model::config;
+use crate::model::replicas::{self, Invariants};
+use crate::model::workload::{self, EXCHANGES, Limits, QUEUES};
 
 /// The TTL that accompanies `zero_ttl`.
 const ZERO_TTL_MS: u64 = 100;

@@ -11,9 +11,9 @@ use dwell_machine::{
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::reference::{Outcome, Reference};
-use crate::store::StrictStore;
-use crate::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step};
+use crate::model::reference::{Outcome, Reference};
+use crate::model::store::StrictStore;
+use crate::model::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step};
 
 pub type Checked = Result<(), TestCaseError>;
 

@@ -5,8 +5,8 @@ use dwell_machine::{
     PublishMessage, Reschedule, limits::CONFLICTS_MAX,
 };
 
-use crate::publish::{Room, expiry};
-use crate::reference::{Message, Place, Reference, replaces_in};
+use crate::model::publish::{Room, expiry};
+use crate::model::reference::{Message, Place, Reference, replaces_in};
 
 /// The sequence numbers of the messages that have the same ID as a new message, oldest first.
 pub struct Conflicts {

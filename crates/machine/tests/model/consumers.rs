@@ -4,8 +4,8 @@ use dwell_machine::{
     Attach, CloseReason, Delivery, Demand, Detach, Effect, Lease, Refusal, Reply, RevokeReason, SetCredit,
 };
 
-use crate::lifecycle::Return;
-use crate::reference::{Consumer, Place, Reference};
+use crate::model::lifecycle::Return;
+use crate::model::reference::{Consumer, Place, Reference};
 
 impl Reference {
     pub fn attach(&mut self, attach: &Attach) -> Result<Reply, Refusal> {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use dwell_machine::{Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, limits::DEATHS_MAX};
 
-use crate::publish::{earliest, expiry};
-use crate::reference::{Dead, Message, Reference};
-use crate::retention::retains;
-use crate::routing::keys;
+use crate::model::publish::{earliest, expiry};
+use crate::model::reference::{Dead, Message, Reference};
+use crate::model::retention::retains;
+use crate::model::routing::keys;
 
 impl Reference {
     /// Returns whether a message's expiry time has passed. Ignores whether the message is scheduled, ready or leased.

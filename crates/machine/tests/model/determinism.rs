@@ -5,8 +5,8 @@ use dwell_machine::{Applied, Batch, Command, Machine, MemoryStore, Release, SetC
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::config;
-use crate::workload::{self, Client, Clock, START_MS, Step};
+use crate::model::config;
+use crate::model::workload::{self, Client, Clock, START_MS, Step};
 
 fn fail(error: impl std::fmt::Display) -> TestCaseError {
     TestCaseError::fail(error.to_string())

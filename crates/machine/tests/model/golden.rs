@@ -11,8 +11,8 @@ use dwell_test_support::golden;
 use proptest::strategy::{Strategy, ValueTree as _};
 use proptest::test_runner::TestRunner;
 
-use crate::determinism::log_of;
-use crate::workload::{self, Limits};
+use crate::model::determinism::log_of;
+use crate::model::workload::{self, Limits};
 
 const WORKLOADS: usize = 64;
 

@@ -2,7 +2,7 @@
 
 use dwell_machine::{HistoryEvent, HistoryEventKind};
 
-use crate::reference::Reference;
+use crate::model::reference::Reference;
 
 impl Reference {
     /// Records an event of a stored message, if the message has an ID.

@@ -12,10 +12,10 @@ use dwell_machine::{
 use dwell_test_support::machine::STATES;
 use proptest::prelude::*;
 
-use crate::compare::{Checked, fault};
-use crate::config;
-use crate::replicas::{self, Invariants};
-use crate::workload::{self, Clock, Limits, QUEUES, START_MS, Step};
+use crate::model::compare::{Checked, fault};
+use crate::model::config;
+use crate::model::replicas::{self, Invariants};
+use crate::model::workload::{self, Clock, Limits, QUEUES, START_MS, Step};
 
 /// The deliveries of a queue or a group. Times are on the monotonic clock.
 #[derive(Debug, Default)]

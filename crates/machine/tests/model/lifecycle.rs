@@ -6,7 +6,7 @@ use dwell_machine::{
     limits::{HORIZON_MS, PRODUCER_IDLE_MS, SCHEDULE_KEPT_MS},
 };
 
-use crate::reference::{Place, Reference};
+use crate::model::reference::{Place, Reference};
 
 /// The reason that a lease ended without an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

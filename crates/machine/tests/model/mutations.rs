@@ -8,10 +8,10 @@ use dwell_machine::{
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, MUTATE_HANDLES_MAX},
 };
 
-use crate::conflicts::action_in;
-use crate::publish::expiry;
-use crate::queues::lane_position;
-use crate::reference::{Message, Place, Reference};
+use crate::model::conflicts::action_in;
+use crate::model::publish::expiry;
+use crate::model::queues::lane_position;
+use crate::model::reference::{Message, Place, Reference};
 
 impl Reference {
     pub fn mutate(&mut self, mutate: &Mutate) -> Result<Reply, Refusal> {

@@ -8,7 +8,7 @@ use dwell_machine::{
     limits::{DEDUPE_ENTRIES_MAX, DEDUPE_WINDOW_MS_DEFAULT, OVERFLOW_STEP_MAX, PRODUCER_WINDOW},
 };
 
-use crate::reference::{Message, Place, Queue, Reference};
+use crate::model::reference::{Message, Place, Queue, Reference};
 
 /// Whether a full queue may reject a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

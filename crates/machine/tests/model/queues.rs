@@ -8,8 +8,8 @@ use dwell_machine::{
     Receive, Refusal, Reply, Totals, UpdateQueue,
 };
 
-use crate::reference::{Message, Place, Queue, Reference};
-use crate::retention::retains;
+use crate::model::reference::{Message, Place, Queue, Reference};
+use crate::model::retention::retains;
 
 /// The highest message priority.
 const PRIORITY_MAX: u64 = 255;

@@ -7,9 +7,9 @@ use dwell_machine::{
 use dwell_test_support::machine::run_all_queries;
 use proptest::prelude::*;
 
-use crate::compare::{Checked, FORGOTTEN_AFTER_MS, TICKS_MAX, fault};
-use crate::store::StrictStore;
-use crate::workload::{Client, EXCHANGES, SCHEDULES, START_MS, Step};
+use crate::model::compare::{Checked, FORGOTTEN_AFTER_MS, TICKS_MAX, fault};
+use crate::model::store::StrictStore;
+use crate::model::workload::{Client, EXCHANGES, SCHEDULES, START_MS, Step};
 
 /// The additional checks of one test.
 pub trait Invariants {

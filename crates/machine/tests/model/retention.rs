@@ -2,7 +2,7 @@
 
 use dwell_machine::{Command, DeadLetterStrategy, DeathReason, QueueSettings};
 
-use crate::reference::{Dead, Message, Place, Reference};
+use crate::model::reference::{Dead, Message, Place, Reference};
 
 /// The pause after a retry that routed nothing.
 const PAUSE_MS: u64 = 100;

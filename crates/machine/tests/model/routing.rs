@@ -8,8 +8,8 @@ use dwell_machine::{
     limits::{HOLDING_QUEUE_IDLE_MS, TARGETS_MAX},
 };
 
-use crate::queues::differ;
-use crate::reference::Reference;
+use crate::model::queues::differ;
+use crate::model::reference::Reference;
 
 /// Returns a message's routing key followed by its additional keys.
 pub fn keys<'a>(first: &'a str, additional: &'a [String]) -> Vec<&'a str> {

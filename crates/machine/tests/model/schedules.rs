@@ -6,7 +6,7 @@ use dwell_machine::{
     limits::{FIRINGS_MAX, SCHEDULE_KEPT_MS},
 };
 
-use crate::reference::{Reference, Schedule};
+use crate::model::reference::{Reference, Schedule};
 
 const OVERLAPPED: &str = "the previous run is unfinished";
 

@@ -5,8 +5,8 @@ use dwell_machine::{
     limits::{SET_TIME_MS_MAX, SET_TIME_TOLERANCE_MS},
 };
 
-use crate::reference::{Place, Reference, Schedule};
-use crate::schedules::next_after;
+use crate::model::reference::{Place, Reference, Schedule};
+use crate::model::schedules::next_after;
 
 impl Reference {
     pub fn set_cluster_time(&mut self, set: &SetClusterTime) -> Result<Reply, Refusal> {

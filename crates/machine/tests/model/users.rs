@@ -2,7 +2,7 @@
 
 use dwell_machine::{Effect, PutUser, PutUserWhen, Refusal, RemoveUser, Reply, UserRecord};
 
-use crate::reference::Reference;
+use crate::model::reference::Reference;
 
 impl Reference {
     pub fn put_user(&mut self, put: &PutUser) -> Result<Reply, Refusal> {

@@ -13,12 +13,12 @@ use dwell_test_support::machine::STATES;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::compare::{Checked, Pair, fault, plain};
-use crate::mutations::matches;
-use crate::queues::lane_position;
-use crate::reference::{Message, Place, Queue};
-use crate::schedules::next_after;
-use crate::workload::{EXCHANGES, MESSAGE_IDS, QUEUES, SCHEDULES};
+use crate::model::compare::{Checked, Pair, fault, plain};
+use crate::model::mutations::matches;
+use crate::model::queues::lane_position;
+use crate::model::reference::{Message, Place, Queue};
+use crate::model::schedules::next_after;
+use crate::model::workload::{EXCHANGES, MESSAGE_IDS, QUEUES, SCHEDULES};
 
 const HORIZONS_MS: [u64; 5] = [0, 1, 50, 120, 1_000_000];
 /// The browse page size, kept small to exercise pagination.

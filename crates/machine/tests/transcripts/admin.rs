@@ -7,8 +7,8 @@ use dwell_machine::{
     ScheduleDefinition, SetWriteGrants, Unbind,
 };
 
-use crate::catalog;
-use crate::script::{Words, message, number, producer};
+use crate::transcripts::catalog;
+use crate::transcripts::script::{Words, message, number, producer};
 
 /// Parses one of these commands:
 ///

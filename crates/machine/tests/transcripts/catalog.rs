@@ -5,7 +5,7 @@ use dwell_machine::{
     Quotas, SettleNamespace, UpdateNamespace,
 };
 
-use crate::script::{Words, number};
+use crate::transcripts::script::{Words, number};
 
 /// Parses one of these commands:
 ///

@@ -9,8 +9,8 @@ use dwell_machine::{
     OriginalState, PublishResult, Reply, Stamp, Table, TimeSet, read_message,
 };
 
-use crate::catalog;
-use crate::script::{Names, number, parse};
+use crate::transcripts::catalog;
+use crate::transcripts::script::{Names, number, parse};
 
 /// The maximum number of list items to print. For longer lists, only the first and last items and a count are printed.
 const LISTED_MAX: usize = 9;

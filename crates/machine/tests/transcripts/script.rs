@@ -11,7 +11,7 @@ use dwell_machine::{
     UpdateQueue,
 };
 
-use crate::admin;
+use crate::transcripts::admin;
 
 /// The context for parsing transcript commands: the known consumers and the current time.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use prost::Message as _;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::cluster::{Cluster, channel_from, follower, message, start};
+use crate::api::cluster::{Cluster, channel_from, follower, message, start};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 

@@ -5,7 +5,7 @@ use dwell_proto::v1::ConflictAction::{Keep, Replace, ReplaceBody, ReplaceDueTime
 use dwell_proto::v1::ConflictOutcome::{Inserted, Kept, Replaced, Rescheduled, Successor};
 use tonic::Code;
 
-use crate::cluster::{bodies_of, client_with_queue, upsert};
+use crate::api::cluster::{bodies_of, client_with_queue, upsert};
 
 const HOUR_MS: i64 = 3_600_000;
 

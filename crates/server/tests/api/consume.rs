@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Client, client_of_a_follower, message};
+use crate::api::cluster::{Client, client_of_a_follower, message};
 
 /// The timeout for detecting a hung operation.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,7 +4,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 use tonic::Code;
 
-use crate::cluster::{client_of_a_follower, message};
+use crate::api::cluster::{client_of_a_follower, message};
 
 fn topic(name: &str) -> v1::DeclareExchangeRequest {
     let kind = v1::ExchangeKind::Topic.into();

@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Client, client_with_queue, lease_of, message};
-use crate::consume::response;
+use crate::api::cluster::{Client, client_with_queue, lease_of, message};
+use crate::api::consume::response;
 
 /// A consumer of the queue `q` that supports on-demand mode.
 struct Consumer {

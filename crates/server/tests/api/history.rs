@@ -5,7 +5,7 @@ use dwell_proto::v1::ConflictAction::{Keep, Replace};
 use dwell_proto::v1::HistoryEventKind::{Acknowledged, Delivered, Failed, Published};
 use tonic::Code;
 
-use crate::cluster::{Client, client_with_queue, lease_of, upsert};
+use crate::api::cluster::{Client, client_with_queue, lease_of, upsert};
 
 async fn history(client: &mut Client, queue: &str, id: &str, sequence: u64) -> Result<v1::GetHistoryResponse, Code> {
     let request = v1::GetHistoryRequest { queue: queue.into(), message_id: id.into(), sequence };

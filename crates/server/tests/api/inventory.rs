@@ -6,7 +6,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::target::By;
 use tonic::Code;
 
-use crate::cluster::{Client, bodies_of, client_of_a_follower, delayed, lease_of, message};
+use crate::api::cluster::{Client, bodies_of, client_of_a_follower, delayed, lease_of, message};
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 

@@ -3,7 +3,7 @@
 use dwell_proto::v1;
 use tonic::Code;
 
-use crate::cluster::{Client, bodies_of, client_of_a_follower, lease_of, message};
+use crate::api::cluster::{Client, bodies_of, client_of_a_follower, lease_of, message};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_acknowledges_and_publishes_or_does_neither() {

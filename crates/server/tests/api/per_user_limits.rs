@@ -21,8 +21,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tower::ServiceExt as _;
 
-use crate::cluster::{Cluster, channel_from, client_of_a_follower, connect, follower, message, start};
-use crate::consume::response;
+use crate::api::cluster::{Cluster, channel_from, client_of_a_follower, connect, follower, message, start};
+use crate::api::consume::response;
 
 /// The timeout for detecting a hung operation.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -256,7 +256,7 @@ async fn leader_and_follower() -> (Cluster, [dwell_server::Config; 2]) {
     });
     let configs = configs.into_inner();
     let at = |address| configs.iter().find(|config| config.client_address == address).unwrap().clone();
-    (cluster, [at(crate::cluster::leader(&addresses, None).await), at(follower(&addresses, None).await)])
+    (cluster, [at(crate::api::cluster::leader(&addresses, None).await), at(follower(&addresses, None).await)])
 }
 
 #[tokio::test(flavor = "multi_thread")]

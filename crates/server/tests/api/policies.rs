@@ -6,7 +6,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::policies_client::PoliciesClient;
 use tonic::Code;
 
-use crate::cluster::{START_TIMEOUT, bodies_of, client_of_a_follower, message};
+use crate::api::cluster::{START_TIMEOUT, bodies_of, client_of_a_follower, message};
 
 fn retry_policy() -> v1::Policy {
     let settings = Some(v1::PolicySettings {

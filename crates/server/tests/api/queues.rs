@@ -3,7 +3,7 @@
 use dwell_proto::v1;
 use tonic::Code;
 
-use crate::cluster::{Client, bodies_of, client_of_a_follower, delayed, lease_of, message};
+use crate::api::cluster::{Client, bodies_of, client_of_a_follower, delayed, lease_of, message};
 
 fn update(settings: v1::QueueSettings, fields: &[&str]) -> v1::UpdateQueueRequest {
     let fields = fields.iter().map(|field| (*field).to_owned()).collect();

@@ -16,7 +16,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1alpha;
 
-use crate::cluster::{channel_from, client_of_a_follower, connect, delayed, follower, lease_of, message, start};
+use crate::api::cluster::{channel_from, client_of_a_follower, connect, delayed, follower, lease_of, message, start};
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 const METRIC: &str = "dwell-messages";

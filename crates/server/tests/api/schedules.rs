@@ -4,7 +4,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 use tonic::Code;
 
-use crate::cluster::{Client, bodies_of, client_of_a_follower, connect, follower, message, start};
+use crate::api::cluster::{Client, bodies_of, client_of_a_follower, connect, follower, message, start};
 
 fn every(every_ms: i64) -> v1::ScheduleDefinition {
     let recurrence = Some(Recurrence::Interval(v1::Interval { every_ms, anchor_ms: None }));

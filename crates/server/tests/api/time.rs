@@ -9,7 +9,7 @@ use dwell_proto::v1::set_cluster_time_request::Target;
 use dwell_proto::v1::time_client::TimeClient;
 use tonic::{Code, Status};
 
-use crate::cluster::{Client, client_of_a_follower, delayed, lease_of, message};
+use crate::api::cluster::{Client, client_of_a_follower, delayed, lease_of, message};
 
 const HOUR_MS: i64 = 3_600_000;
 

@@ -11,7 +11,7 @@ use dwell_proto::v1::time_zones_client::TimeZonesClient;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::cluster::{Client, client_of_a_follower, message};
+use crate::api::cluster::{Client, client_of_a_follower, message};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;

@@ -1,5 +1,4 @@
 //! Tests of in-process clusters that communicate over TCP. Each node has its own runtime, stores and server.
-#![allow(clippy::unwrap_used, reason = "tests and their helpers fail by panicking")]
 
 mod announcements;
 mod cluster;

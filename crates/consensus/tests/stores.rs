@@ -1,5 +1,4 @@
 //! Tests of the log store, the state machine and the lifecycle of a replica's storage.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod lifecycle;
 mod log_store;

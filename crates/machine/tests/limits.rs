@@ -1,5 +1,4 @@
 //! Tests the limits on the state machine's memory use and on the work done per log entry.
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
 mod backlog;
 mod consumers;

@@ -1,7 +1,5 @@
 //! Tests the job queue features: replacement by ID, delivery limits, on-demand delivery, revocation and history.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 mod debounce;
 mod demand;
 mod fixture;

@@ -7,8 +7,6 @@
 //! WRITE_GOLDEN=1 cargo test -p dwell-machine recorded
 //! ```
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 mod amqp;
 mod cluster_time;
 mod consumers;

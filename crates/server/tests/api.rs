@@ -1,6 +1,5 @@
 //! Tests of the client API. Clients connect to a follower, so that calls exercise validation, forwarding and the state
 //! machine.
-#![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
 mod cluster;

@@ -1,6 +1,4 @@
 //! A fake Dwell node. Tests control its streaming RPCs directly, and other RPCs return scripted responses.
-#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
-#![allow(dead_code, reason = "each test file uses only part of this module")]
 
 pub mod consume;
 

@@ -2,8 +2,6 @@
 //!
 //! `PROPTEST_CASES` sets the number of cases.
 
-#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
-
 mod reference;
 
 use dwell_machine::limits::{DRAINING_MAX, NAMESPACE_PERMISSIONS_MAX, NAMESPACES_MAX};

@@ -1,0 +1,15 @@
+//! Integration tests of the state machine. They form one executable, which is linked once.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod catalog;
+mod documented_rules;
+mod formats;
+mod jobs;
+mod limits;
+mod malformed_input;
+mod model;
+mod policies;
+mod scale;
+mod schedules;
+mod time_zones;
+mod transcripts;
