@@ -35,6 +35,7 @@ async fn channel(cluster: &TestCluster) -> (Connection, Channel) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `import` feature: `make test-cluster`"]
 async fn import_copies_queues_and_messages_idempotently() {
     let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
     let (there, here) = (there.unwrap(), here.unwrap());
@@ -89,6 +90,7 @@ async fn import_copies_queues_and_messages_idempotently() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `import` feature: `make test-cluster`"]
 async fn draining_over_tls_requires_a_trusted_certificate() {
     let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
     let (there, here) = (there.unwrap(), here.unwrap());
@@ -127,6 +129,7 @@ async fn draining_over_tls_requires_a_trusted_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `import` feature: `make test-cluster`"]
 async fn dry_run_predicts_an_import_with_authentication() {
     let directory = tempfile::tempdir().unwrap();
     let [password, file] = ["password", "definitions.json"].map(|name| directory.path().join(name));

@@ -152,6 +152,7 @@ async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `import` feature: `make test-cluster`"]
 async fn virtual_hosts_are_imported_as_namespaces_with_their_permissions() {
     let (cluster, shell) = cluster(1).await;
     let granted = |vhost, read| json!({ "user": "ada", "vhost": vhost, "configure": "", "write": "", "read": read });

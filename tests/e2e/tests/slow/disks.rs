@@ -11,7 +11,7 @@ use dwell_test_support::small_disk::SmallDisk;
 use tempfile::TempDir;
 
 use crate::amqp;
-use crate::integrity::random_message;
+use crate::slow::integrity::random_message;
 
 const DISK_BYTES: u64 = 384 << 20;
 const WATERMARK_BYTES: u64 = 64 << 20;

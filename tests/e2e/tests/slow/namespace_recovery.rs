@@ -12,9 +12,9 @@ use futures::stream;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::backup::{Fresh, backup};
 use crate::command_line::Shell;
-use crate::corrupt_files::{flip_in_snapshots, roll_back_state};
+use crate::slow::backup::{Fresh, backup};
+use crate::slow::corrupt_files::{flip_in_snapshots, roll_back_state};
 
 const QUEUE: &str = "kept";
 const MESSAGES: usize = 50;

@@ -1,0 +1,36 @@
+//! Tests of failures, recovery and load. `make test` skips this module, and `make test-cluster` runs it.
+
+mod backup;
+mod bulk_recall;
+mod cancelled_calls;
+mod clocks;
+mod consumer_killed;
+mod corrupt_files;
+mod disks;
+mod divergence;
+mod failed_handover;
+mod frozen_follower;
+mod frozen_leader;
+mod full_outage;
+mod identity;
+mod import;
+mod integrity;
+mod invalid_input;
+mod jobs;
+mod mass_release;
+mod membership;
+mod memory;
+mod namespace_commands;
+mod namespace_recovery;
+mod node_authentication;
+mod operating_system;
+mod placement;
+mod recall_races;
+mod replica_lifecycle;
+mod rolling_restart;
+mod schedule_failover;
+mod snapshot_catch_up;
+mod stale_catalog;
+mod tenants;
+mod upgrade;
+mod users;
