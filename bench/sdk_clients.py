@@ -1,6 +1,6 @@
 """Starts one node each of Dwell, RabbitMQ and Redis, and runs the benchmarks of the Go and TypeScript clients.
 
-`make bench-clients` builds the clients, puts tests/amqp/diff on the module path, and points TMPDIR to a real disk.
+`make -C bench clients` builds the clients, puts tests/amqp/diff on the module path, and points TMPDIR to a real disk.
 
 Usage: sdk_clients.py DWELL_BINARY RABBITMQ_PREFIX ROUNDS
 """

@@ -18,7 +18,7 @@ try {
   let kib = 0;
   for (const name of EMBEDDED) {
     const built = readFileSync(join(outDir, name));
-    assert(built.equals(readFileSync(join(ASSETS, name))), `${name} is out of date; run \`make console\``);
+    assert(built.equals(readFileSync(join(ASSETS, name))), `${name} is out of date; run \`make -C console assets\``);
     kib += gzipSync(built).length / 1024;
   }
   console.log(`The console is ${kib.toFixed(1)} KiB gzipped.`);

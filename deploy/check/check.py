@@ -44,7 +44,7 @@ RESTRICTED_VOLUMES = {
 }
 
 MANIFESTS_HEAD = """\
-# A three-node cluster without Helm, generated from the chart by `make kube-manifests`.
+# A three-node cluster without Helm, generated from the chart by `make -C deploy manifests`.
 # Set your image, create the two referenced Secrets (see docs/operations/kubernetes.md), then run:
 #   kubectl apply --filename dwell.yaml
 # To scale, change `replicas`. Never change `--bootstrap-nodes`.
@@ -497,7 +497,7 @@ def check():
     check_api_exposed(cases, findings)
     check_readme(findings)
     check_compose(findings)
-    findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is stale; run `make kube-manifests`")
+    findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is stale; run `make -C deploy manifests`")
     if findings:
         sys.exit("\n".join(findings))
     print(f"{len(cases)} cases are valid for Kubernetes {', '.join(VERSIONS)}; {len(REFUSED)} invalid cases rejected")

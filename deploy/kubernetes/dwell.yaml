@@ -1,4 +1,4 @@
-# A three-node cluster without Helm, generated from the chart by `make kube-manifests`.
+# A three-node cluster without Helm, generated from the chart by `make -C deploy manifests`.
 # Set your image, create the two referenced Secrets (see docs/operations/kubernetes.md), then run:
 #   kubectl apply --filename dwell.yaml
 # To scale, change `replicas`. Never change `--bootstrap-nodes`.

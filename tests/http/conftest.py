@@ -1,4 +1,4 @@
-"""Fixtures for the black-box tests of the HTTP API. Run them with `make http-test`."""
+"""Fixtures for the black-box tests of the HTTP API. Run them with `make -C tests http`."""
 
 from contextlib import ExitStack
 

@@ -66,7 +66,7 @@ def test_flower_shows_queue_lengths(flower):
 
 def test_rabbitmqadmin_v1(broker):
     script = shutil.which("rabbitmqadmin-v1")
-    assert script, "rabbitmqadmin-v1 is not on PATH; use `make http-test`"
+    assert script, "rabbitmqadmin-v1 is not on PATH; use `make -C tests http`"
     program = [sys.executable, script, "--format=tsv"]
     assert f"{QUEUE}\t3" in rabbitmqadmin(program, broker, "list queues").splitlines()
     assert "/\t3" in rabbitmqadmin(program, broker, "list vhosts").splitlines()
@@ -76,7 +76,7 @@ def test_rabbitmqadmin_v1(broker):
     assert "*** PUT /api/queues/%2F/new is not supported" in error
 
 
-@pytest.mark.skipif("RABBITMQADMIN_V2" not in os.environ, reason="runs with `make rabbitmqadmin-test`")
+@pytest.mark.skipif("RABBITMQADMIN_V2" not in os.environ, reason="runs with `make -C tests rabbitmqadmin`")
 def test_rabbitmqadmin_v2(broker):
     program = [os.environ["RABBITMQADMIN_V2"], "--non-interactive"]
     assert re.search(rf"{QUEUE}\s+/\s+classic\s.*\s3\s+1\b", rabbitmqadmin(program, broker, "list queues"))

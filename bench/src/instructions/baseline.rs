@@ -77,7 +77,8 @@ impl Baselines {
     /// Returns a hint on what to do when the measured counts differ from the baseline.
     pub fn advice(&self) -> String {
         let compiler = compiler();
-        let mut advice = "if the change is expected, record it with `make instructions ARGS=--update`".to_owned();
+        let mut advice =
+            "if the change is expected, record it with `make -C bench instructions ARGS=--update`".to_owned();
         if self.compiler != compiler {
             advice += &format!("\nthe baseline was built with `{}`, but this build uses `{compiler}`", self.compiler);
         }

@@ -1,4 +1,4 @@
-//! Serves the web console. `make console` builds the files in `assets/` from the top-level `console/`.
+//! Serves the web console. `make -C console assets` builds the files in `assets/` from the top-level `console/`.
 
 use std::io::Write as _;
 use std::sync::LazyLock;

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "requires root and loop devices; run `make test` as root"]
+    #[ignore = "requires root and loop devices; run `make test-cluster` as root"]
     fn a_power_cut_loses_only_unsynced_data() {
         with_disk(|disk| {
             for round in 0..3 {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "requires root and loop devices; run `make test` as root"]
+    #[ignore = "requires root and loop devices; run `make test-cluster` as root"]
     fn without_a_power_cut_nothing_is_lost() {
         with_disk(|disk| {
             disk.prepare_power_cut().unwrap();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "requires root and loop devices; run `make test` as root"]
+    #[ignore = "requires root and loop devices; run `make test-cluster` as root"]
     fn a_full_disk_rejects_writes_until_space_is_freed() {
         with_disk(|disk| {
             assert!(!disk.is_full());

@@ -1,5 +1,5 @@
 //! Checks that the alerts, the dashboard and the metrics documentation match what real nodes export, and that every
-//! alert has a runbook and a test. The behavior of the alerting rules is tested by `make deploy-check`, using
+//! alert has a runbook and a test. The behavior of the alerting rules is tested by `make -C deploy test`, using
 //! `promtool`.
 
 mod exported;

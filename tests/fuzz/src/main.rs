@@ -1,7 +1,7 @@
 //! Coverage-guided fuzzing with libFuzzer. The fuzz targets use the same seed inputs and memory limits as the decoders'
 //! property tests.
 //!
-//! Each process fuzzes one target, selected by the `FUZZ_TARGET` environment variable. `make fuzz` runs them all.
+//! Each process fuzzes one target, selected by the `FUZZ_TARGET` environment variable. `make -C tests fuzz` runs them all.
 
 #![no_main]
 #![allow(clippy::unwrap_used, reason = "fuzz targets report failures by panicking")]

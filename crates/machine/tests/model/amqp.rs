@@ -1,5 +1,5 @@
 //! Runs random workloads on AMQP queues and checks invariants. The reference model does not implement RabbitMQ's
-//! semantics, because `make amqp-diff` compares them with RabbitMQ itself.
+//! semantics, because `make -C tests/amqp diff` compares them with RabbitMQ itself.
 
 use dwell_machine::{
     AmqpOverflow, AmqpSettings, Command, Counts, Overflow, PublishMessage, QueueSettings, QueueView, Transact,

@@ -1,5 +1,5 @@
 # Alerting rules for Dwell. See docs/operations/monitoring.md for the scrape configuration and
-# docs/operations/runbooks.md for the runbooks. `make deploy-check` tests the rules.
+# docs/operations/runbooks.md for the runbooks. `make -C deploy test` tests the rules.
 #
 # All nodes of a cluster must share the `job` label, and the `cluster` label if Prometheus monitors several clusters.
 # Only queries on `up` depend on the job name `dwell`, because nothing else identifies a node that is down.

@@ -484,7 +484,7 @@ async fn a_partially_restored_data_directory_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn setting_cluster_time_repairs_a_backup_with_a_future_clock() {
     const DAYS_399_MS: i64 = 399 * 86_400_000;
     let clocks = WallClocks::new().unwrap();

@@ -178,19 +178,19 @@ async fn one_wrong_clock(error_ms: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn a_leader_clock_400_days_ahead_causes_no_early_delivery_or_stall() {
     one_wrong_clock(DAYS_400_MS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn a_leader_clock_400_days_behind_causes_no_stall() {
     one_wrong_clock(-DAYS_400_MS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn leader_clock_errors_do_not_affect_delivery_times() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
@@ -207,7 +207,7 @@ async fn leader_clock_errors_do_not_affect_delivery_times() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn a_single_node_restarted_with_a_future_clock_delivers_nothing_early() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(1).await.unwrap();
@@ -222,7 +222,7 @@ async fn a_single_node_restarted_with_a_future_clock_delivers_nothing_early() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn correcting_clocks_after_a_full_restart_releases_overdue_messages() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
@@ -244,7 +244,7 @@ async fn correcting_clocks_after_a_full_restart_releases_overdue_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime: `make test`"]
+#[ignore = "needs libfaketime: `make test-cluster`"]
 async fn stepping_all_clocks_does_not_affect_delays() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();

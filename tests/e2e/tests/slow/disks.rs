@@ -107,7 +107,7 @@ async fn wait_until_writable(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn low_disk_space_rejects_only_publishes() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
     let client = cluster.client();
@@ -153,7 +153,7 @@ async fn low_disk_space_rejects_only_publishes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn low_disk_space_blocks_an_amqp_publisher_without_losing_messages() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
     let (client, leader) = (cluster.client(), cluster.leader().await);
@@ -176,7 +176,7 @@ async fn low_disk_space_blocks_an_amqp_publisher_without_losing_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn shutdown_requeues_the_deliveries_of_a_blocked_publisher() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
     let (client, leader) = (cluster.client(), cluster.leader().await);
@@ -204,7 +204,7 @@ async fn shutdown_requeues_the_deliveries_of_a_blocked_publisher() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn publishing_resumes_when_the_backlog_is_consumed() {
     let cluster = Cluster::start_on(LARGER_DISK_BYTES, LARGER_WATERMARK_BYTES, &[]).await;
     let client = cluster.client();
@@ -238,7 +238,7 @@ async fn publishing_resumes_when_the_backlog_is_consumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn a_node_exits_on_a_full_disk_and_recovers_when_space_is_freed() {
     let cluster = Cluster::start(0).await;
     let load = cluster.start_load().await;
@@ -258,7 +258,7 @@ async fn a_node_exits_on_a_full_disk_and_recovers_when_space_is_freed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn a_node_exits_on_a_failed_or_read_only_disk_and_recovers_after_repair() {
     let cluster = Cluster::start(0).await;
     let load = cluster.start_load().await;
@@ -291,7 +291,7 @@ async fn publish_backlog(client: &Client) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn a_snapshot_that_does_not_fit_is_built_when_space_is_freed() {
     let cluster = Cluster::start(0).await;
     let (client, node) = (cluster.client(), cluster.node(cluster.leader().await));
@@ -305,7 +305,7 @@ async fn a_snapshot_that_does_not_fit_is_built_when_space_is_freed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs root and loop devices: `make test` as root"]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn a_snapshot_that_does_not_fit_is_received_when_space_is_freed() {
     let cluster = Cluster::start_on(DISK_BYTES, 0, &[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await;
     let (client, leader) = (cluster.client(), cluster.node(cluster.leader().await));

@@ -1,4 +1,4 @@
-//! Tests translation against examples, and against firings recorded from the real libraries by `make cron-vectors`.
+//! Tests translation against examples, and against firings recorded from the real libraries by `make -C tests cron-vectors`.
 
 use super::CronDialect::{Dwell, EventBridge, Kubernetes, Quartz, Spring};
 use super::*;

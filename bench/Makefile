@@ -1,0 +1,46 @@
+include ../tools/common.mk
+
+BENCH = $(TARGET)/release/dwell-bench
+# Partitions and CPU quotas need root. The results are handed back to the user.
+RESTORE_OWNER = $(if $(SUDO),[ ! -d $(ROOT)/target/bench ] || $(SUDO) chown --recursive "$$(id -u):$$(id -g)" $(ROOT)/target/bench)
+COMPARED := --workloads a,b
+
+## ARGS go to dwell-bench, which runs in the repository's root. Results are in target/bench.
+
+build: setup-build
+	$(CARGO) build $(RELEASE) --bin dwell --bin dwell-bench
+
+quick: build ## measure throughput, latency, delays and failover on three nodes (3 minutes)
+	cd $(ROOT) && $(BENCH) quick $(ARGS)
+
+peers: build setup-bench-peers ## compare with RabbitMQ and NATS (hours): ROUNDS (5)
+	cd $(ROOT) && $(SUDO) $(BENCH) run --systems dwell,rabbitmq,nats --rounds $(or $(ROUNDS),5) $(ARGS)
+	$(RESTORE_OWNER)
+
+clients: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
+clients: $(if $(DWELL),,build) setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5), DWELL
+	cd $(ROOT)/sdks/typescript && npm ci && npm run build && cd bench && npm ci
+	mkdir -p $(ROOT)/target/bench
+	cd $(ROOT) && GOTOOLCHAIN=auto PYTHONPATH=tests/amqp/diff TMPDIR=$(ROOT)/target/bench python3 -B bench/sdk_clients.py \
+		$(RELEASE_SERVER) $(TOOLS_DIR)/rabbitmq $(or $(ROUNDS),5)
+
+console: build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)
+	cd $(ROOT) && $(BENCH) console --rounds $(or $(ROUNDS),12) $(ARGS)
+
+namespaces: build ## measure the scaling and idle cost of namespaces (10 minutes): ROUNDS (3)
+	cd $(ROOT) && $(SUDO) $(BENCH) namespaces --rounds $(or $(ROUNDS),3) $(ARGS)
+	$(RESTORE_OWNER)
+
+compare: build ## compare with the dwell binary BEFORE: ROUNDS (6)
+	cd $(ROOT) && $(BENCH) run --systems dwell --before $(abspath $(or $(BEFORE),$(error set BEFORE to the other dwell binary))) \
+		--rounds $(or $(ROUNDS),6) $(or $(ARGS),$(COMPARED))
+
+attacks: build ## measure the effect of an abusive user on the others: DWELL, and optionally also BEFORE
+	cd $(ROOT) && $(BENCH) attacks --dwell $(RELEASE_SERVER) $(if $(BEFORE),--before $(abspath $(BEFORE))) $(ARGS)
+
+failover: build ## measure the pause in confirms when the leader is killed, frozen or partitioned
+	cd $(ROOT) && $(SUDO) $(BENCH) run --systems dwell --workloads e --rounds 1 $(ARGS)
+	$(RESTORE_OWNER)
+
+instructions: build setup-instructions ## compare instruction counts with instructions.json; ARGS=--update records them
+	cd $(ROOT) && $(BENCH) instructions $(ARGS)

@@ -1,0 +1,47 @@
+include ../tools/common.mk
+
+SDKS ?= rust python go typescript
+export DWELL_BINARY = $(SERVER)
+# tools/setup installs these toolchains only if the system's are missing or too old, so its copies take precedence.
+export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
+DRIVER = $(CARGO) test $(EVERYTHING) --test driver
+
+# The conformance scenarios mostly wait for timers and failovers, so the clients run them concurrently.
+test: $(SDKS) ## lint and test the clients, and run the conformance scenarios: SDKS (rust python go typescript), DWELL
+	$(DRIVER) --no-run
+	$(MAKE) --jobs --output-sync $(SDKS:%=conformance-%)
+
+# The root Makefile lints and tests the Rust client.
+rust: server
+
+python: server setup-sdks
+	python/check $(TOOLS_DIR)/sdks/bin
+	celery/check $(TOOLS_DIR)/sdks/bin
+
+go: server setup-sdk-go
+	GOTOOLCHAIN=auto go/check
+
+typescript: server setup-sdk-typescript
+	typescript/check
+
+# These two clients leave the following operations to their generated stubs.
+conformance-go conformance-typescript: export DWELL_CONFORMANCE_UNSUPPORTED = exchange.bind exchange.declare exchange.publish \
+	message.reply queue.browse queue.call queue.expire queue.get queue.recall_matching queue.redrive transaction
+
+conformance-rust:
+	$(DRIVER)
+
+conformance-python:
+	DWELL_CONFORMANCE_PROGRAM="'$(TOOLS_DIR)/sdks/bin/python' '$(CURDIR)/python/tests/conformance.py'" $(DRIVER)
+
+conformance-go:
+	DWELL_CONFORMANCE_PROGRAM="'$(CURDIR)/go/bin/conformance'" $(DRIVER)
+
+conformance-typescript:
+	DWELL_CONFORMANCE_PROGRAM="node '$(CURDIR)/typescript/build/conformance.js'" $(DRIVER)
+
+java: server setup-java ## test the Java example against a real server
+	$(ROOT)/examples/java/check
+
+celery-suites: server setup-celery-suites ## run the test suites of kombu and Celery with dwell://: SUITES (all)
+	celery/suites $(SERVER) $(SUITES)

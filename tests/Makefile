@@ -1,0 +1,33 @@
+include ../tools/common.mk
+
+http: export DWELL_BINARY = $(SERVER)
+http: server setup-http-test ## test the HTTP API against real servers: FUZZ_EXAMPLES (20) per operation, FUZZ_SEED (1), ARGS, DWELL
+	$(TOOLS_DIR)/http-test/bin/ruff check --no-cache http
+	$(TOOLS_DIR)/http-test/bin/ruff format --no-cache --check http
+	cd http && $(TOOLS_DIR)/http-test/bin/python -B -m pytest $(ARGS)
+
+rabbitmqadmin: setup-rabbitmqadmin ## test the management API with rabbitmqadmin v2, which is compiled on first use
+	RABBITMQADMIN_V2=$(TOOLS_DIR)/rabbitmqadmin/bin/rabbitmqadmin $(MAKE) http ARGS=test_management_tools.py
+
+simulation: setup-build ## simulate clusters: SEEDS (1000) from FIRST (1), NAMESPACES (SEEDS/6) with namespaces, FRESH (0) random seeds
+	$(CARGO) build --release --package dwell-simulation
+	$(TARGET)/release/simulate-seeds --seeds $(or $(SEEDS),1000) --first $(or $(FIRST),1) --fresh $(or $(FRESH),0) \
+		$(if $(NAMESPACES),--namespaces $(NAMESPACES))
+
+fuzz: setup-build ## fuzz the parsers of untrusted input: SECONDS (60) for each of TARGETS (all)
+	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/fuzz/rustc-with-counters" $(CARGO) build --release --package dwell-fuzz --features libfuzzer
+	fuzz/run $(TARGET)/release/dwell-fuzz $(or $(SECONDS),60) $(TARGETS)
+
+packages: setup-dist-test ## install the packages in a clean Debian system without a compiler, and follow the tutorial there
+	$(MAKE) -C $(ROOT)/deploy packages
+	$(SUDO) packages/run $(TARGET)/packages
+
+cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz fire, for the tests of cron dialects
+	cron-dialects/record
+
+deep: ## run what CI leaves out: fresh property cases and seeds, the fault harness, fuzzing, instruction counts
+	$(MAKE) -C $(ROOT) test PROPTEST_RNG_SEED=$$(date +%s)
+	$(MAKE) simulation SEEDS=150 FRESH=1
+	$(MAKE) -C $(ROOT)/jepsen short
+	$(MAKE) fuzz
+	$(MAKE) -C $(ROOT)/bench instructions

@@ -1,0 +1,33 @@
+# Definitions that every Makefile includes first. Each target installs what it needs through tools/setup.
+
+ROOT := $(abspath $(dir $(lastword $(MAKEFILE_LIST)))/..)
+TARGET := $(abspath $(or $(CARGO_TARGET_DIR),$(ROOT)/target))
+export CARGO_TARGET_DIR := $(TARGET)
+export TOOLS_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/dwell
+export PATH := $(PATH):$(TOOLS_DIR)/bin
+SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
+
+# MAKEFLAGS would limit cargo to make's number of jobs.
+CARGO = MAKEFLAGS= cargo
+# Cargo derives the features of dependencies from the selected packages, and compiles them again for each set. So all
+# targets select packages in one of these ways, and narrow the build by naming programs or tests.
+EVERYTHING = --workspace --features dwell-cli/full
+# This leaves out the simulation, which enables tokio's test clock.
+RELEASE = --release --package dwell-cli --package dwell-bench --package dwell-jepsen
+
+# The server under test. DWELL names another binary.
+SERVER = $(abspath $(or $(DWELL),$(TARGET)/debug/dwell))
+RELEASE_SERVER = $(abspath $(or $(DWELL),$(TARGET)/release/dwell))
+
+.PHONY: help server $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
+
+help:
+	@awk -F ':.*## ' '/^##[^#]/ { print "\n" substr($$0, 4) } /^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' \
+		$(firstword $(MAKEFILE_LIST))
+
+setup-%:
+	@$(ROOT)/tools/setup $*
+
+# Naming a test gives dependencies the features that they have in tests.
+server: setup-build
+	$(if $(DWELL),,$(CARGO) build $(EVERYTHING) --bin dwell --example failover)
