@@ -316,8 +316,8 @@ pub(super) fn check_peer_format(format: u32) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "a node with an older format ({format}) cannot be in a cluster of format {COMMAND_FORMAT}; upgrade it and \
-         empty its data directory"
+        "a node with an older format cannot share a cluster with nodes of format {COMMAND_FORMAT}; run the same version \
+         on every node (see docs/operations/upgrades.md)"
     )))
 }
 

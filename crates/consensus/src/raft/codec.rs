@@ -400,6 +400,13 @@ mod tests {
         vec![encode_vote(&vote(COUNT_MAX, 3, true)), encode_log_id(&log_id_of(3, 300, COUNT_MAX))]
     }
 
+    #[test]
+    fn a_record_of_an_older_format_is_refused() {
+        let mut older = encode_vote(&vote(1, 3, true)).to_vec();
+        older[0] = 1;
+        assert!(matches!(decode_vote(older.into()), Err(CodecError::Unsupported(UnsupportedFormat { found: 1, .. }))));
+    }
+
     /// Decodes `bytes` and, if that succeeds, checks that the value survives a round trip.
     fn check<T: std::fmt::Debug>(
         bytes: &Bytes,

@@ -38,7 +38,7 @@ impl UnsupportedFormat {
         if self.found > self.supported {
             "use the newer version that wrote the data"
         } else {
-            "older data cannot be converted, so use the version that wrote it, or start with an empty data directory"
+            "older data cannot be converted, so use the version that wrote it, or create a new cluster"
         }
     }
 }

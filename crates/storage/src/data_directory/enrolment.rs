@@ -6,6 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use dwell_machine::UnsupportedFormat;
 use prost::Message;
 
 use super::layout::DataDirectory;
@@ -41,7 +42,19 @@ pub enum EnrolmentError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The file is corrupt or has an unsupported format.
+    /// The file is intact, but another version of Dwell wrote it. Emptying the directory would remove a voter from a
+    /// cluster that the node cannot join.
+    #[error(
+        "{} has format {}, but this version of Dwell supports format {}; keep the data, and go back to the version that \
+         wrote it or create a new cluster", path.display(), format.found, format.supported
+    )]
+    Unsupported {
+        /// The path of the file.
+        path: PathBuf,
+        /// The formats of the file and of this node.
+        format: UnsupportedFormat,
+    },
+    /// The file is corrupt.
     #[error(
         "cannot read {}: {source}. Restore this node's data if possible; otherwise, empty the data directory to rejoin \
          the cluster with a new node ID", path.display()
@@ -81,7 +94,10 @@ impl Enrolment {
             let has_log = DataDirectory::new(data_directory).log().exists();
             return if has_log { Err(EnrolmentError::Foreign(data_directory.to_owned())) } else { Ok(None) };
         };
-        let body = SEAL.open(&sealed).map_err(|source| EnrolmentError::Sealed { path: path.clone(), source })?;
+        let body = SEAL.open(&sealed).map_err(|source| match source {
+            SealError::Unsupported(format) => EnrolmentError::Unsupported { path: path.clone(), format },
+            source => EnrolmentError::Sealed { path: path.clone(), source },
+        })?;
         let record = Record::decode(body).ok().filter(|record| record.node_id > 0);
         let record = record.ok_or(EnrolmentError::Contents(path))?;
         let phase = if record.has_started { Phase::Started } else { Phase::Bootstrap };
@@ -102,6 +118,8 @@ impl Enrolment {
 
 #[cfg(test)]
 mod tests {
+    use dwell_test_support::stores::reseal_directory;
+
     use super::*;
 
     const BOOTSTRAP_NODE: Enrolment = Enrolment { node_id: 2, is_bootstrap_node: true, phase: Phase::Bootstrap };
@@ -131,6 +149,15 @@ mod tests {
             fs::write(&path, corrupt).unwrap();
             assert!(Enrolment::read(directory.path()).is_err(), "bit {bit}");
         }
+    }
+
+    #[test]
+    fn an_older_enrolment_is_not_reported_as_corrupt() {
+        let directory = tempfile::tempdir().unwrap();
+        BOOTSTRAP_NODE.write(directory.path()).unwrap();
+        reseal_directory(directory.path(), 1);
+        let refusal = Enrolment::read(directory.path()).unwrap_err();
+        assert!(matches!(refusal, EnrolmentError::Unsupported { format, .. } if format.found == 1), "{refusal}");
     }
 
     #[test]
