@@ -7,7 +7,7 @@ mod variant;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use dwell_client::{Client, QueueSettings};
+use dwell_client::Client;
 use tokio::task::JoinSet;
 
 use self::variant::{BODY_BYTES, Variant};
@@ -20,7 +20,6 @@ const HOT_IDS: u64 = 1000;
 /// The number of turns per variant. It is even, because every other turn runs the variants in reverse order.
 const TURNS: u32 = 4;
 const WARM_UP: Duration = Duration::from_millis(300);
-const FEATURES_TIMEOUT: Duration = Duration::from_secs(30);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A comparison of the throughput of several kinds of traffic.
@@ -71,7 +70,6 @@ impl Jobs {
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let mut cluster = contestant.start(directory).await?;
         let (client, mut consumers) = (Client::connect(cluster.addresses())?, JoinSet::new());
-        wait_for_features(&client).await?;
         for variant in &self.variants {
             variant.prepare(&client, &mut consumers).await?;
         }
@@ -121,17 +119,6 @@ impl Jobs {
         }
         outcome
     }
-}
-
-/// Waits until a new cluster offers the job features, which requires every node to have announced its version.
-async fn wait_for_features(client: &Client) -> anyhow::Result<()> {
-    let began = Instant::now();
-    client.declare_queue("probe", QueueSettings::default()).await?;
-    while !client.history("probe", "any").await?.enabled {
-        anyhow::ensure!(began.elapsed() < FEATURES_TIMEOUT, "history is still unavailable after {FEATURES_TIMEOUT:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ class FakeNode:
             self.loses_next_response = False
             context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed during the call")
         if any(message.HasField("on_conflict") for message in request.messages):
-            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "node 3 supports format 14; upgrade it first")
+            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "node 3 supports format 17; upgrade it first")
         self.stored += [message.message.body for message in request.messages]
         context.send_initial_metadata((("dwell-leader", self.leader), ("dwell-cluster", self.cluster_id)))
         result = PublishResult(outcome=PUBLISH_OUTCOME_STORED)

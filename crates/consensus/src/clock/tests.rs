@@ -153,7 +153,7 @@ fn time_steps_once_and_never_backward_after_a_full_restart() {
     cluster.round();
     let error = cluster.error();
     assert!(error.abs() < 10 * MS, "{error}");
-    // If an older Dwell version wrote a timestamp far in the future, cluster time resumes from that timestamp.
+    // If the log contains a timestamp far in the future, cluster time resumes from that timestamp.
     let poisoned_us = BEGIN + cluster.elapsed + 400 * DAY;
     (1..=3).for_each(|node| cluster.restart(node, poisoned_us));
     cluster.run(10 * SECOND);

@@ -187,15 +187,6 @@ impl Reference {
             }
             Ok(PublishResult::Unroutable) => (Vec::new(), "unroutable".into()),
             Ok(PublishResult::Rejected { queue }) => (Vec::new(), format!("queue `{queue}` is full")),
-            // For these two errors, the firing history stores a hard-coded string instead of the `Display` output,
-            // because the stored text must never change.
-            Err(Refusal::ExchangeIsInternal { exchange }) => {
-                let reason = "other exchanges may lead to it, and nobody may publish to it";
-                (Vec::new(), format!("exchange `{exchange}` is internal: {reason}"))
-            }
-            Err(Refusal::TooManyTargets { limit }) => {
-                (Vec::new(), format!("a message would reach more than {limit} queues, the limit"))
-            }
             Err(refusal) => (Vec::new(), refusal.to_string()),
         };
         let firing = FiringRecord { due_ms, fired_ms: self.now_ms, sequences, problem, skipped: false };

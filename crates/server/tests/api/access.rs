@@ -393,7 +393,7 @@ async fn permissions_match_the_table() {
     add_user_with(&root, "mover", false, v1::Permission { recall: Some(anywhere()), ..Default::default() }).await;
     let users = [
         ("reader", "r"),
-        // For backward compatibility, the recall permission defaults to the write permission.
+        // The recall permission defaults to the write permission.
         ("writer", "wm"),
         ("publisher", "w"),
         ("mover", "m"),
@@ -440,9 +440,7 @@ async fn lists_and_totals_omit_the_queues_of_other_users() {
     assert_eq!((&*page.queues[0].name, &*page.next_page_token), ("own", ""));
     let policy = v1::Policy { name: "limits".into(), pattern: "secret".into(), ..Default::default() };
     let set = v1::SetPolicyRequest { policy: Some(policy) }.encode_to_vec();
-    // The leader refuses policies until every member has announced its version.
-    let is_set = async { while root.call(&path("Policies/SetPolicy"), set.clone()).await.is_err() {} };
-    tokio::time::timeout(DEADLINE, is_set).await.unwrap();
+    root.call(&path("Policies/SetPolicy"), set).await.unwrap();
     for (caller, is_hidden) in [(&team, true), (&root, false)] {
         let listed = caller.call(&path("Policies/ListPolicies"), Vec::new()).await.unwrap();
         assert_eq!(v1::ListPoliciesResponse::decode(listed).unwrap().policies.is_empty(), is_hidden);

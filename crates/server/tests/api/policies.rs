@@ -1,12 +1,10 @@
 //! Tests policies.
 
-use std::time::Instant;
-
 use dwell_proto::v1;
 use dwell_proto::v1::policies_client::PoliciesClient;
 use tonic::Code;
 
-use crate::api::cluster::{START_TIMEOUT, bodies_of, client_of_a_follower, message};
+use crate::api::cluster::{bodies_of, client_of_a_follower, message};
 
 fn retry_policy() -> v1::Policy {
     let settings = Some(v1::PolicySettings {
@@ -28,11 +26,7 @@ async fn a_policy_applies_to_a_later_queue_until_it_is_deleted() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let mut policies = PoliciesClient::new(client.channel.clone());
     client.declare("work", v1::QueueSettings::default()).await;
-    // The leader refuses policies until every member has announced its version.
-    let deadline = Instant::now() + START_TIMEOUT;
-    while let Err(status) = policies.set_policy(set(retry_policy())).await {
-        assert!(Instant::now() < deadline, "{status}");
-    }
+    policies.set_policy(set(retry_policy())).await.unwrap();
     let list = policies.list_policies(v1::ListPoliciesRequest::default()).await.unwrap().into_inner();
     assert_eq!((list.policies, list.applying), (vec![retry_policy()], false));
 
