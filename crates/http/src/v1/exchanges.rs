@@ -53,6 +53,8 @@ struct ExchangeSettings {
 pub struct Exchange {
     name: String,
     settings: ExchangeSettings,
+    /// The policy that applies to the exchange.
+    policy: Option<String>,
     /// Configuration problems that can cause messages to be lost.
     warnings: Vec<String>,
     owner: Option<String>,
@@ -70,7 +72,14 @@ impl From<v1::Exchange> for Exchange {
             hash_header: present(exchange.hash_header),
         };
         let (owner, created_at) = (present(exchange.owner), Timestamp(exchange.created_at_ms));
-        Exchange { name: exchange.name, settings, warnings: exchange.problems, owner, created_at }
+        Exchange {
+            name: exchange.name,
+            settings,
+            policy: present(exchange.policy),
+            warnings: exchange.problems,
+            owner,
+            created_at,
+        }
     }
 }
 

@@ -52,6 +52,7 @@ impl Encoding {
 /// A message in a queue.
 #[derive(Serialize, ToSchema)]
 pub struct Message {
+    namespace: String,
     queue: String,
     /// The number that identifies the message in its namespace.
     sequence: u64,
@@ -90,6 +91,7 @@ impl From<v1::StoredMessage> for Message {
         let has_body = content.body.len() as u64 == stored.body_bytes;
         let (body, encoding) = has_body.then(|| Encoding::encode(&content.body)).unzip();
         Message {
+            namespace: handle.namespace,
             queue: handle.queue,
             sequence: handle.sequence,
             state: MessageState::from_proto(stored.state),
@@ -140,6 +142,10 @@ impl From<v1::Delivery> for Message {
 #[derive(Serialize, ToSchema)]
 pub struct Death {
     queue: String,
+    /// The exchange through which the message reached the queue.
+    exchange: Option<String>,
+    /// The routing key with which the message reached the queue.
+    routing_key: String,
     reason: Option<DeathReason>,
     /// The error that the consumer reported.
     error: Option<String>,
@@ -154,6 +160,8 @@ impl From<v1::Death> for Death {
     fn from(death: v1::Death) -> Death {
         Death {
             queue: death.queue,
+            exchange: present(death.exchange),
+            routing_key: death.routing_key,
             reason: DeathReason::from_proto(death.reason),
             error: present(death.explanation),
             count: death.count,

@@ -26,6 +26,8 @@ pub fn routes() -> OpenApiRouter<AppState> {
 #[derive(Serialize, ToSchema)]
 pub struct Namespace {
     name: String,
+    /// The ID of the namespace's Raft group, which logs and corruption reports use.
+    group_id: u64,
     /// The desired number of replicas.
     replicas: u32,
     /// The nodes that host the replicas.
@@ -68,7 +70,17 @@ impl From<v1::Namespace> for Namespace {
             bytes: present(limits.bytes),
             connections: present(limits.connections),
         };
-        Namespace { name, replicas, node_ids, leader_id, moving: namespace.r#move.is_some(), zones, quotas, usage }
+        Namespace {
+            name,
+            group_id: namespace.group_id,
+            replicas,
+            node_ids,
+            leader_id,
+            moving: namespace.r#move.is_some(),
+            zones,
+            quotas,
+            usage,
+        }
     }
 }
 

@@ -44,6 +44,8 @@ pub struct Queue {
     settings: QueueSettings,
     /// The policy that contributes to `settings`.
     policy: Option<String>,
+    /// The operator policy that limits `settings`.
+    operator_policy: Option<String>,
     /// Configuration problems that can cause messages to be lost or retained.
     warnings: Vec<String>,
     /// The user who declared the queue.
@@ -59,17 +61,16 @@ impl Queue {
 
 impl From<v1::Queue> for Queue {
     fn from(queue: v1::Queue) -> Queue {
-        let v1::QueueTotals { published, delivered, acknowledged, returned, expired, recalled, dead_lettered, .. } =
-            queue.totals.unwrap_or_default();
         Queue {
             rates: None,
             name: queue.name,
             counts: queue.counts.into(),
-            totals: QueueTotals { published, delivered, acknowledged, returned, expired, recalled, dead_lettered },
+            totals: queue.totals.unwrap_or_default().into(),
             oldest_ready_at: Timestamp::nonzero(queue.oldest_ready_at_ms),
             consumers: queue.consumers,
             settings: queue.settings.unwrap_or_default().into(),
             policy: present(queue.policy),
+            operator_policy: present(queue.operator_policy),
             warnings: queue.problems,
             owner: present(queue.owner),
             created_at: Timestamp(queue.created_at_ms),
@@ -106,6 +107,38 @@ struct QueueTotals {
     expired: u64,
     recalled: u64,
     dead_lettered: u64,
+    /// The number of messages that used up their attempts.
+    exhausted: u64,
+    /// The number of messages that consumers rejected.
+    rejected: u64,
+    /// The number of messages evicted because the queue was full.
+    overflowed: u64,
+    /// The number of publishes rejected because the queue was full.
+    refused: u64,
+    /// The number of dead letters that were dropped because they had no destination.
+    dead_letters_lost: u64,
+    /// The number of messages of a delayed exchange that matched no queue when they became due.
+    unroutable: u64,
+}
+
+impl From<v1::QueueTotals> for QueueTotals {
+    fn from(totals: v1::QueueTotals) -> QueueTotals {
+        QueueTotals {
+            published: totals.published,
+            delivered: totals.delivered,
+            acknowledged: totals.acknowledged,
+            returned: totals.returned,
+            expired: totals.expired,
+            recalled: totals.recalled,
+            dead_lettered: totals.dead_lettered,
+            exhausted: totals.exhausted,
+            rejected: totals.rejected,
+            overflowed: totals.overflowed,
+            refused: totals.refused,
+            dead_letters_lost: totals.dead_letters_lost,
+            unroutable: totals.unroutable,
+        }
+    }
 }
 
 #[derive(Default, Deserialize, IntoParams)]

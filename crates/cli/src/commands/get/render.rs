@@ -48,7 +48,7 @@ impl Report<'_> {
     pub fn to_json(&self) -> Value {
         let mut value = match &self.stored {
             Some(stored) => json!(resources::Message::from(StoredMessage::clone(stored))),
-            None => json_fields!(self.handle => queue, sequence; "state": self.final_state()),
+            None => json_fields!(self.handle => namespace, queue, sequence; "state": self.final_state()),
         };
         value["ending"] = json!(self.ending().map(event_json));
         value["last_error"] = json!(self.last_error());
