@@ -6,9 +6,12 @@ PREFIX ?= /usr/local
 
 # `test` reuses this build, because an example gives dependencies the features that they have in tests.
 run: setup ## start three servers, publish and recall delayed messages, kill the leader, and report what arrived
-	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. README.md says how long the first build takes."
-	@$(CARGO) build --quiet --bin dwell --example failover
+	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. On two cores, the first build takes 10 to 20 minutes."
+	@[ ! -t 2 ] || export $(PROGRESS_BAR); $(CARGO) build --quiet --bin dwell --example failover
+	@sync # Otherwise, writing the build to disk delays the servers' own writes.
 	@$(TARGET)/debug/examples/failover
+
+PROGRESS_BAR = CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=80
 
 # A fixed seed makes the result depend on the source alone. `cargo test` tries new cases each time.
 test test-cluster: export PROPTEST_RNG_SEED ?= 1

@@ -41,5 +41,5 @@ pub fn text(totals: &Totals) -> String {
         row(name, format!("{:.1} ms", measured.as_secs_f64() * 1000.0), &format!("{verdict} the {expected:?} target"));
     }
     let Totals { interrupted, redelivered, .. } = totals;
-    text + &format!("  Redeliveries: {redelivered}, from {interrupted} acknowledgements that the kill interrupted\n")
+    text + &format!("  Acknowledgements that the kill interrupted: {interrupted}; redeliveries: {redelivered}\n")
 }
