@@ -53,8 +53,7 @@ pub enum BootstrapBlocker {
     /// The request was rejected by an initial member that already has data or is not the expected node.
     #[error("cannot bootstrap a cluster from an empty disk: another initial member rejected the request: {0}")]
     Refused(String),
-    /// Another initial member already belongs to a cluster. Some Dwell versions report this by responding with their
-    /// cluster ID instead of rejecting the bootstrap request.
+    /// Another initial member already belongs to a cluster.
     #[error(
         "cannot bootstrap a cluster from an empty disk: node {node_id} already has data from cluster \
          {}", ClusterId(*.cluster_id)
@@ -65,11 +64,8 @@ pub enum BootstrapBlocker {
         /// The cluster that the data belongs to.
         cluster_id: u64,
     },
-    /// Another initial member has a log but no cluster ID, or cannot report whether it has data.
-    #[error(
-        "cannot bootstrap a cluster from an empty disk: node {0} already has data, or its Dwell version is too old to \
-         support this check"
-    )]
+    /// Another initial member has a log but no cluster ID.
+    #[error("cannot bootstrap a cluster from an empty disk: node {0} already has data")]
     HasLog(NodeId),
     /// Some initial members are unreachable and may have data.
     #[error(

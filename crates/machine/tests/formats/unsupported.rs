@@ -66,7 +66,7 @@ fn the_error_names_both_formats_and_the_remedy() {
         [16, 18].map(|found| UnsupportedFormat { found, supported: 17 }.to_string()),
         [
             "the data has format 16, but this version of Dwell supports format 17; older data cannot be converted, so \
-             use the version that wrote it, or start with an empty data directory",
+             use the version that wrote it, or create a new cluster",
             "the data has format 18, but this version of Dwell supports format 17; use the newer version that wrote \
              the data",
         ]

@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn an_update_rejects_an_empty_field_list_and_unknown_fields() {
         let none = v1::QueueSettings::default;
-        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 28 entries (got 0)");
+        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 27 entries (got 0)");
         assert_eq!(
             updated(none(), &["paused", "color"]).unwrap_err(),
             "`fields[1]` must name a queue setting (got `color`)"
