@@ -19,12 +19,19 @@ const LOCK: &str = ".dwell-lock";
 /// The file that makes a backup subject to retention. It contains the backup's name, which exempts a renamed backup.
 const MARKER: &str = "SCHEDULED";
 
-/// Backs up the cluster to a new subdirectory of `directory`, and then deletes all but the newest `keep` backups.
-pub async fn back_up(client: &Client, directory: &Path, keep: u32, report: &dyn Report) -> anyhow::Result<()> {
+/// Backs up the cluster, or only `namespace`, to a new subdirectory of `directory`. Then deletes all but the newest
+/// `keep` backups.
+pub async fn back_up(
+    client: &Client,
+    namespace: Option<&str>,
+    directory: &Path,
+    keep: u32,
+    report: &dyn Report,
+) -> anyhow::Result<()> {
     let context = || format!("cannot create a backup in {}", directory.display());
     let archive = Archive::open(directory).with_context(context)?;
     let name = humantime::format_rfc3339_millis(SystemTime::now()).to_string().replace(['-', ':'], "");
-    let backup = dwell_admin::backup::create(client, None, &archive.incomplete(&name), None, report)
+    let backup = dwell_admin::backup::create(client, namespace, &archive.incomplete(&name), None, report)
         .await
         .with_context(context)?;
     let cluster_id = &backup.description().cluster_id;

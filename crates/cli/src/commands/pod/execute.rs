@@ -20,7 +20,7 @@ pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Resul
         // Logging stays off, because `kube` logs the responses that it cannot parse, and they may contain Secrets.
         PodCommand::Prepare(arguments) => release(*arguments).prepare(report).await,
         PodCommand::Backup(BackupArguments { directory, keep }) => {
-            back_up(&global.client()?, &directory, keep, report).await
+            back_up(&global.client()?, global.named_namespace(), &directory, keep, report).await
         }
         PodCommand::Test => smoke_test(&global.streaming_client()?, report).await,
         PodCommand::Prune { replicas, host } => {
