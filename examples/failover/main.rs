@@ -122,6 +122,7 @@ async fn fail_over(
     let first = clients::schedule(client, ledger, RECALLS, RECALLED_DELAY).await?;
     let second = clients::schedule(client, ledger, RECALLS, RECALLED_DELAY).await?;
     let (scheduled, recalled) = (first.len() + second.len(), clients::recall(client, ledger, &first).await?);
+    ensure!(recalled == RECALLS, "only {recalled} of {RECALLS} scheduled messages were recalled");
     log(started, &format!("scheduled {scheduled} more, due in {RECALLED_DELAY:?}, and recalled {recalled} of them"));
 
     sleep_until(started + KILL_AFTER).await;
@@ -132,6 +133,9 @@ async fn fail_over(
     let successor = cluster.leader(TIMEOUT).await?;
     log(started, &format!("node {successor} took over"));
     let recalled = clients::recall(client, ledger, &second).await?;
+    // On a very busy machine, the messages may have been delivered by now.
+    let may_be_due = started.elapsed() >= RECALLED_DELAY;
+    ensure!(recalled == RECALLS || may_be_due, "the new leader recalled only {recalled} of {RECALLS} messages");
     log(started, &format!("recalled another {recalled} on the new leader"));
 
     sleep_until(started + RESTART_AFTER).await;
