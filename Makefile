@@ -2,7 +2,7 @@ include tools/common.mk
 
 PREFIX ?= /usr/local
 
-## Try and test. `.ci/run` calls the four targets after `run`.
+## Try and test. `.ci/run` calls all five.
 
 # `test` reuses this build, because an example gives dependencies the features that they have in tests.
 run: setup ## start three servers, publish and recall delayed messages, kill the leader, and report what arrived
@@ -32,9 +32,9 @@ check: setup setup-check ## check formatting, module layers, protobuf, licenses,
 
 CLIPPY = $(CARGO) clippy --workspace --all-targets --all-features
 
-# The nextest filter for the tests that `test` and `test-clients` leave out.
+# The nextest filter for the tests that `test` and `test-clients` leave out. The CLI is tested again with its features.
 DEFAULT_MEMBERS = $(shell cargo tree --depth 0 --prefix none | awk 'NF { printf "package(=%s) |\n", $$1 }') none()
-REMAINING = test(slow::) | not ($(DEFAULT_MEMBERS) | package(=dwell-conformance))
+REMAINING = test(slow::) | package(=dwell-cli) | not ($(DEFAULT_MEMBERS) | package(=dwell-conformance))
 UNAVAILABLE = $(if $(shell [ -w /dev/loop-control ] && echo yes),none(),test(slow::disks::) | test(harness::disk::tests::))
 
 test-cluster: setup setup-faults setup-nextest ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
@@ -64,7 +64,7 @@ book: setup-book ## build docs/ as a website in target/book
 ## Build
 
 build: setup ## build target/release/dwell for this machine; FEATURES=full adds `dwell import` and `dwell pod`
-	$(CARGO) build $(RELEASE) --bin dwell $(FEATURES:%=--features dwell-cli/%)
+	$(CARGO) build --release --package dwell-cli $(FEATURES:%=--features %)
 
 dist: ## build the archive, Debian package, image, chart, wheels, npm package and SBOM in target/packages: SKIP=image
 	$(MAKE) -C deploy packages

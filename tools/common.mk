@@ -9,10 +9,9 @@ SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
 # MAKEFLAGS would limit cargo to make's number of jobs.
 CARGO = MAKEFLAGS= cargo
-# Cargo derives the features of dependencies from the selected packages, and compiles them again for each set. So all
-# targets select packages in one of these ways, and narrow the build by naming programs or tests.
+# Cargo derives the features of dependencies from the selected packages, and compiles them again for each set. So
+# targets share these selections, and narrow the build by naming programs or tests.
 EVERYTHING = --workspace --features dwell-cli/full
-# This leaves out the simulation, which enables tokio's test clock.
 RELEASE = --release --package dwell-cli --package dwell-bench --package dwell-jepsen
 
 # The server under test. DWELL names another binary.
@@ -28,6 +27,6 @@ help:
 setup-%:
 	@$(ROOT)/tools/setup $*
 
-# Naming a test gives dependencies the features that they have in tests.
+# Naming an example gives dependencies the features that they have in tests.
 server: setup-build
 	$(if $(DWELL),,$(CARGO) build $(EVERYTHING) --bin dwell --example failover)
