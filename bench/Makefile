@@ -7,7 +7,7 @@ COMPARED := --workloads a,b
 
 ## ARGS go to dwell-bench, which runs in the repository's root. Results are in target/bench.
 
-build: setup-build
+build: setup-build ## build the server and dwell-bench in target/release
 	$(CARGO) build $(RELEASE) --bin dwell --bin dwell-bench
 
 quick: build ## measure throughput, latency, delays and failover on three nodes (3 minutes)

@@ -1,4 +1,4 @@
-"""Render and validate the Helm chart offline. Used by the `make kube-*` targets.
+"""Render and validate the Helm chart offline. Used by `make -C deploy`.
 
   check.py manifests      regenerate deploy/kubernetes/dwell.yaml
   check.py check          run all checks, including that the manifests are up to date
