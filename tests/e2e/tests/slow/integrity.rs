@@ -32,8 +32,9 @@ struct Test {
 
 /// Returns an incompressible message.
 pub fn random_message(queue: &str, bytes: usize) -> PublishMessage {
+    // Without optimization, `rand` produces only a few megabytes per second.
     let mut body = vec![0; bytes];
-    rand::fill(&mut body[..]);
+    std::io::Read::read_exact(&mut std::fs::File::open("/dev/urandom").unwrap(), &mut body).unwrap();
     PublishMessage::new(queue, body)
 }
 

@@ -1,4 +1,6 @@
-//! Tests the delivery of a million messages that are all due in the same second.
+//! Tests the delivery of many messages that are all due in the same second.
+//!
+//! They are enough for hundreds of release entries. The state machine's `scale` tests and the benchmarks use millions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,9 +16,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-const QUEUE: &str = "million";
+const QUEUE: &str = "mass";
 const OTHER_QUEUE: &str = "other";
-const MESSAGES: u64 = 1_000_000;
+const MESSAGES: u64 = 200_000;
 const BODY_BYTES: usize = 100;
 const BATCH: u64 = 1_000;
 const PUBLISHERS: u64 = 4;
@@ -26,7 +28,7 @@ const CONSUMED_WITHIN: Duration = Duration::from_secs(600);
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_million_messages_due_in_one_second_are_consumed_and_do_not_stall_other_queues() {
+async fn many_messages_due_in_one_second_are_consumed_and_do_not_stall_other_queues() {
     let (cluster, client, due_second) = filled().await;
 
     let prober = Prober::start(cluster.client_addresses());
@@ -81,12 +83,12 @@ async fn filled() -> (TestCluster, Client, u64) {
 /// Estimates when all messages will have been published, as a Unix time in seconds. The estimate is extrapolated from a
 /// sample and includes a safety margin.
 async fn due_second(client: &Client, max_wait: u32) -> u64 {
-    const SAMPLE: u64 = 40_000;
+    const SAMPLE: u64 = 20_000;
     client.declare_queue("sample", QueueSettings::default()).await.unwrap();
     let started = Instant::now();
     publish_range(client.clone(), "sample", 0..SAMPLE, now_ms() / 1000 + 3_600).await;
     let forecast = started.elapsed() * u32::try_from(MESSAGES / SAMPLE).unwrap();
-    println!("a sample of {SAMPLE} took {:?}: a million should take about {forecast:?}", started.elapsed());
+    println!("a sample of {SAMPLE} took {:?}: all should take about {forecast:?}", started.elapsed());
     client.delete_queue("sample", false, false).await.unwrap();
     now_ms() / 1000 + (forecast * 2 * max_wait).as_secs() + 3
 }

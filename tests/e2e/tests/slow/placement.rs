@@ -16,6 +16,7 @@ use dwell_test_support::environment::{
 use futures::{StreamExt as _, stream};
 
 use crate::command_line::Shell;
+use crate::slow::integrity::random_message;
 
 const QUEUE: &str = "orders";
 
@@ -252,8 +253,7 @@ async fn a_move_under_load_respects_its_rate_limit_and_copies_once() {
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(1)).await;
     for _ in 0..SECONDS * 8 {
-        let incompressible: Vec<u8> = rand::random_iter().take(BYTES_PER_SECOND / 8).collect();
-        shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+        shop.publish_one(random_message(QUEUE, BYTES_PER_SECOND / 8)).await.unwrap();
     }
     let from = settled(&client, "shop", |_| true).await.node_ids;
 
@@ -287,8 +287,7 @@ async fn large_entries_move_as_a_rate_limited_snapshot() {
     let cluster = TestCluster::start_nodes(2, &[]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(1)).await;
-    let incompressible: Vec<u8> = rand::random_iter().take(BYTES).collect();
-    shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+    shop.publish_one(random_message(QUEUE, BYTES)).await.unwrap();
     let from = settled(&client, "shop", |_| true).await.node_ids;
     client.drain_node(from[0]).await.unwrap();
     settled(&client, "shop", |shop| shop.node_ids != from).await;
@@ -303,8 +302,7 @@ async fn a_leaderless_move_reports_an_unknown_size() {
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(1)).await;
     for _ in 0..4 {
-        let incompressible: Vec<u8> = rand::random_iter().take(2 << 20).collect();
-        shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+        shop.publish_one(random_message(QUEUE, 2 << 20)).await.unwrap();
     }
     let from = settled(&client, "shop", |shop| shop.messages == 4).await.node_ids[0];
     client.drain_node(from).await.unwrap();
@@ -337,8 +335,7 @@ async fn a_stalled_client_does_not_pin_a_deleted_namespaces_files() {
     let shop = create(&client, "shop", replicas(1)).await;
     // Store enough data to fill all flow control windows and buffers between the client and the server.
     for _ in 0..48 {
-        let incompressible: Vec<u8> = rand::random_iter().take(512 << 10).collect();
-        shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+        shop.publish_one(random_message(QUEUE, 512 << 10)).await.unwrap();
     }
     let namespace = settled(&client, "shop", |_| true).await;
     let reader = cluster.client().with_namespace("shop");
