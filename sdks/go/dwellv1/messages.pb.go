@@ -376,8 +376,6 @@ type PublishMessage struct {
 	Queue string `protobuf:"bytes,11,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Optional. The action to take if a destination queue already has a message with the same `Message.message_id`, which
 	// must be set. Cannot be combined with `dedupe_id` or `unique`, or used in a schedule.
-	//
-	// Servers that do not support this field store the message and leave `PublishResult.conflict` unset.
 	OnConflict    *OnConflict `protobuf:"bytes,12,opt,name=on_conflict,json=onConflict,proto3" json:"on_conflict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1444,8 +1442,7 @@ type Attach struct {
 	// Use this field to avoid attaching to a new queue that was created under the same name after the owner's session
 	// expired. An owner passes its own ID when it resumes, and the queue's consumers can also pass the owner's ID.
 	ExclusiveOwnerId string `protobuf:"bytes,11,opt,name=exclusive_owner_id,json=exclusiveOwnerId,proto3" json:"exclusive_owner_id,omitempty"`
-	// If true, the consumer receives no new messages until its credit is set. Servers that do not support this field
-	// apply `credit` instead.
+	// If true, the consumer receives no new messages until its credit is set.
 	Paused bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
 	// If true, the consumer is in on-demand mode while its queue has a `work_timeout_ms`, a `rate_limit`, a
 	// `group_rate_limit`, a `concurrency_max`, or a `group_concurrency_max` above 1. In this mode, it receives messages
