@@ -26,12 +26,13 @@ struct Acknowledged {
 /// can be copied, it is safe to skip, because the newer files no longer depend on it.
 fn copy_while_written(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
-    // Copy the sync marker file first, so that it cannot refer to a write that is missing from the copied log files.
-    let mut names = vec![from.join("IDENTITY"), from.join(MARK)];
-    names.extend(files(from));
+    // Copy the sync marker before listing the log files, so that it cannot refer to a write in a newer file.
+    for name in ["IDENTITY", MARK] {
+        copy_if_exists(&from.join(name), to);
+    }
     // List the `.rewrite` files only after copying the `.raftlog` files. Otherwise, the copy could miss entries that
     // raft-engine moves to a `.rewrite` file before deleting the original file.
-    for file in names {
+    for file in files(from) {
         copy_if_exists(&file, to);
     }
     for file in files_named(from, ".rewrite") {
