@@ -80,7 +80,7 @@ impl Cluster {
         self.nodes.wait_ready(READY_TIMEOUT).await.unwrap();
     }
 
-    /// Starts a load, and waits until it is under way.
+    /// Starts a load, and waits until 500 messages are confirmed.
     async fn start_load(&self) -> RunningLoad {
         let load = Load { messages: 6_000, delay_ms_max: 200, body_bytes_min: 1024, ..Load::default() };
         let load = load.start(&self.client()).await.unwrap();
