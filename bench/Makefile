@@ -1,14 +1,14 @@
 include ../tools/common.mk
 
-BENCH = $(TARGET)/release/dwell-bench
+BENCH = $(TARGET)/release/dwell-bench --dwell $(RELEASE_SERVER)
 # Partitions and CPU quotas need root. The results are handed back to the user.
 RESTORE_OWNER = $(if $(SUDO),[ ! -d $(ROOT)/target/bench ] || $(SUDO) chown --recursive "$$(id -u):$$(id -g)" $(ROOT)/target/bench)
 COMPARED := --workloads a,b
 
-## ARGS go to dwell-bench, which runs in the repository's root. Results are in target/bench.
+## ARGS go to dwell-bench, which runs in the repository's root. DWELL names another server binary. Results are in target/bench.
 
-build: setup-build ## build the server and dwell-bench in target/release
-	$(CARGO) build $(RELEASE) --bin dwell --bin dwell-bench
+build: release-server ## build the server and dwell-bench in target/release
+	$(CARGO) build $(RELEASE_TOOLS) --bin dwell-bench
 
 quick: build ## measure throughput, latency, delays and failover on three nodes (3 minutes)
 	cd $(ROOT) && $(BENCH) quick $(ARGS)
@@ -18,7 +18,7 @@ peers: build setup-bench-peers ## compare with RabbitMQ and NATS (hours): ROUNDS
 	$(RESTORE_OWNER)
 
 clients: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
-clients: $(if $(DWELL),,build) setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5), DWELL
+clients: release-server setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5)
 	cd $(ROOT)/sdks/typescript && npm ci && npm run build && cd bench && npm ci
 	mkdir -p $(ROOT)/target/bench
 	cd $(ROOT) && GOTOOLCHAIN=auto PYTHONPATH=tests/amqp/diff TMPDIR=$(ROOT)/target/bench python3 -B bench/sdk_clients.py \
@@ -35,12 +35,14 @@ compare: build ## compare with the dwell binary BEFORE: ROUNDS (6)
 	cd $(ROOT) && $(BENCH) run --systems dwell --before $(abspath $(or $(BEFORE),$(error set BEFORE to the other dwell binary))) \
 		--rounds $(or $(ROUNDS),6) $(or $(ARGS),$(COMPARED))
 
-attacks: build ## measure the effect of an abusive user on the others: DWELL, and optionally also BEFORE
-	cd $(ROOT) && $(BENCH) attacks --dwell $(RELEASE_SERVER) $(if $(BEFORE),--before $(abspath $(BEFORE))) $(ARGS)
+attacks: build ## measure the effect of an abusive user on the others: optionally also with BEFORE
+	cd $(ROOT) && $(BENCH) attacks $(if $(BEFORE),--before $(abspath $(BEFORE))) $(ARGS)
 
 failover: build ## measure the pause in confirms when the leader is killed, frozen or partitioned
 	cd $(ROOT) && $(SUDO) $(BENCH) run --systems dwell --workloads e --rounds 1 $(ARGS)
 	$(RESTORE_OWNER)
 
-instructions: build setup-instructions ## compare instruction counts with instructions.json; ARGS=--update records them
-	cd $(ROOT) && $(BENCH) instructions $(ARGS)
+# Selecting the CLI gives the libraries the features that they have in the server, so its build is reused.
+instructions: setup-build setup-instructions ## compare instruction counts with instructions/baseline.json; ARGS=--update records them
+	cd $(ROOT) && $(CARGO) build --release --package dwell-cli --package dwell-instructions --bin dwell-instructions
+	cd $(ROOT) && $(TARGET)/release/dwell-instructions $(ARGS)

@@ -5,8 +5,8 @@ JEPSEN = cd $(ROOT) && $(SUDO) $(TARGET)/release/dwell-jepsen $(1) --binary $(RE
 
 ## SEED repeats a run, and DWELL names another server binary.
 
-build: setup-build setup-faults
-	$(CARGO) build $(RELEASE) $(if $(DWELL),,--bin dwell) --bin dwell-jepsen
+build: release-server setup-faults
+	$(CARGO) build $(RELEASE_TOOLS) --bin dwell-jepsen
 
 short: build ## inject each fault into real servers once (about 10 minutes)
 	$(call JEPSEN,suite) --short

@@ -12,13 +12,14 @@ CARGO = MAKEFLAGS= cargo
 # Cargo derives the features of dependencies from the selected packages, and compiles them again for each set. So
 # targets share these selections, and narrow the build by naming programs or tests.
 EVERYTHING = --workspace --features dwell-cli/full
-RELEASE = --release --package dwell-cli --package dwell-bench --package dwell-jepsen
+# The server is built apart from the tools that measure it. Their dependencies would enable tokio's `test-util` in it.
+RELEASE_TOOLS = --release --package dwell-bench --package dwell-jepsen
 
 # The server under test. DWELL names another binary.
 SERVER = $(abspath $(or $(DWELL),$(TARGET)/debug/dwell))
 RELEASE_SERVER = $(abspath $(or $(DWELL),$(TARGET)/release/dwell))
 
-.PHONY: help server $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
+.PHONY: help server release-server $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
 
 help:
 	@awk -F ':.*## ' '/^##[^#]/ { print "\n" substr($$0, 4) } /^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' \
@@ -30,3 +31,6 @@ setup-%:
 # Naming an example gives dependencies the features that they have in tests.
 server: setup-build
 	$(if $(DWELL),,$(CARGO) build $(EVERYTHING) --bin dwell --example failover)
+
+release-server: setup-build
+	$(if $(DWELL),,$(CARGO) build --release --package dwell-cli $(FEATURES:%=--features %))

@@ -9,7 +9,6 @@ use clap::{Args, Parser, Subcommand};
 use crate::assignment::Kind;
 use crate::attacks::AttackArguments;
 use crate::console::ConsoleArguments;
-use crate::instructions::{InstructedArguments, InstructionsArguments};
 use crate::namespaces::NamespaceArguments;
 use crate::systems::{NODES, Programs};
 use crate::workloads::{Contestant, Group, parse_count};
@@ -17,7 +16,7 @@ use crate::workloads::{Contestant, Group, parse_count};
 /// The default publish rate of the latency workload (group `b`), in messages per second.
 pub const RATE: f64 = 2000.0;
 
-/// Benchmarks Dwell against other brokers or builds, and counts the instructions in its hot paths.
+/// Benchmarks Dwell against other brokers or builds.
 #[derive(Debug, Parser)]
 #[command(name = "dwell-bench", version)]
 pub struct Arguments {
@@ -44,11 +43,6 @@ pub enum Command {
     Console(ConsoleArguments),
     /// Generate tables and plots from earlier results
     Report(ReportArguments),
-    /// Count the instructions in the hot paths and compare the counts with the checked-in baseline
-    Instructions(InstructionsArguments),
-    /// Run one hot path for callgrind to measure
-    #[command(hide = true)]
-    Instructed(InstructedArguments),
     /// Generate the load described on standard input
     #[command(hide = true)]
     Load,
@@ -193,5 +187,5 @@ pub fn dwell(named: Option<&Path>) -> anyhow::Result<PathBuf> {
 /// directory.
 fn existing(dwell: &Path) -> anyhow::Result<PathBuf> {
     let found = std::fs::canonicalize(dwell);
-    found.with_context(|| format!("cannot find {}; run `cargo build --release -p dwell-cli`", dwell.display()))
+    found.with_context(|| format!("cannot find {}; run `make build`", dwell.display()))
 }

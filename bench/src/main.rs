@@ -1,5 +1,4 @@
-//! `dwell-bench` benchmarks Dwell against other brokers or builds, and counts the instructions in its hot paths. See
-//! `bench/README.md`.
+//! `dwell-bench` benchmarks Dwell against other brokers or builds. See `bench/README.md`.
 
 mod usage;
 mod results;
@@ -13,7 +12,6 @@ mod report;
 mod attacks;
 mod namespaces;
 mod console;
-mod instructions;
 mod arguments;
 mod runner;
 
@@ -25,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::arguments::{Arguments, Command};
 
-// Use the same allocator as the `dwell` binary, so that instruction counts are representative of the server.
+// The load generator shares the CPUs with the servers, so it should be as fast as `dwell bench`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -34,12 +32,7 @@ fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     let Arguments { command, dwell } = Arguments::parse();
-    let outcome = match command {
-        // Do not start the Tokio runtime here, because its threads would add to the instruction count.
-        Command::Instructed(arguments) => instructions::instructed(&arguments),
-        command => run_until_stopped(command, dwell.as_deref()),
-    };
-    match outcome {
+    match run_until_stopped(command, dwell.as_deref()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -66,8 +59,6 @@ async fn run(command: Command, dwell: Option<&Path>) -> anyhow::Result<()> {
         Command::Namespaces(arguments) => namespaces::run(&arguments, &dwell()?).await,
         Command::Console(arguments) => console::run(&arguments, &dwell()?).await,
         Command::Report(arguments) => report::write(&arguments.output),
-        Command::Instructions(arguments) => instructions::run(&arguments).await,
-        Command::Instructed(arguments) => instructions::instructed(&arguments),
         Command::Load => load::serve().await,
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-use super::HotPath;
+use crate::hot_path::HotPath;
 
 /// The default tolerance for instruction counts. It allows for small code changes and measurement noise.
 ///

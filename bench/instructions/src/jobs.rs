@@ -5,7 +5,7 @@ use std::mem::forget;
 use anyhow::{Context as _, ensure};
 use dwell_machine::{Ack, Command, ConflictAction, HistorySettings, Lease, OnConflict};
 
-use super::machine::{BATCH, QUEUE, Replica, attach, batches, leases};
+use crate::machine::{BATCH, QUEUE, Replica, attach, batches, leases};
 
 const DELAY_MS: u64 = 3_600_000;
 /// A prime that scatters consecutive numbers, so that replacements do not follow the order of storage.

@@ -9,7 +9,7 @@ use dwell_consensus::types::{Entry, Proposal};
 use dwell_machine::{Batch, Command};
 use openraft::EntryPayload;
 
-use super::machine::{BATCH, batches};
+use crate::machine::{BATCH, batches};
 
 const AT_MS: u64 = 1_800_000_000_000;
 

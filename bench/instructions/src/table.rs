@@ -1,7 +1,7 @@
 //! The table of instruction counts.
 
-use super::HotPath;
-use super::baseline::Comparison;
+use crate::baseline::Comparison;
+use crate::hot_path::HotPath;
 
 /// The header row.
 pub const HEADINGS: &str = "instructions / message    expected    measured   deviation   tolerance";

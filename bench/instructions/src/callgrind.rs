@@ -1,13 +1,12 @@
 //! Runs this program under callgrind and reads its instruction count.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
 use tempfile::TempDir;
-use tokio::process::Command;
 
-use super::HotPath;
+use crate::hot_path::HotPath;
 
 /// The environment variables that the measured process inherits. All other variables are cleared, because they could
 /// affect the instruction count.
@@ -42,9 +41,9 @@ impl Callgrind {
     }
 
     /// Runs a hot path under callgrind for the given number of rounds, and returns the total instruction count.
-    pub async fn count(&self, path: HotPath, rounds: u64) -> anyhow::Result<u64> {
+    pub fn count(&self, path: HotPath, rounds: u64) -> anyhow::Result<u64> {
         let profile = self.profiles.join(format!("{}-{rounds}.callgrind", path.name()));
-        let output = self.command(path, rounds, &profile)?.output().await;
+        let output = self.command(path, rounds, &profile)?.output();
         let output = output.context("cannot start valgrind; install it with `tools/setup instructions`")?;
         if !output.status.success() {
             bail!(
@@ -66,9 +65,9 @@ impl Callgrind {
         // Schedule threads round-robin, regardless of other load on the machine.
         command.arg("--fair-sched=yes");
         command.arg(format!("--callgrind-out-file={}", profile.display()));
-        command.arg(std::env::current_exe()?).arg("instructed").arg(path.name());
+        command.arg(std::env::current_exe()?).arg("run").arg(path.name());
         command.args(["--rounds", &rounds.to_string()]);
-        command.stdin(Stdio::null()).kill_on_drop(true);
+        command.stdin(Stdio::null());
         Ok(command)
     }
 }
@@ -91,7 +90,7 @@ mod tests {
 version: 1
 creator: callgrind-3.19.0
 pid: 4711
-cmd:  dwell-bench instructed publish --rounds 1
+cmd:  dwell-instructions run publish --rounds 1
 
 part: 1
 

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{broker, entries, jobs, machine};
+use crate::{broker, entries, jobs, machine};
 
 /// The number of rounds in each of the two runs of a hot path. Subtracting one run's instruction count from the other's
 /// cancels out fixed costs such as startup and shutdown.
@@ -59,7 +59,7 @@ impl HotPath {
     /// Runs this hot path for the given number of rounds.
     pub fn run(self, rounds: u64) -> anyhow::Result<()> {
         let messages = rounds * self.messages_per_round();
-        let prepared = super::ROUNDS_MAX * self.messages_per_round();
+        let prepared = ROUNDS_MAX * self.messages_per_round();
         match self {
             HotPath::Publish => machine::publish(prepared, messages),
             HotPath::DeliverAndAck => machine::deliver_and_ack(prepared, messages),
