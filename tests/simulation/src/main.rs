@@ -45,9 +45,9 @@ struct Arguments {
     #[arg(long)]
     epilogue: Option<Epilogue>,
 
-    /// Scripted failure scenario to run at the end, instead of choosing one from the seed
-    #[arg(long, conflicts_with = "epilogue")]
-    scenario: Option<Scenario>,
+    /// Scripted failure scenarios to run at the end, instead of choosing one from the seed
+    #[arg(long, value_delimiter = ',', conflicts_with = "epilogue")]
+    scenarios: Vec<Scenario>,
 
     /// Directory to write the history to, as EDN and JSON Lines
     #[arg(long, value_name = "DIRECTORY")]
@@ -110,7 +110,7 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
-    if let Some(scenario) = arguments.scenario.filter(|scenario| scenario.needs_log_files()) {
+    if let Some(scenario) = arguments.scenarios.iter().find(|scenario| scenario.needs_log_files()) {
         anyhow::bail!("scenario {scenario} requires real Raft log files; run it with dwell-jepsen");
     }
     // Name the directory after the PID. A random name would collide between concurrent runs that use the same seed.
@@ -125,7 +125,7 @@ fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
         namespaces: arguments.namespaces,
         sabotage: arguments.sabotage,
         epilogue: arguments.epilogue,
-        scenario: arguments.scenario,
+        scenarios: arguments.scenarios.clone(),
     };
     let outcome = trial.run(&directory);
     fs::remove_dir_all(&directory)?;

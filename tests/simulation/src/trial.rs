@@ -52,7 +52,7 @@ const WITH_NAMESPACES: Pace = Pace { faults: Duration::from_millis(6500), load: 
 const ARRIVAL: Duration = Duration::from_millis(2500);
 /// The number of workload processes of each kind.
 const PROCESSES: u32 = 2;
-/// The simulated time after which a run is considered stuck.
+/// The simulated time after which a run is considered stuck. A run with several scenarios has this long for each.
 const END: Duration = Duration::from_secs(240);
 /// The timeout for the first leader election. Also used when collecting the replicas' state digests.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ pub enum Sabotage {
 }
 
 /// The parameters of a simulation run.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Trial {
     /// The seed for all random choices.
     pub seed: u64,
@@ -80,8 +80,9 @@ pub struct Trial {
     pub sabotage: Option<Sabotage>,
     /// The fault to inject at the end of the run. Overrides the random choice.
     pub epilogue: Option<Epilogue>,
-    /// The scripted failure scenario to run at the end. Overrides the randomly chosen final fault or scenario.
-    pub scenario: Option<Scenario>,
+    /// The scripted failure scenarios to run at the end, in order. They override the randomly chosen final fault or
+    /// scenario.
+    pub scenarios: Vec<Scenario>,
 }
 
 /// The result of a simulation run.
@@ -189,14 +190,15 @@ impl Trial {
             SimulatedGateways { nodes: hosts.clone(), virtual_host: if self.namespaces { MAIN } else { "/" } };
         let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(gateways));
         let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
-        let scenario = self.scenario.or(draw_scenario(&mut random).filter(|_| self.faults && epilogue.is_none()));
+        let drawn = draw_scenario(&mut random).filter(|_| self.faults && epilogue.is_none());
+        let scenarios = if self.scenarios.is_empty() { Vec::from_iter(drawn) } else { self.scenarios.clone() };
         let observed_jobs = Arc::new(Mutex::new(Vec::new()));
         let clients = Clients {
             workload,
             jobs: Jobs::draw(&mut random, pace.load, hosts.clone()),
             observed_jobs: observed_jobs.clone(),
             epilogue,
-            scenario,
+            scenarios,
             testbed: SimulatedTestbed::new(&world),
             recorder: recorder.clone(),
             changes: changes.clone(),
@@ -215,12 +217,12 @@ impl Trial {
             Ok(())
         });
 
-        let mut begin = None;
+        let (mut begin, end) = (None, END * self.scenarios.len().max(1) as u32);
         while !world.step()? {
             let now = world.elapsed();
             elapsed_us.store(now.as_micros() as u64, Ordering::Relaxed);
-            if now >= END {
-                *failure.lock() = Some(anyhow::anyhow!("timed out after {END:?} of simulated time"));
+            if now >= end {
+                *failure.lock() = Some(anyhow::anyhow!("timed out after {end:?} of simulated time"));
                 break;
             }
             if begin.is_none() && *has_begun.borrow() {
@@ -248,8 +250,8 @@ struct Clients {
     jobs: Jobs,
     observed_jobs: Arc<Mutex<Vec<Observations>>>,
     epilogue: Option<Epilogue>,
-    /// The scripted failure scenario to run at the end. If set, it runs instead of `epilogue`.
-    scenario: Option<Scenario>,
+    /// The scripted failure scenarios to run at the end. If there are any, they run instead of `epilogue`.
+    scenarios: Vec<Scenario>,
     testbed: SimulatedTestbed,
     recorder: Recorder,
     changes: Changes,
@@ -352,13 +354,13 @@ impl Clients {
 
     async fn conclude(&self, client: &Client) -> anyhow::Result<()> {
         self.compare(client).await?;
-        if let Some(scenario) = self.scenario {
+        for scenario in &self.scenarios {
             let placement = persist("listing the members", || client.placement()).await.map_err(anyhow::Error::msg)?;
             let members: Vec<u64> = placement.nodes.iter().map(|node| node.node_id).collect();
             let testbed = self.testbed.clone().with_members(&members);
-            return scenario.run(&testbed, self.workload.seed).await.with_context(|| format!("scenario {scenario}"));
+            scenario.run(&testbed, self.workload.seed).await.with_context(|| format!("scenario {scenario}"))?;
         }
-        let Some(epilogue) = self.epilogue else { return Ok(()) };
+        let Some(epilogue) = self.epilogue.filter(|_| self.scenarios.is_empty()) else { return Ok(()) };
         epilogue.play(client).await.with_context(|| format!("{epilogue:?}"))
     }
 

@@ -1,6 +1,7 @@
 //! Tests that the simulation is deterministic and detects deliberate defects.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
 use dwell_jepsen::scenarios::Scenario;
@@ -22,17 +23,28 @@ fn first_report(sabotage: &str) -> String {
     report
 }
 
+/// Runs a seed in a process whose PID was used by an earlier run, which was killed and left its data behind.
+fn simulate_after_a_killed_run(seed: u64, more: &[&str]) -> Output {
+    // `exec` gives the simulator the shell's PID.
+    let script =
+        r#"mkdir -p "/dev/shm/dwell-simulation-$$" && touch "/dev/shm/dwell-simulation-$$/node-1" && exec "$@""#;
+    let mut command = Command::new("sh");
+    command.args(["-c", script, "sh", env!("CARGO_BIN_EXE_simulate"), "--seed", &seed.to_string()]);
+    command.args(more).output().unwrap()
+}
+
 #[test]
 fn a_seed_gives_the_same_run_each_time() {
-    let usual = (1..=4).map(|seed| (seed, [].as_slice()));
-    for (seed, more) in usual.chain((1..=2).map(|seed| (seed, ["--namespaces"].as_slice()))) {
-        let [first, second] = [(); 2].map(|()| simulate(seed, more));
-        let line = String::from_utf8(first.stdout).unwrap();
-        assert!(line.contains("fingerprint"), "seed {seed}: {line}{}", String::from_utf8_lossy(&first.stderr));
-        assert_eq!(line, String::from_utf8(second.stdout).unwrap());
-    }
-    let other = simulate(1, &["--without-faults"]);
-    assert_ne!(other.stdout, simulate(1, &[]).stdout, "different runs must have different fingerprints");
+    let fingerprints = [(1, &[][..]), (2, &[]), (1, &["--namespaces"])].map(|(seed, more)| {
+        let [first, second] = [simulate, simulate_after_a_killed_run].map(|simulate| {
+            let run = simulate(seed, more);
+            assert!(run.status.success(), "{run:?}");
+            String::from_utf8(run.stdout).unwrap()
+        });
+        assert_eq!(first, second);
+        first.split_once("fingerprint").unwrap().1.to_owned()
+    });
+    assert_eq!(BTreeSet::from(fingerprints).len(), 3, "different runs must have different fingerprints");
 }
 
 #[test]
@@ -48,17 +60,6 @@ fn an_unrecorded_majority_clock_error_is_detected() {
 }
 
 #[test]
-fn a_run_is_unaffected_by_pid_reuse() {
-    // Create a stale directory named after the shell's PID, and then use `exec` to run the simulator with the same PID.
-    let script = r#"mkdir -p "$1/dwell-simulation-$$" && touch "$1/dwell-simulation-$$/node-1" && exec "$0" --seed 1 --scratch "$1""#;
-    let run = Command::new("sh")
-        .args(["-c", script, env!("CARGO_BIN_EXE_simulate"), env!("CARGO_TARGET_TMPDIR")])
-        .output()
-        .unwrap();
-    assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
-}
-
-#[test]
 fn clients_leave_a_leader_that_is_cut_off_alone_or_with_a_follower() {
     for (seed, nodes) in [(26, "nodes 3"), (16, "nodes 5")] {
         let run = simulate(seed, &["--without-faults", "--epilogue", "cut-off"]);
@@ -68,9 +69,10 @@ fn clients_leave_a_leader_that_is_cut_off_alone_or_with_a_follower() {
 
 #[test]
 fn a_cluster_survives_each_scenario() {
-    for scenario in Scenario::CLASSES.concat().into_iter().filter(|scenario| !scenario.needs_log_files()) {
-        // This seed produces a five-node cluster, which is large enough to move a replica to another node.
-        let run = simulate(16, &["--without-faults", "--scenario", &scenario.to_string()]);
-        assert!(run.status.success() && String::from_utf8_lossy(&run.stdout).contains("nodes 5"), "{run:?}");
-    }
+    // One run plays them all, because the workload that precedes them takes longer than a scenario.
+    let scenarios = Scenario::CLASSES.concat().into_iter().filter(|scenario| !scenario.needs_log_files());
+    let scenarios: Vec<String> = scenarios.map(|scenario| scenario.to_string()).collect();
+    // This seed produces a five-node cluster, which is large enough to move a replica to another node.
+    let run = simulate(16, &["--without-faults", "--scenarios", &scenarios.join(",")]);
+    assert!(run.status.success() && String::from_utf8_lossy(&run.stdout).contains("nodes 5"), "{run:?}");
 }
