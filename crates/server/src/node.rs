@@ -1,5 +1,6 @@
 //! Node startup, serving and shutdown.
 
+pub mod format;
 pub mod environment;
 pub mod stores;
 pub mod error;

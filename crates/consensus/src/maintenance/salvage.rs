@@ -147,7 +147,8 @@ impl SalvagedReplica {
         let placed = kept.iter().map(|group_id| (*group_id, vec![node_id])).collect();
         let mut store = state.into_store();
         blocking::in_place(|| {
-            rebootstrap(&mut store, cluster_id, [node_id].into(), &placed).map_err(io::Error::other)?;
+            let newest_format = store.resources().newest_format();
+            rebootstrap(&mut store, newest_format, cluster_id, [node_id].into(), &placed).map_err(io::Error::other)?;
             store.commit(&applied)?;
             store.flush()?;
             // Replace the existing snapshot. Otherwise, a member that joins later would receive the old cluster's

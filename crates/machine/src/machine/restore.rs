@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::COMMAND_FORMAT;
 use crate::limits::HOLDERS_MAX;
 use crate::record::MetaRecord;
 use crate::state::{Users, WriteGrants, read_catalog, read_meta};
@@ -17,15 +16,16 @@ use crate::store::{Store, StoreResult, Table, WriteExt, key};
 /// preserved, including cluster time.
 ///
 /// # Errors
-/// Fails if the data has an unsupported format or cannot be read.
+/// Fails if the data cannot be read, or if a node that supports the formats up to `newest_format` cannot use it.
 pub fn rebootstrap(
     store: &mut impl Store,
+    newest_format: u32,
     cluster_id: u64,
     holders: BTreeSet<u64>,
     placed: &BTreeMap<u64, Vec<u64>>,
 ) -> StoreResult<()> {
     let holders = holders.into_iter().take(HOLDERS_MAX).collect();
-    store.put_record(Table::Meta, key::META, &MetaRecord { cluster_id, holders, ..read_meta(store, COMMAND_FORMAT)? });
+    store.put_record(Table::Meta, key::META, &MetaRecord { cluster_id, holders, ..read_meta(store, newest_format)? });
     let (mut catalog, mut users) = (read_catalog(store)?, Users::load(store)?);
     catalog.reset_placement(store, placed);
     users.revoke_permissions(store, |name| catalog.get(name).is_none());
@@ -38,9 +38,9 @@ pub fn rebootstrap(
 /// `time_changes` is the number of times that the destination cluster's time has been set.
 ///
 /// # Errors
-/// Fails if the data has an unsupported format or cannot be read.
-pub fn bootstrap_namespace(store: &mut impl Store, time_changes: u64) -> StoreResult<()> {
-    let mut meta = MetaRecord { cluster_id: 0, holders: Vec::new(), ..read_meta(store, COMMAND_FORMAT)? };
+/// Fails if the data cannot be read, or if a node that supports the formats up to `newest_format` cannot use it.
+pub fn bootstrap_namespace(store: &mut impl Store, newest_format: u32, time_changes: u64) -> StoreResult<()> {
+    let mut meta = MetaRecord { cluster_id: 0, holders: Vec::new(), ..read_meta(store, newest_format)? };
     // Each cluster counts the number of times that its cluster time has been set. If the backup's count is higher than
     // this cluster's, the state machine would ignore this cluster's log timestamps as stale. Record the difference
     // between the counts to prevent that.
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
     use crate::StoreRead as _;
     use crate::command::{
-        BootstrapNode, Command, CreateNamespace, DeleteNamespace, DrainNode, Identify, PlaceNamespace,
+        BootstrapNode, COMMAND_FORMAT, Command, CreateNamespace, DeleteNamespace, DrainNode, Identify, PlaceNamespace,
     };
     use crate::store::value::decode;
     use crate::{Machine, MemoryStore};
@@ -103,7 +103,7 @@ mod tests {
         let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1, 2, 3], format: COMMAND_FORMAT });
         machine.apply(&mut store, 99, vec![identify]).unwrap();
         let before: MetaRecord = decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
-        rebootstrap(&mut store, 8, [5, 4].into(), &BTreeMap::new()).unwrap();
+        rebootstrap(&mut store, COMMAND_FORMAT, 8, [5, 4].into(), &BTreeMap::new()).unwrap();
         let after: MetaRecord = decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
         assert_eq!(after, MetaRecord { cluster_id: 8, holders: vec![4, 5], ..before });
         let mut machine = Machine::open(&store).unwrap();
@@ -133,7 +133,7 @@ mod tests {
         let draining = Command::DrainNode(DrainNode { node_id: 5, cancel: false });
         let commands = vec![create("kept"), create("lost"), moving, draining];
         Machine::open(&store).unwrap().apply(&mut store, 1, commands).unwrap();
-        rebootstrap(&mut store, 8, [5].into(), &[(2, vec![5])].into()).unwrap();
+        rebootstrap(&mut store, COMMAND_FORMAT, 8, [5].into(), &[(2, vec![5])].into()).unwrap();
         let catalog = read_catalog(&store).unwrap();
         let kept = catalog.get("kept").unwrap();
         assert_eq!((&kept.nodes[..], kept.epoch, kept.is_moving()), (&[5][..], 2, false));

@@ -54,7 +54,7 @@ fn retained_dead_letters_match_the_recorded_files_and_survive_a_restore() {
     check_log("amqp", vec![(START_MS, configure), (START_MS + 1, commands())]);
 
     let mut store = golden::rows("amqp");
-    rebootstrap(&mut store, 8, [1].into(), &[].into()).unwrap();
+    rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &[].into()).unwrap();
     let mut machine = Machine::open(&store).unwrap();
     assert_eq!(machine.queue("wait").unwrap().counts.retained, 1);
     machine.apply(&mut store, START_MS + 2, vec![grant("orders")]).unwrap();

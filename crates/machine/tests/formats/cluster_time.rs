@@ -123,7 +123,7 @@ fn a_clock_that_is_ahead_matches_the_recorded_files() {
 #[test]
 fn a_restored_state_that_is_ahead_can_be_corrected() {
     let mut store = golden::rows("clock_ahead");
-    rebootstrap(&mut store, 9, [1, 2, 3].into(), &[].into()).unwrap();
+    rebootstrap(&mut store, COMMAND_FORMAT, 9, [1, 2, 3].into(), &[].into()).unwrap();
     check_correction(store);
 }
 

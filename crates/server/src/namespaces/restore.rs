@@ -210,9 +210,10 @@ impl PendingRestore {
             state.install(&snapshot)?;
             let Inner { cluster_view, directories, .. } = &*guard.restorer.0;
             let system = cluster_view.system();
-            bootstrap_namespace(&mut state, system.clock.status().settings)?;
+            let newest_format = state.resources().newest_format();
+            bootstrap_namespace(&mut state, newest_format, system.clock.status().settings)?;
             state.commit(&first_applied(covered(&snapshot)?.index, BTreeMap::from([(node_id, address)]))?)?;
-            let machine = Machine::open(&state)?;
+            let machine = Machine::open_supporting(&state, newest_format)?;
             if !system.proposer.supports_format(machine.command_format_applied()) {
                 return Err(NamespaceRestoreError::TooNew(machine.command_format_applied()));
             }

@@ -31,9 +31,9 @@ pub enum ServerError {
     /// The start time of a test server, in milliseconds since the Unix epoch, is out of range.
     #[error("the start time must be in the years 2020 to 9999 (got {0} ms since 1970)")]
     StartTime(i64),
-    /// An environment variable that is meant for tests is set in a production build.
-    #[error("`{0}` is only for tests, and requires a build with debug assertions; unset it")]
-    TestOnly(&'static str),
+    /// The test format was requested from a production build.
+    #[error(transparent)]
+    TestFormat(#[from] super::format::TestFormatError),
     /// A TLS certificate or key is unreadable or invalid.
     #[error("TLS error: {0}")]
     Tls(#[from] dwell_transport::TlsError),

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
-use dwell_machine::{COMMAND_FORMAT, NEXT_FORMAT};
 use dwell_metrics::RegistryExt as _;
 use dwell_transport::{Checksummed, KnownHosts, Tls};
 use futures::future::{BoxFuture, join_all};
@@ -13,6 +12,7 @@ use tokio::net::TcpListener;
 
 use super::environment::Environment;
 use super::error::ServerError;
+use super::format::newest_format;
 use super::{Node, http};
 use crate::admission::connection_limits::ConnectionLimits;
 use crate::admission::memory_budget;
@@ -26,24 +26,12 @@ use crate::telemetry::process;
 
 /// The time allowed for exporting the remaining spans at shutdown.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// The environment variable with which a test makes a node behave like the next release.
-const NEXT_FORMAT_VARIABLE: &str = "DWELL_TEST_NEXT_FORMAT";
 
 /// Runs a node until the process receives SIGTERM or SIGINT, or until storage fails.
 pub fn run(config: Config) -> BoxFuture<'static, Result<(), ServerError>> {
     // Box the future so that the server is compiled only once, as part of this crate. Otherwise, every binary that
     // awaits the future would compile its own copy, at its own optimization level.
     Box::pin(run_inner(config))
-}
-
-/// Returns the newest format to support. A production build refuses the test format, because no release could open the
-/// data of a cluster that has adopted it.
-fn newest_format() -> Result<u32, ServerError> {
-    match std::env::var_os(NEXT_FORMAT_VARIABLE) {
-        None => Ok(COMMAND_FORMAT),
-        Some(_) if cfg!(debug_assertions) => Ok(NEXT_FORMAT),
-        Some(_) => Err(ServerError::TestOnly(NEXT_FORMAT_VARIABLE)),
-    }
 }
 
 async fn run_inner(config: Config) -> Result<(), ServerError> {
@@ -62,7 +50,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
     }
     let registry = Registry::new();
     process::register_metrics(&registry)?;
-    metrics::register_build(&registry)?;
+    metrics::register_build(&registry, newest_format)?;
     let limits = ConnectionLimits::open(&config, &registry)?;
     let tls = TlsPorts::open(&config, &registry)?;
     let hosts = ClusterHosts::new(&config);

@@ -17,6 +17,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::admission::memory_budget::MemoryBudget;
 use crate::config::Config;
+use crate::node::format::{TestFormatError, newest_format};
 
 type Members = BTreeMap<NodeId, NodeAddress>;
 
@@ -60,6 +61,9 @@ pub enum RestoreError {
     /// The namespace is missing from the backup's catalog, so its settings are unknown.
     #[error("inconsistent backup: the namespace has data but no catalog entry")]
     NotInCatalog,
+    /// The test format was requested from a production build.
+    #[error(transparent)]
+    TestFormat(#[from] TestFormatError),
 }
 
 impl RestoreError {
@@ -145,7 +149,11 @@ impl Restored {
     /// Builds the state stores for the system Raft group and for the namespaces assigned to this node.
     fn build(&mut self, staged: &StagedStores, config: &Config) -> Result<(), RestoreError> {
         let Restored { backup, cluster_id, members, placed, omitted } = self;
-        let options = StateOptions { memory_bytes: MemoryBudget::new(config).state_bytes, ..StateOptions::default() };
+        let options = StateOptions {
+            memory_bytes: MemoryBudget::new(config).state_bytes,
+            newest_format: newest_format()?,
+            ..StateOptions::default()
+        };
         let resources = StateResources::new(options).map_err(StateError::from)?;
         let copy = |group_id: GroupId, part: &Backup| {
             StateStore::from_snapshot(&staged.groups().join(group_id.to_string()), part.snapshot(), &resources)
@@ -185,7 +193,8 @@ fn bootstrap_group(
     voters: Members,
     placed: &BTreeMap<GroupId, Vec<NodeId>>,
 ) -> Result<(), RestoreError> {
-    rebootstrap(state, cluster_id.0, voters.keys().copied().collect(), placed)?;
+    let newest_format = state.resources().newest_format();
+    rebootstrap(state, newest_format, cluster_id.0, voters.keys().copied().collect(), placed)?;
     state.commit(&first_applied(backup.description().index, voters)?)?;
     Ok(state.flush()?)
 }

@@ -20,6 +20,7 @@ use prometheus::Registry;
 
 use crate::config::Config;
 use crate::node::error::ServerError;
+use crate::node::format::newest_format;
 use crate::node::stores::{Stores, StoresError, StoresOptions};
 
 /// The data that can be salvaged from a stopped node.
@@ -56,12 +57,7 @@ pub async fn inspect(config: &Config) -> Result<Survivor, ServerError> {
         return Err(SalvageError::Empty.into());
     }
     directory.check_owner().map_err(StoresError::from)?;
-    let options = StoresOptions {
-        logs: None,
-        state_compacts: true,
-        newest_format: dwell_machine::COMMAND_FORMAT,
-        has_peers: false,
-    };
+    let options = StoresOptions { logs: None, state_compacts: true, newest_format: newest_format()?, has_peers: false };
     let stores = Stores::open(config, options, &Registry::new())?;
     // Do not check the cluster ID, because an earlier, interrupted salvage attempt may already have changed it.
     let mut system = SalvagedReplica::open(node_id, stores.open_system(None, log_fault).await?).await?;

@@ -6,7 +6,7 @@ mod queues;
 mod scrape;
 mod totals;
 
-use dwell_machine::{COMMAND_FORMAT, FiringOutcome};
+use dwell_machine::FiringOutcome;
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1;
 use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, Registry, exponential_buckets};
@@ -18,10 +18,10 @@ pub use self::scrape::{Replica, Scraper};
 use crate::namespaces::namespace::Quota;
 
 /// Registers `dwell_build_info`, a constant gauge whose labels identify the running version.
-pub fn register_build(registry: &Registry) -> prometheus::Result<()> {
+pub fn register_build(registry: &Registry, newest_format: u32) -> prometheus::Result<()> {
     let help = "Always 1. The labels give the Dwell version and the newest command format that it supports.";
     let build = registry.gauge_vec("dwell_build_info", help, &["version", "command_format"])?;
-    build.with_label_values(&[env!("CARGO_PKG_VERSION"), &COMMAND_FORMAT.to_string()]).set(1);
+    build.with_label_values(&[env!("CARGO_PKG_VERSION"), &newest_format.to_string()]).set(1);
     Ok(())
 }
 

@@ -50,7 +50,12 @@ const WAIT: Duration = Duration::from_secs(60);
 
 /// Runs `dwell backup` and returns its JSON output, or its standard error if it fails.
 pub async fn backup<S: AsRef<str>>(arguments: &[S]) -> Result<Value, String> {
+    backup_with(&[], arguments).await
+}
+
+async fn backup_with<S: AsRef<str>>(environment: &[(&str, &str)], arguments: &[S]) -> Result<Value, String> {
     let mut command = Command::new(binary().unwrap());
+    command.envs(environment.iter().copied());
     command.arg("backup").args(arguments.iter().map(AsRef::as_ref)).args(["--output", "json"]);
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
     match output.status.success() {
@@ -59,7 +64,7 @@ pub async fn backup<S: AsRef<str>>(arguments: &[S]) -> Result<Value, String> {
     }
 }
 
-async fn create(to: &Path, server: &[String], node: Option<u64>) -> Result<Value, String> {
+pub async fn create(to: &Path, server: &[String], node: Option<u64>) -> Result<Value, String> {
     let mut arguments = ["create", "--to", to.to_str().unwrap(), "--server"].map(str::to_owned).to_vec();
     arguments.push(server.join(","));
     arguments.extend(node.into_iter().flat_map(|node| ["--node".to_owned(), node.to_string()]));
@@ -193,16 +198,22 @@ async fn fill(client: &Client) -> Due {
 /// An empty, unstarted cluster to restore a backup into.
 pub struct Fresh {
     pub cluster: LocalCluster,
+    environment: &'static [(&'static str, &'static str)],
     _directory: TempDir,
 }
 
 impl Fresh {
     pub fn new(nodes: usize) -> Fresh {
+        Fresh::with_environment(nodes, &[])
+    }
+
+    /// Like [`Fresh::new`], with additional environment variables for the nodes and for restores.
+    pub fn with_environment(nodes: usize, environment: &'static [(&str, &str)]) -> Fresh {
         let directory = TempDir::with_prefix("dwell-restored-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), nodes, directory.path());
         options.ready_timeout = READY_TIMEOUT;
-        options.environment.extend(TIMEOUT.map(|(name, value)| (name.into(), value.into())));
-        Fresh { cluster: LocalCluster::prepare(options).unwrap(), _directory: directory }
+        options.environment.extend(TIMEOUT.iter().chain(environment).map(|(name, value)| (name.into(), value.into())));
+        Fresh { cluster: LocalCluster::prepare(options).unwrap(), environment, _directory: directory }
     }
 
     pub async fn restore(&self, from: &Path, node: u64) -> Result<Value, String> {
@@ -215,7 +226,7 @@ impl Fresh {
             let (id, peer, client) = (member.id(), member.peer_address(), member.client_address());
             arguments.extend(["--member".to_owned(), format!("{id}={peer},{client}")]);
         }
-        backup(&arguments).await
+        backup_with(self.environment, &arguments).await
     }
 
     fn data(&self, node: u64) -> PathBuf {
