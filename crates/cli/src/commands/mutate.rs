@@ -111,7 +111,7 @@ struct TimeArguments {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, allow_hyphen_values = true)]
     delay: Option<Duration>,
     /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
-    #[arg(long, alias = "at", value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     deliver_at: Option<i64>,
 }
 

@@ -71,16 +71,16 @@ pub struct SettingsArguments {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
     /// Maximum number of queues [default: 0, unlimited]
-    #[arg(long, alias = "queues-max", value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT")]
     max_queues: Option<u64>,
     /// Maximum number of messages across all queues [default: 0, unlimited]
-    #[arg(long, alias = "messages-max", value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT")]
     max_messages: Option<u64>,
     /// Maximum total size of message bodies and headers [default: 0, unlimited]
-    #[arg(long, alias = "bytes-max", value_name = "SIZE", value_parser = parse_bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     max_bytes: Option<u64>,
     /// Maximum number of AMQP connections per node [default: 0, unlimited]
-    #[arg(long, alias = "connections-max", value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT")]
     max_connections: Option<u64>,
 }
 

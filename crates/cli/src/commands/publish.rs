@@ -45,7 +45,7 @@ pub struct PublishArguments {
     #[command(flatten)]
     message: MessageArguments,
     /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
-    #[arg(long, alias = "at", value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
     deliver_at: Option<i64>,
     /// Expire the message at this time
