@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Estimates the overhead of unused features, as a fraction of the instruction count of `publish-and-consume`.
 
-    bench/features.py target/release/dwell-bench
+    bench/features.py target/release/dwell-instructions
 
 Run it from the root of the source tree that the binary was built from. Requires valgrind and llvm-addr2line (the
 binutils addr2line takes many minutes).
@@ -21,10 +21,10 @@ import tempfile
 
 # Each feature has two patterns: one matches its source files, and the other matches references to it in other files.
 FEATURES = {
-    "users": (r"src/(access/|principal|user|owner|login)", r"caller|principal|user|owner|holder"),
+    "users": (r"src/(auth/|.*user)", r"caller|principal|user|owner|holder"),
     "traces": (r"src/trace", r"trace|publishing\b"),
     "priorities": (r"$^", r"(?i)priority|lanes|aging"),
-    "dedupe": (r"src/dedupe", r"(?i)dedupe|unique|duplicate"),
+    "dedupe": (r"/dedupe", r"(?i)dedupe|unique|duplicate"),
 }
 # The benchmark runs twice, with these numbers of rounds. Subtracting the two instruction counts cancels out fixed costs
 # such as startup.
@@ -40,7 +40,7 @@ def profile(program, rounds):
     own, calls, total = collections.Counter(), collections.Counter(), 0
     with tempfile.NamedTemporaryFile("r") as output:
         options = ["--dump-instr=yes", "--compress-pos=no", "--compress-strings=no", "--fair-sched=yes", "--quiet"]
-        work = [program, "instructed", "publish-and-consume", "--rounds", str(rounds)]
+        work = [program, "run", "publish-and-consume", "--rounds", str(rounds)]
         command = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={output.name}", *options, *work]
         subprocess.run(command, check=True, env=os.environ | ENVIRONMENT, stderr=subprocess.DEVNULL)
         is_ours, target = False, None
