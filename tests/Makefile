@@ -14,8 +14,10 @@ simulation: setup-build ## simulate clusters: SEEDS (1000) from FIRST (1), NAMES
 	$(TARGET)/release/simulate-seeds --seeds $(or $(SEEDS),1000) --first $(or $(FIRST),1) --fresh $(or $(FRESH),0) \
 		$(if $(NAMESPACES),--namespaces $(NAMESPACES))
 
+# Coverage counters prevent inlining across codegen units.
 fuzz: setup-build ## fuzz the parsers of untrusted input: SECONDS (60) for each of TARGETS (all)
-	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/fuzz/rustc-with-counters" $(CARGO) build --release --package dwell-fuzz --features libfuzzer
+	CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/fuzz/rustc-with-counters" \
+		$(CARGO) build --release --package dwell-fuzz --features libfuzzer
 	fuzz/run $(TARGET)/release/dwell-fuzz $(or $(SECONDS),60) $(TARGETS)
 
 packages: setup-dist-test ## install the packages in a clean Debian system without a compiler, and follow the tutorial there

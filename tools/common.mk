@@ -33,4 +33,4 @@ server: setup-build
 	$(if $(DWELL),,$(CARGO) build $(EVERYTHING) --bin dwell --example failover)
 
 release-server: setup-build
-	$(if $(DWELL),,$(CARGO) build --release --package dwell-cli $(FEATURES:%=--features %))
+	$(if $(DWELL),,$(MAKE) -C $(ROOT) build)
