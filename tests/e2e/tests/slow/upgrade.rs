@@ -99,9 +99,16 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_adopts_the_next_format_w
     let digest = client.digest().await.unwrap();
     assert!(digest.is_equal(), "{digest:?}");
 
+    let node = cluster.node(1).unwrap();
+    node.stop().await.unwrap();
+    check_refusal(node, NEXT_FORMAT).await;
+    node.start_with(UPGRADED).unwrap();
+    cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+
     backup::create(&after, &cluster.client_addresses(), None).await.unwrap();
     let shell = Shell { servers: cluster.client_addresses() };
-    shell.run_ok(&format!("namespace restore copy --from default --backup {}", after.display())).await;
+    shell.run_ok(&format!("namespace restore copy --from shop --backup {}", after.display())).await;
+    check_kept(&client, "copy").await;
     cluster.kill_all().await.unwrap();
 
     check_restore(&before).await;
@@ -109,6 +116,5 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_adopts_the_next_format_w
     let refusal = UnsupportedFormat { found: NEXT_FORMAT, supported: COMMAND_FORMAT };
     let error = Fresh::new(1).restore(&after, 1).await.unwrap_err();
     assert!(error.contains(&refusal.to_string()), "{error}");
-    check_refusal(cluster.node(1).unwrap(), NEXT_FORMAT).await;
-    check_salvage(cluster.node(1).unwrap()).await;
+    check_salvage(node).await;
 }
