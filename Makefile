@@ -6,7 +6,7 @@ PREFIX ?= /usr/local
 
 # `test` reuses this build, because an example gives dependencies the features that they have in tests.
 run: setup ## start three servers, publish and recall delayed messages, kill the leader, and report what arrived
-	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. On two cores, the first build takes 10 to 20 minutes."
+	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. On two cores, the first build takes 9 to 14 minutes."
 	@[ ! -t 2 ] || export $(PROGRESS_BAR); $(CARGO) build --quiet --bin dwell --example failover
 	@sync # Otherwise, writing the build to disk delays the servers' own writes.
 	@$(TARGET)/debug/examples/failover
