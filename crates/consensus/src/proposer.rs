@@ -341,10 +341,8 @@ impl Worker {
         // It is safe to detach all consumers. Their streams were connected to the previous leader, and any `Attach`
         // command sent to this leader comes later in the log.
         let detach_all = Command::DetachAll(DetachAll {});
-        // Only `default` starts at 1. Any other namespace may have replaced a deleted one with the same name.
         let advance_ids = Command::AdvanceIds(AdvanceIds {
             wall_ms: self.clock.agreed_ms().unwrap_or_else(|| self.clock.wall_ms()),
-            skip_if_unused: !self.announcements.is_namespace(),
             term,
             loss_accepted_in_term: self.loss_accepted_in_term,
         });

@@ -17,8 +17,8 @@ struct Node {
 
 impl Node {
     /// Starts a leader on `store` while the clocks show `wall_ms`. Cluster time does not follow them.
-    fn lead(store: MemoryStore, wall_ms: u64, skip_if_unused: bool) -> Node {
-        Node::lead_with(store, AdvanceIds { wall_ms, skip_if_unused, ..Default::default() })
+    fn lead(store: MemoryStore, wall_ms: u64) -> Node {
+        Node::lead_with(store, AdvanceIds { wall_ms, ..Default::default() })
     }
 
     fn lead_with(store: MemoryStore, advance_ids: AdvanceIds) -> Node {
@@ -36,7 +36,7 @@ impl Node {
             true => bootstrap_namespace(&mut store, COMMAND_FORMAT, 0).unwrap(),
             false => rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &[].into()).unwrap(),
         }
-        Node::lead(store, wall_ms, !as_namespace)
+        Node::lead(store, wall_ms)
     }
 
     fn run(&mut self, command: Command) -> Reply {
@@ -82,7 +82,7 @@ proptest! {
             1..8,
         ),
     ) {
-        let mut backups = vec![Node::lead(MemoryStore::default(), START_MS, true).store];
+        let mut backups = vec![Node::lead(MemoryStore::default(), START_MS).store];
         let (mut sequences, mut leases) = (BTreeSet::new(), Vec::<Lease>::new());
         for (step, (backup, as_namespace, clock_ms)) in (1..).zip(steps) {
             // Under wrong clocks, the times of successive restores add up. Real times do not have equal sums either.
@@ -106,31 +106,27 @@ proptest! {
 
 #[test]
 fn a_new_leader_reuses_no_id_of_lost_entries_or_a_deleted_namespace() {
-    let mut node = Node::lead(MemoryStore::default(), START_MS, true);
-    assert_eq!(node.publish(None), Ok((1, false)));
+    let mut node = Node::lead(MemoryStore::default(), START_MS);
+    let (kept, _) = node.publish(None).unwrap();
     let outdated = node.store.clone();
     let (lost, _) = node.publish(None).unwrap();
 
-    let mut node = Node::lead(outdated, START_MS + 1, true);
+    let mut node = Node::lead(outdated, START_MS + 1);
     let (deleted, _) = node.publish(None).unwrap();
-    assert_eq!([node.recall(lost), node.recall(1)], [MutationOutcome::Gone, MutationOutcome::Done]);
+    assert_eq!([node.recall(lost), node.recall(kept)], [MutationOutcome::Gone, MutationOutcome::Done]);
 
-    let mut node = Node::lead(MemoryStore::default(), START_MS + 2, false);
+    let mut node = Node::lead(MemoryStore::default(), START_MS + 2);
     node.publish(None).unwrap();
-    assert_eq!([node.recall(deleted), node.recall(1)], [MutationOutcome::Unknown; 2]);
+    assert_eq!([node.recall(deleted), node.recall(kept)], [MutationOutcome::Unknown; 2]);
 }
 
 #[test]
 fn an_accepted_loss_counts_as_one_restore() {
-    let lead = |store, term, wall_ms| {
-        Node::lead_with(store, AdvanceIds { wall_ms, skip_if_unused: true, term, loss_accepted_in_term: Some(4) })
-    };
+    let lead =
+        |store, term, wall_ms| Node::lead_with(store, AdvanceIds { wall_ms, term, loss_accepted_in_term: Some(4) });
     let by = |sequence| Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
     let ack = |leases: &[Lease]| Command::Ack(Ack { queue: QUEUE.into(), leases: leases.to_vec() });
-    let mut node = lead(MemoryStore::default(), 5, START_MS);
-    assert!(node.publish(None).unwrap().0 > START_MS, "even a loss of everything must not restart at 1");
-
-    let mut node = Node::lead(MemoryStore::default(), START_MS, true);
+    let mut node = Node::lead(MemoryStore::default(), START_MS);
     node.publish(by(1)).unwrap();
     let (held, outdated) = (node.receive_all(), node.store.clone());
     let (lost, _) = node.publish(by(2)).unwrap();
@@ -155,29 +151,33 @@ fn a_consumer_resumes_without_its_leases_after_a_restore() {
         let attach = Attach { queue, consumer_id, credit: 1, session_timeout_ms: 1000, holding, ..Default::default() };
         Command::Attach(attach)
     };
-    let mut node = Node::lead(MemoryStore::default(), START_MS, true);
-    node.publish(None).unwrap();
+    let mut node = Node::lead(MemoryStore::default(), START_MS);
+    let (sequence, _) = node.publish(None).unwrap();
     node.run(attach(Vec::new()));
-    let held = vec![Lease { sequence: 1, token: 1 }];
+    // All counters start at the same value.
+    let token = sequence;
+    let held = vec![Lease { sequence, token }];
 
     let mut node = Node::restore(&node.store, START_MS + 1, false);
     let applied = node.machine.apply(&mut node.store, START_MS, vec![attach(held.clone())]).unwrap();
     assert!(matches!(&applied.replies[0], Reply::Attached { lost, .. } if *lost == held), "{applied:?}");
-    let is_redelivery =
-        |effect: &Effect| matches!(effect, Effect::Deliver { delivery: it, .. } if it.sequence == 1 && it.token > 1);
+    let is_redelivery = |effect: &Effect| match effect {
+        Effect::Deliver { delivery, .. } => delivery.sequence == sequence && delivery.token > token,
+        _ => false,
+    };
     assert!(applied.effects.iter().any(is_redelivery), "{applied:?}");
 }
 
 #[test]
 fn an_unset_token_matches_no_invalidated_lease() {
-    let mut node = Node::lead(MemoryStore::default(), START_MS, true);
-    node.publish(None).unwrap();
+    let mut node = Node::lead(MemoryStore::default(), START_MS);
+    let (sequence, _) = node.publish(None).unwrap();
     node.receive_all();
     let mut store = node.store;
     bootstrap_namespace(&mut store, COMMAND_FORMAT, 0).unwrap();
 
     let mut node = Node { machine: Machine::open(&store).unwrap(), store };
-    let leases = vec![Lease { sequence: 1, token: 0 }];
+    let leases = vec![Lease { sequence, token: 0 }];
     let extend = Command::Extend(Extend { queue: QUEUE.into(), leases: leases.clone(), ..Default::default() });
     for command in [extend, Command::Ack(Ack { queue: QUEUE.into(), leases: leases.clone() })] {
         assert_eq!(node.run(command), Reply::Settled { lost: leases.clone() });
@@ -188,7 +188,7 @@ fn an_unset_token_matches_no_invalidated_lease() {
 fn a_producer_skips_its_lost_sequence_numbers_once_after_a_restore() {
     let by = |id: &str, sequence| Some(ProducerSequence { producer_id: id.into(), sequence, ..Default::default() });
     let is_gap = |result: Result<(u64, bool), Refusal>| matches!(result, Err(Refusal::SequenceGap { .. }));
-    let mut old = Node::lead(MemoryStore::default(), START_MS, true);
+    let mut old = Node::lead(MemoryStore::default(), START_MS);
     let (first, _) = old.publish(by("known", 1)).unwrap();
     assert!(is_gap(old.publish(by("unknown", 5))));
 

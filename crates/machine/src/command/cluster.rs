@@ -23,9 +23,6 @@ pub struct AdvanceIds {
     /// because it resumes from the same value each time a backup with a future timestamp is restored.
     #[prost(uint64, tag = "1")]
     pub wall_ms: u64,
-    /// Whether to do nothing if the namespace has never had a queue and was not restored, so that IDs start at 1.
-    #[prost(bool, tag = "2")]
-    pub skip_if_unused: bool,
     /// The leader's Raft term.
     #[prost(uint64, tag = "3")]
     pub term: u64,

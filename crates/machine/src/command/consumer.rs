@@ -3,7 +3,7 @@
 /// A lease, which identifies one delivery of a message. A consumer uses it to ack, nack or reject the message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Lease {
-    /// The message's sequence number within the namespace, starting at 1.
+    /// The message's sequence number within the namespace.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
     /// A token that changes with every delivery of the message.

@@ -141,8 +141,6 @@ impl Meta {
                 // elections would exhaust the IDs.
                 floor = highest + RESTORE_STEP + floor % RESTORE_STEP;
             }
-        } else if command.skip_if_unused && self.0.last_queue == 0 {
-            return Reply::Done;
         }
         if self.0.sequence_floor == self.0.last_sequence {
             self.0.sequence_floor = floor.max(self.0.last_sequence);

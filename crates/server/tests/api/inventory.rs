@@ -355,7 +355,9 @@ async fn messages_are_found_by_filter_and_by_message_id() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     publish_many(&mut client, 5000).await;
-    client.publish(vec![reminder(3, "4", "a"), reminder(4, "5", "b"), reminder(5, "4", "a")]).await.unwrap();
+    let stored =
+        client.publish(vec![reminder(3, "4", "a"), reminder(4, "5", "b"), reminder(5, "4", "a")]).await.unwrap();
+    let first = stored[0].handle.as_ref().unwrap().sequence;
 
     let mut request = v1::BrowseMessagesRequest {
         queue: "q".into(),
@@ -373,7 +375,7 @@ async fn messages_are_found_by_filter_and_by_message_id() {
         }
     }
     let sequences: Vec<u64> = found.iter().map(|stored| stored.handle.as_ref().unwrap().sequence).collect();
-    assert_eq!((pages, &sequences[..]), (3, &[5001, 5003][..]));
+    assert_eq!((pages, &sequences[..]), (3, &[first, first + 2][..]));
 
     let get = |message_id: &str, after| v1::GetMessageRequest {
         queue: "q".into(),
@@ -385,7 +387,7 @@ async fn messages_are_found_by_filter_and_by_message_id() {
     assert_eq!((got.additional.len(), got.has_more), (1, false));
     let bodies = [got.message.as_ref().unwrap(), &got.additional[0]].map(|stored| stored.message.clone().unwrap().body);
     assert_eq!(bodies, ["remember", "remember"]);
-    let second = client.inventory.get_message(get("a", 5001)).await.unwrap().into_inner();
+    let second = client.inventory.get_message(get("a", first)).await.unwrap().into_inner();
     assert_eq!((second.message.as_ref(), second.additional.len()), (Some(&got.additional[0]), 0));
     let gone = client.inventory.get_message(get("nobody", 0)).await.unwrap_err();
     assert_eq!(gone.code(), Code::NotFound);

@@ -197,6 +197,7 @@ async fn a_publisher_does_not_queue_behind_another_users_backlog() {
     let address = follower(&addresses, None).await;
     let mut client = connect(address);
     client.declare("jobs", v1::QueueSettings::default()).await;
+    let first = client.publish(vec![message("jobs", "")]).await.unwrap().remove(0).handle.unwrap().sequence;
     // Do not decode the publish confirmations. Decoding would use as much CPU time on the client as the publishes use
     // on the server.
     let messages = vec![message("jobs", ""); MESSAGES as usize];
@@ -208,7 +209,7 @@ async fn a_publisher_does_not_queue_behind_another_users_backlog() {
     for in_between in 0..7 {
         let stored = client.publish(vec![message("jobs", "mine")]).await.unwrap().remove(0);
         assert!(
-            stored.handle.unwrap().sequence < REQUESTS * MESSAGES,
+            stored.handle.unwrap().sequence - first < REQUESTS * MESSAGES,
             "only {in_between} publishes overtook the flood"
         );
     }
