@@ -199,7 +199,7 @@ impl Group {
             clock: clock.clone(),
             namespace_announcements: (!is_system).then(|| announcements.clone()),
         });
-        let ReplicaStores { mut log, state, gate, loss_accepted_in_term } = options.stores;
+        let ReplicaStores { mut log, state, gate } = options.stores;
         let (reader, corruption) = (state.reader(), state.resources().corruption().clone());
         let (tasks, retention) = (TaskScope::default(), LogRetention::default());
         let disk_full = DiskFullRetry::new(tasks.clone());
@@ -222,7 +222,11 @@ impl Group {
         if is_system && log_state.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
-        let network = options.network.identified(identity.clone()).with_log_retention(retention.clone());
+        let network = options
+            .network
+            .identified(identity.clone())
+            .with_log_retention(retention.clone())
+            .with_accepted_loss(gate.accepted_loss().clone());
         config.enable_elect = !is_recovering;
         let raft = Raft::new(node_id, Arc::new(config), network.clone(), log.clone(), state_machine)
             .await
@@ -236,7 +240,7 @@ impl Group {
             timers.clone(),
             clock.clone(),
             announcements.clone(),
-            loss_accepted_in_term,
+            gate.accepted_loss().clone(),
             registry,
         )?;
         tasks.spawn(timer::run(proposer.clone(), timer_gate.clone(), clock.clone(), next_wake_ms, leadership.clone()));

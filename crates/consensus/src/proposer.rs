@@ -35,6 +35,7 @@ use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
 use self::tick_limit::TickLimit;
 use crate::clock::ClusterClock;
 use crate::peer::announcements::{Announcements, UnsupportedCommand};
+use crate::raft::accepted_loss::AcceptedLoss;
 use crate::raft::handle::{Raft, members};
 use crate::raft::leadership::since_quorum_ack;
 use crate::raft::timers::RaftTimers;
@@ -70,13 +71,13 @@ impl PendingReply {
 
 impl Proposer {
     /// Starts the task that batches commands into log entries. `announcements` provides the command formats that the
-    /// members support. For `loss_accepted_in_term`, see [`AdvanceIds`].
+    /// members support.
     pub fn start(
         raft: Raft,
         timers: RaftTimers,
         clock: ClusterClock,
         announcements: Announcements,
-        loss_accepted_in_term: Option<u64>,
+        accepted_loss: AcceptedLoss,
         registry: &Registry,
     ) -> Result<Proposer, prometheus::Error> {
         let metrics = Metrics::register(registry)?;
@@ -94,7 +95,7 @@ impl Proposer {
             cooldowns: FuturesUnordered::new(),
             introduced: None,
             introducing: false,
-            loss_accepted_in_term,
+            accepted_loss,
         };
         tokio::spawn(worker.run());
         Ok(Proposer { queues, writing, raft, announcements })
@@ -191,7 +192,7 @@ struct Worker {
     /// the entry comes first even if it is retried. Retries happen because a new leader rejects writes until a majority
     /// has responded.
     introducing: bool,
-    loss_accepted_in_term: Option<u64>,
+    accepted_loss: AcceptedLoss,
 }
 
 /// The bookkeeping for an in-flight log entry, including the callers that are waiting for its replies.
@@ -344,7 +345,7 @@ impl Worker {
         let advance_ids = Command::AdvanceIds(AdvanceIds {
             wall_ms: self.clock.agreed_ms().unwrap_or_else(|| self.clock.wall_ms()),
             term,
-            loss_accepted_in_term: self.loss_accepted_in_term,
+            loss_accepted_in_term: self.accepted_loss.term(),
         });
         [detach_all, advance_ids].into_iter().chain(format.map(Command::adopt_format)).collect()
     }

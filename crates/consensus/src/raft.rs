@@ -1,5 +1,6 @@
 //! The integration with openraft: configuration, storage adapters, and helpers for observing a running Raft instance.
 
+pub mod accepted_loss;
 pub mod codec;
 pub mod error;
 pub mod handle;

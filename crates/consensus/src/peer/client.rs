@@ -15,6 +15,7 @@ use super::commit_watch::LastIndex;
 use super::convert::{WireError, vote_request_to_wire, vote_response_from_wire};
 use super::links::{LinkError, PeerLink};
 use crate::identity::ClusterIdentity;
+use crate::raft::accepted_loss::AcceptedLoss;
 use crate::raft::log_retention::LogRetention;
 use crate::types::TypeConfig;
 
@@ -27,6 +28,7 @@ pub struct PeerClient {
     pub(super) retry: Retry,
     pub(super) retention: LogRetention,
     pub(super) last_index: LastIndex,
+    pub(super) accepted_loss: AcceptedLoss,
     pub(super) snapshot_bytes_per_second: Option<NonZeroU64>,
 }
 
@@ -72,6 +74,9 @@ impl PeerClient {
         let mut client = self.link()?.calls();
         let message = vote_request_to_wire(self.route(), request, pre_vote);
         let answer = self.answer(RPCTypes::Vote, option.soft_ttl(), client.vote(message)).await?;
+        if let Some(term) = answer.loss_accepted_in_term {
+            self.accepted_loss.record(term);
+        }
         Ok(vote_response_from_wire(answer).map_err(invalid_response)?)
     }
 }

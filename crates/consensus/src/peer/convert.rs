@@ -107,11 +107,15 @@ pub(super) fn vote_request_from_wire(
     Ok(converted)
 }
 
-pub(super) fn vote_response_to_wire(response: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
+pub(super) fn vote_response_to_wire(
+    response: &VoteResponse<TypeConfig>,
+    loss_accepted_in_term: Option<u64>,
+) -> wire::VoteResponse {
     wire::VoteResponse {
         vote: Some(vote_to_wire(&response.vote)),
         granted: response.vote_granted,
         last_log_id: response.last_log_id.as_ref().map(log_id_to_wire),
+        loss_accepted_in_term,
     }
 }
 
@@ -371,7 +375,7 @@ mod tests {
             append_entries_to_wire(&request(Some(6), vec![entry(2, 7), entry(3, 8)])).encode_to_vec(),
             append_entries_to_wire(&request(None, vec![entry(1, 0)])).encode_to_vec(),
             vote_request_to_wire(route, &vote, true).encode_to_vec(),
-            vote_response_to_wire(&answer).encode_to_vec(),
+            vote_response_to_wire(&answer, Some(3)).encode_to_vec(),
             append_result_to_wire(Ok(Some(log_id_of(1, 2, 3)))).encode_to_vec(),
             append_result_to_wire(Err(StreamAppendError::Conflict(log_id_of(4, 5, 6)))).encode_to_vec(),
             append_result_to_wire(Err(StreamAppendError::HigherVote(codec::vote(7, 8, true)))).encode_to_vec(),

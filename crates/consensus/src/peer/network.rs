@@ -23,6 +23,7 @@ use super::links::PeerLinks;
 use super::replication::send::{AppendAnswers, stream_append};
 use super::snapshot_transfer::send::send_snapshot;
 use crate::identity::ClusterIdentity;
+use crate::raft::accepted_loss::AcceptedLoss;
 use crate::raft::handle::Raft;
 use crate::raft::log_retention::LogRetention;
 use crate::types::{GroupId, NodeAddress, NodeId, TypeConfig, Vote};
@@ -36,14 +37,15 @@ pub struct PeerNetwork {
     identity: ClusterIdentity,
     retention: LogRetention,
     last_index: LastIndex,
+    accepted_loss: AcceptedLoss,
     snapshot_bytes_per_second: Option<NonZeroU64>,
 }
 
 impl PeerNetwork {
     /// Creates the network for `group` on the local node `node`.
     pub fn new(links: PeerLinks, group: GroupId, node: NodeId) -> Self {
-        let (identity, retention, last_index) = Default::default();
-        Self { links, group, node, identity, retention, last_index, snapshot_bytes_per_second: None }
+        let (identity, retention, last_index, accepted_loss) = Default::default();
+        Self { links, group, node, identity, retention, last_index, accepted_loss, snapshot_bytes_per_second: None }
     }
 
     /// Sets the rate limit for each snapshot transfer. 0 means unlimited.
@@ -54,6 +56,11 @@ impl PeerNetwork {
     /// Sets the handle used to postpone log purges during slow snapshot transfers.
     pub(crate) fn with_log_retention(self, retention: LogRetention) -> Self {
         Self { retention, ..self }
+    }
+
+    /// Sets where to record the data loss that voters report.
+    pub fn with_accepted_loss(self, accepted_loss: AcceptedLoss) -> Self {
+        Self { accepted_loss, ..self }
     }
 
     /// Tells followers where the log of `raft` ends, in the requests of this network and of its clones.
@@ -102,6 +109,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
             retry: Retry::for_group(self.group),
             retention: self.retention.clone(),
             last_index: self.last_index.clone(),
+            accepted_loss: self.accepted_loss.clone(),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
         }
     }

@@ -39,7 +39,7 @@ impl RaftService for PeerService {
         }
         let request = vote_request_from_wire(message, group.node)?;
         let answer = if pre_vote { group.raft.pre_vote(request).await } else { group.raft.vote(request).await };
-        Ok(Response::new(vote_response_to_wire(&answer.map_err(stopped)?)))
+        Ok(Response::new(vote_response_to_wire(&answer.map_err(stopped)?, group.gate.accepted_loss().term())))
     }
 
     type AppendStream = BoxStream<'static, Result<wire::AppendResponse, Status>>;

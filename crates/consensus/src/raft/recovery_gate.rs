@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::accepted_loss::AcceptedLoss;
 use super::handle::Raft;
 use crate::types::LogId;
 
@@ -13,6 +14,7 @@ pub struct RecoveryGate {
     recovering: Arc<AtomicBool>,
     /// The replica's last log ID before recovery began, or `None` if its log was not intact.
     acknowledged: Option<LogId>,
+    accepted_loss: AcceptedLoss,
 }
 
 impl RecoveryGate {
@@ -25,7 +27,7 @@ impl RecoveryGate {
     /// Creates a gate for a recovering replica. `acknowledged` is the ID of the last log entry that the replica had
     /// before recovery began.
     pub fn with_acknowledged(acknowledged: Option<LogId>) -> RecoveryGate {
-        RecoveryGate { recovering: Arc::new(AtomicBool::new(true)), acknowledged }
+        RecoveryGate { recovering: Arc::new(AtomicBool::new(true)), acknowledged, ..RecoveryGate::default() }
     }
 
     /// Returns whether the replica may vote for a candidate whose last log ID is `candidate_last`.
@@ -34,6 +36,11 @@ impl RecoveryGate {
     /// recovery began. Raft separately makes the same check against the replica's current log.
     pub fn admits(&self, candidate_last: Option<LogId>) -> bool {
         !self.is_recovering() || (self.acknowledged.is_some() && candidate_last >= self.acknowledged)
+    }
+
+    /// Returns the data loss that the replica reports with its votes.
+    pub fn accepted_loss(&self) -> &AcceptedLoss {
+        &self.accepted_loss
     }
 
     /// Returns whether the replica is recovering.

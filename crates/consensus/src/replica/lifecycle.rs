@@ -43,8 +43,6 @@ pub struct ReplicaStores {
     pub state: StateStore,
     /// The gate that restricts a recovering replica's voting until it has caught up with a leader.
     pub gate: RecoveryGate,
-    /// The replica's current Raft term, if an operator has accepted data loss for this start.
-    pub loss_accepted_in_term: Option<u64>,
 }
 
 /// The result of [`ReplicaStorage::reconcile`].
@@ -141,10 +139,9 @@ impl ReplicaStorage {
                         "data loss accepted by operator; allowing the replica to vote with incomplete data"
                     );
                     self.on_disk(move |storage| storage.directories.clear_loss_accepted(group_id)).await?;
+                    gate.accepted_loss().record(log.vote().map_or(0, |vote| vote.leader_id.term));
                 }
-                let term = log.vote().map_or(0, |vote| vote.leader_id.term);
-                let loss_accepted_in_term = inventory.is_loss_accepted.then_some(term);
-                Ok(Outcome::Opened(Box::new(ReplicaStores { log, state, gate, loss_accepted_in_term })))
+                Ok(Outcome::Opened(Box::new(ReplicaStores { log, state, gate })))
             }
         }
     }

@@ -67,7 +67,7 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
         RaftTimers::new(&raft, Default::default()),
         clock.clone(),
         announcements.clone(),
-        None,
+        Default::default(),
         &registry,
     )
     .unwrap();
@@ -114,7 +114,7 @@ async fn a_new_cluster_applies_its_first_command_with_the_newest_common_format()
         RaftTimers::new(&raft, Default::default()),
         clock,
         announcements,
-        None,
+        Default::default(),
         &registry,
     )
     .unwrap();

@@ -177,9 +177,12 @@ impl TestCluster {
         let identity = self.identities.get(&node).cloned().unwrap_or_default();
         let announcer = self.announcers.get(&node).cloned().unwrap_or_default();
         let groups = PeerGroups::new(node, metrics.clone()).identified(identity.clone(), announcer);
+        let accepted_loss = gate.accepted_loss().clone();
         let start = async move {
             let (log_store, state_machine, snapshots, hold) = stores::open(&directory);
-            let network = PeerNetwork::new(PeerLinks::new(metrics), DEFAULT_GROUP, node).identified(identity);
+            let network = PeerNetwork::new(PeerLinks::new(metrics), DEFAULT_GROUP, node)
+                .identified(identity)
+                .with_accepted_loss(accepted_loss);
             let raft = Raft::new(node, config, network, log_store, state_machine).await.unwrap();
             (raft, snapshots, hold)
         };

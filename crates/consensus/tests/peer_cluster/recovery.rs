@@ -74,3 +74,14 @@ async fn a_node_has_caught_up_once_it_has_applied_the_leaders_log() {
     let metrics = cluster.wait(RECOVERING, "metrics are available", |_| true).await;
     assert!(metrics.last_applied >= last, "{metrics:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_learns_of_the_loss_that_a_voter_has_accepted() {
+    let mut cluster = TestCluster::new(2, undisturbed_options());
+    let (leader, voter) = (RecoveryGate::default(), RecoveryGate::default());
+    voter.accepted_loss().record(0);
+    cluster.gates.extend([(1, leader.clone()), (2, voter)]);
+    cluster.start_all().await;
+    assert_eq!(cluster.wait_for_leader().await, 1);
+    assert_eq!(leader.accepted_loss().term(), Some(0));
+}

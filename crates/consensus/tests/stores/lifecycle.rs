@@ -84,7 +84,7 @@ impl Replica {
 
     /// Asserts that the replica is allowed to vote and does not need to recover any data from a peer.
     async fn assert_complete(&self, expected_faults: &[CorruptPart]) {
-        let ReplicaStores { mut log, state, gate, .. } = self.open(ALONE, expected_faults).await;
+        let ReplicaStores { mut log, state, gate } = self.open(ALONE, expected_faults).await;
         let mut machine = machine(state);
         machine.replay(&mut log).await.unwrap();
         assert_eq!(rows(machine.store()), rows(&self.workload.stores[ENTRIES - 1]));
@@ -115,7 +115,7 @@ async fn an_accepted_loss_is_reported_for_one_start() {
     let replica = Replica::new(OWNER).await;
     fs::write(replica.path().join("ACCEPT_LOSS"), "").unwrap();
     for expected in [Some(1000), None] {
-        assert_eq!(replica.open(WITH_PEERS, &[]).await.loss_accepted_in_term, expected);
+        assert_eq!(replica.open(WITH_PEERS, &[]).await.gate.accepted_loss().term(), expected);
     }
 }
 

@@ -26,8 +26,8 @@ pub struct AdvanceIds {
     /// The leader's Raft term.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// The Raft term in which the leader's replica was started with an operator's consent to data loss, if it was. The
-    /// loss counts as a restore, unless the leader of a later term has already reported one.
+    /// The Raft term in which the leader or one of its voters was started with an operator's consent to data loss, if
+    /// any was. The loss counts as a restore, unless the leader of a later term has already reported one.
     #[prost(uint64, optional, tag = "4")]
     pub loss_accepted_in_term: Option<u64>,
 }
