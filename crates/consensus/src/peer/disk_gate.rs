@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// An entry is written to the log, and then to the state store.
-const COPIES_PER_ENTRY: u64 = 2;
+/// The number of times that an entry is written: to the log, and then to the state store.
+pub const COPIES_PER_ENTRY: u64 = 2;
 /// The maximum size of a request that may use [`DiskRoom::small_bytes`].
 const SMALL_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The size of a snapshot that may use the margin. It replaces the replica's state and log, which frees their space.

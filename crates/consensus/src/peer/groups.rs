@@ -80,7 +80,6 @@ pub(crate) struct PeerGroup {
     announcer: Announcer,
     announcements: Announcements,
     commit_watch: parking_lot::Mutex<CommitWatch>,
-    is_system: bool,
 }
 
 impl PeerGroups {
@@ -183,7 +182,6 @@ impl PeerGroups {
             announcer,
             announcements: self.announcements.clone(),
             commit_watch: parking_lot::Mutex::default(),
-            is_system: group == DEFAULT_GROUP,
         };
         self.groups.write().insert(group, Arc::new(peer_group));
     }
@@ -284,7 +282,7 @@ impl PeerGroup {
             let peers = VoterRoom::count(&self.raft, &self.announcements, |voter| voter.is_disk_critical);
             !is_needed && peers.peers_are_majority()
         };
-        if bytes == 0 || self.announcer.disk_gate().admit(bytes, self.is_system, is_dispensable) {
+        if bytes == 0 || self.announcer.disk_gate().admit(bytes, self.id == DEFAULT_GROUP, is_dispensable) {
             return Ok(());
         }
         Err(Status::resource_exhausted(format!("node {} has no disk space for more log entries", self.node)))

@@ -7,7 +7,7 @@
 //! 4. It refuses all entries except small ones that a majority depends on. This keeps what it needs to flush its state
 //!    and purge its log.
 
-use dwell_consensus::peer::disk_gate::DiskRoom;
+use dwell_consensus::peer::disk_gate::{COPIES_PER_ENTRY, DiskRoom};
 
 /// The maximum disk space reserved for in-flight writes once the node refuses log entries.
 const MARGIN_BYTES_MAX: u64 = 16 << 20;
@@ -33,8 +33,7 @@ pub(super) struct DiskBudget {
 impl DiskBudget {
     /// Returns the space that the node needs for the data that it has already accepted.
     pub fn reserve_bytes(&self) -> u64 {
-        // A publish is written to the log, and then to the state store.
-        self.unflushed_bytes + self.compaction_bytes + self.log_bytes + 2 * self.in_flight_bytes
+        self.unflushed_bytes + self.compaction_bytes + self.log_bytes + COPIES_PER_ENTRY * self.in_flight_bytes
     }
 
     /// Returns the free space above the level at which publishes are rejected.
