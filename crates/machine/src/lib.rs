@@ -41,6 +41,7 @@ pub use cron::dialect::{CronDialect, CronTranslation};
 pub use cron::error::CronError;
 pub use cron::recurrence_error::RecurrenceError;
 pub use cron::translate::translate_cron;
+pub use machine::authorization::RemovedRoute;
 pub use machine::browse::{Browse, Page};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};

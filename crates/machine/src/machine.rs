@@ -9,7 +9,7 @@ pub(crate) mod browse;
 pub(crate) mod history;
 mod dry_run;
 mod growth;
-mod authorization;
+pub(crate) mod authorization;
 pub(crate) mod forecast;
 pub(crate) mod timeline;
 pub(crate) mod diagnostics;

@@ -16,6 +16,7 @@ pub mod quotas;
 pub mod redeclaration;
 pub mod replicas;
 pub mod resources;
+pub mod route_removal;
 pub mod schedule_permissions;
 pub mod storage_limits;
 mod transit;

@@ -262,6 +262,33 @@ impl Topology {
         reaches || *budget == 0
     }
 
+    /// Returns the exchange `last` and all exchanges that have a route to it, whatever the routing key.
+    pub fn upstream(&self, last: u64) -> impl Iterator<Item = &Exchange> {
+        let mut by_alternate: BTreeMap<Destination, Vec<u64>> = BTreeMap::new();
+        for (id, alternate) in self.exchanges.iter().filter_map(|(id, it)| Some((*id, self.alternate(it)?))) {
+            by_alternate.entry(alternate).or_default().push(id);
+        }
+        let sources = |id| {
+            let to = Destination::Exchange(id);
+            let bound = self.to.get(&to).into_iter().flatten().filter_map(|id| self.bindings.get(id));
+            bound.map(|bound| bound.source).chain(by_alternate.remove(&to).unwrap_or_default())
+        };
+        reachable(last, sources).into_iter().filter_map(|id| self.exchanges.get(&id))
+    }
+
+    /// Returns the IDs of the queues that a message can reach from `first`, whatever its routing key.
+    pub fn downstream(&self, first: Destination) -> impl Iterator<Item = u64> {
+        let destinations = |from| {
+            let exchange = if let Destination::Exchange(id) = from { self.exchanges.get(&id) } else { None };
+            let bound = exchange.into_iter().flat_map(|it| &it.bindings).filter_map(|id| self.bindings.get(id));
+            bound.map(|bound| bound.destination).chain(exchange.and_then(|it| self.alternate(it)))
+        };
+        reachable(first, destinations).into_iter().filter_map(|reached| match reached {
+            Destination::Queue(id) => Some(id),
+            Destination::Exchange(_) => None,
+        })
+    }
+
     /// Routes a message through a single exchange and returns the destinations. If no binding matches, falls back to
     /// the alternate exchange.
     fn destinations(
@@ -310,4 +337,13 @@ impl Topology {
             }
         }
     }
+}
+
+/// Returns `first` and everything that repeated calls of `next` lead to.
+fn reachable<T: Copy + Ord, I: Iterator<Item = T>>(first: T, mut next: impl FnMut(T) -> I) -> BTreeSet<T> {
+    let (mut seen, mut to_visit) = (BTreeSet::from([first]), vec![first]);
+    while let Some(from) = to_visit.pop() {
+        to_visit.extend(next(from).filter(|to| seen.insert(*to)));
+    }
+    seen
 }

@@ -93,16 +93,21 @@ impl Caller {
 
     /// Counts a denied request and returns its error.
     pub fn deny(&self, lacking: &Requirement<'_>) -> Status {
-        let (name, namespace) = (&*self.user, self.namespace());
-        if let Some(guard) = &self.access.guard {
-            guard.metrics.denied.inc();
-        }
+        let namespace = self.namespace();
         let place = match lacking {
             Requirement::Administrator(_) => String::new(),
             _ if namespace == DEFAULT_NAMESPACE => String::new(),
             _ => format!(" in namespace `{namespace}`"),
         };
-        Status::permission_denied(format!("user `{name}` lacks {lacking}{place}"))
+        self.deny_with(&format!("{lacking}{place}"))
+    }
+
+    /// Like [`Self::deny`], but takes a description of what the user lacks.
+    pub fn deny_with(&self, lacking: &str) -> Status {
+        if let Some(guard) = &self.access.guard {
+            guard.metrics.denied.inc();
+        }
+        Status::permission_denied(format!("user `{}` lacks {lacking}", self.user))
     }
 }
 

@@ -23,7 +23,7 @@ use proptest::{collection, option};
 use super::patterns::Patterns;
 use super::permissions::Permissions;
 use super::requirements::{Requirement, requirements_for};
-use crate::broker::{redeclaration, validate};
+use crate::broker::{redeclaration, route_removal, validate};
 
 type Name = &'static str;
 
@@ -115,6 +115,7 @@ enum Op {
 enum Flaw {
     NoRecallPattern,
     NoReadOnRouteSource,
+    UncheckedRouteRemoval,
 }
 
 fn grants() -> impl Strategy<Value = Grants> {
@@ -122,12 +123,8 @@ fn grants() -> impl Strategy<Value = Grants> {
         collection::vec(prop::bool::weighted(probability), NAMES.len())
             .prop_map(|has| NAMES.iter().zip(has).filter_map(|(name, has)| has.then_some(*name)).collect::<Vec<_>>())
     };
-    (names(0.7), names(0.8), names(0.35), names(0.3)).prop_map(|(configure, write, read, recall)| Grants {
-        configure,
-        write,
-        read,
-        recall,
-    })
+    (prop_oneof![names(0.7), names(0.3)], names(0.8), names(0.35), names(0.3))
+        .prop_map(|(configure, write, read, recall)| Grants { configure, write, read, recall })
 }
 
 fn settings() -> impl Strategy<Value = Settings> {
@@ -179,6 +176,7 @@ fn step() -> impl Strategy<Value = (User, Op)> {
     ];
     let eve = prop_oneof![
         8 => topology(),
+        2 => (select(EXCHANGES), select(QUEUES)).prop_map(|(from, to)| Op::Unbind(from, to)),
         10 => attack().prop_map(Op::Publish),
         2 => attack().prop_map(Op::Transact),
         2 => attack().prop_map(Op::Schedule),
@@ -195,7 +193,8 @@ fn scenario() -> impl Strategy<Value = (Grants, Vec<(User, Op)>)> {
     (grants(), exchanges, collection::vec(step(), 0..120)).prop_map(|(grants, (x, y), steps)| {
         let plain = Settings { dead_letter: None, has_ttl: false, has_limit: false };
         let queues = QUEUES.iter().map(|name| Op::RecreateQueue(name, plain.clone()));
-        (grants, queues.chain([x, y]).map(|op| (User::Root, op)).chain(steps).collect())
+        let bindings = QUEUES.iter().map(|name| Op::Bind("x", name));
+        (grants, queues.chain([x, y]).chain(bindings).map(|op| (User::Root, op)).chain(steps).collect())
     })
 }
 
@@ -275,6 +274,11 @@ impl World {
         needs.extend(redeclaration::requirements(&command).into_iter().flatten());
         if self.flaw == Some(Flaw::NoReadOnRouteSource) && matches!(needs[0], Requirement::Configure(_)) {
             needs.retain(|need| !matches!(need, Requirement::Read(_)));
+        }
+        if self.flaw != Some(Flaw::UncheckedRouteRemoval)
+            && !route_removal::is_permitted(&self.machine, &command, &|need| permissions.allow(need))
+        {
+            return None;
         }
         if !needs.iter().all(|need| permissions.allow(need)) {
             return None;
@@ -477,6 +481,26 @@ impl World {
         Ok(())
     }
 
+    /// Returns each holding queue with messages, paired with each queue that it has a route to. Leaves out the queues that
+    /// `eve` may empty.
+    fn protected_routes(&self, snapshot: &Snapshot) -> BTreeSet<(Name, Name)> {
+        let is_protected = |queue: &Name| !self.grants.recall.contains(queue) && !self.grants.configure.contains(queue);
+        let mut routes = BTreeSet::new();
+        for holding in BTreeSet::from_iter(snapshot.keys().map(|(queue, _)| *queue).filter(is_protected)) {
+            let mut reached = BTreeSet::from_iter(holding.strip_suffix(HOLDING_QUEUE_SUFFIX).map(String::from));
+            for _ in EXCHANGES {
+                for exchange in reached.clone().iter().filter_map(|name| self.machine.exchange(name)) {
+                    let bindings = self.machine.bindings(Some(&exchange.name), 0).into_iter().flatten();
+                    reached.extend(bindings.map(|(_, binding)| binding.destination.clone()));
+                    reached.extend([exchange.alternate, exchange.policy_alternate]);
+                }
+            }
+            let queues = QUEUES.iter().copied().filter(is_protected).filter(|queue| reached.contains(*queue));
+            routes.extend(queues.filter(|queue| !self.grants.read.contains(queue)).map(|queue| (holding, queue)));
+        }
+        routes
+    }
+
     /// Checks that an operation changed no message in a queue on which `eve` lacks the recall permission.
     fn check_recall(&self, (user, op): &(User, Op), before: &Snapshot, after: &Snapshot) -> TestCaseResult {
         let has = |names: &[Name], queue: Name| *user == User::Root || names.contains(&queue);
@@ -529,7 +553,11 @@ fn check((grants, steps): (Grants, Vec<(User, Op)>), flaw: Option<Flaw>) -> Test
     let (mut world, mut before) = (World::new(grants, flaw), Snapshot::new());
     for step in &steps {
         world.record_routes(step.0, &step.1);
+        let routes = world.protected_routes(&before);
         world.run(step.0, &step.1);
+        if step.0 == User::Eve {
+            prop_assert!(routes.is_subset(&world.protected_routes(&before)), "{step:?} cut off one of {routes:?}");
+        }
         let after = world.snapshot();
         world.check_read(&after)?;
         world.check_recall(step, &before, &after)?;
@@ -546,8 +574,12 @@ proptest! {
 }
 
 #[test]
-fn the_property_fails_without_either_check() {
-    for (flaw, symptom) in [(Flaw::NoRecallPattern, "changed"), (Flaw::NoReadOnRouteSource, "eve reads")] {
+fn the_property_fails_without_any_one_check() {
+    for (flaw, symptom) in [
+        (Flaw::NoRecallPattern, "changed"),
+        (Flaw::NoReadOnRouteSource, "eve reads"),
+        (Flaw::UncheckedRouteRemoval, "cut off"),
+    ] {
         let (mut runner, scenario) = (TestRunner::deterministic(), scenario());
         let mut failures =
             (0..256).filter_map(|_| check(scenario.new_tree(&mut runner).unwrap().current(), Some(flaw)).err());

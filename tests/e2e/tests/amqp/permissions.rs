@@ -1,6 +1,8 @@
 //! RabbitMQ's permission rules.
 
-use dwell_client::{Client, ClientOptions, Error, ExchangeSettings, NamespaceSettings, Permission, QueueSettings};
+use dwell_client::{
+    Binding, Client, ClientOptions, Error, ExchangeSettings, NamespaceSettings, Permission, QueueSettings,
+};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, leader_status, until};
 use dwell_test_support::login::known;
 use futures::StreamExt as _;
@@ -198,6 +200,25 @@ async fn routes_neither_reveal_nor_replace_the_messages_of_another_user() {
     assert!(publish_to(&channel, "own", "", "added", replacing()).await);
     let taken = take(&owner.channel, "orders", 2).await;
     assert_eq!([&taken[0].data[..], &taken[1].data[..]], ["original", "added"].map(str::as_bytes));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_the_route_of_a_held_message_requires_recall() {
+    let fixture = Fixture::start("default").await;
+    let eve = fixture.user("eve", ["later", ".*", "later"]).await;
+    let binding = || Binding::to_queue("later", "orders");
+    declare(&fixture.user("owner", [".*"; 3]).await.channel, "orders", &[]).await;
+    eve.client.declare_exchange("later", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
+    eve.client.bind(binding()).await.unwrap();
+    let delayed = BasicProperties::default().with_headers(table(&[("x-delay", AMQPValue::LongInt(3_600_000))]));
+    assert!(publish_to(&eve.channel, "later", "", "held", delayed).await);
+    assert_denied(eve.client.unbind(binding()).await);
+    assert_denied(eve.client.delete_exchange("later", false).await);
+
+    // The permissions that RabbitMQ requires are enough, because recall defaults to write.
+    let subscriber =
+        fixture.user_with("subscriber", Permission { recall: None, ..permission(["", "orders", "later"]) }).await;
+    assert!(subscriber.client.unbind(binding()).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,7 +19,7 @@ use crate::broker::page::{Page, after};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::redeclaration::{self, Permitted};
 use crate::broker::resources::Resources;
-use crate::broker::validate;
+use crate::broker::{route_removal, validate};
 use crate::namespaces::namespace::Namespace;
 
 /// The owner of the standard `amq.*` exchanges. If their first user owned them, everyone's bindings would count toward
@@ -87,12 +87,14 @@ impl ExchangesHandler {
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.exchange))]
     pub async fn delete_exchange(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::DeleteExchangeRequest,
     ) -> Result<v1::DeleteExchangeResponse, RequestError> {
         check(&request.exchange)?;
-        let command = DeleteExchange { exchange: request.exchange, if_unused: request.if_unused };
-        self.executor.execute(Command::DeleteExchange(command)).await?;
+        let command =
+            Command::DeleteExchange(DeleteExchange { exchange: request.exchange, if_unused: request.if_unused });
+        route_removal::authorize(&self.executor, &call.caller, &command).await?;
+        self.executor.execute(command).await?;
         Ok(v1::DeleteExchangeResponse {})
     }
 
@@ -138,11 +140,12 @@ impl ExchangesHandler {
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     pub async fn unbind(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::UnbindRequest,
     ) -> Result<v1::UnbindResponse, RequestError> {
-        let binding = checked_binding(request.binding)?;
-        match self.executor.propose(Command::Unbind(Unbind { binding })).await? {
+        let command = Command::Unbind(Unbind { binding: checked_binding(request.binding)? });
+        route_removal::authorize(&self.executor, &call.caller, &command).await?;
+        match self.executor.propose(command).await? {
             Reply::Unbound { existed } => Ok(v1::UnbindResponse { existed }),
             _ => Err(RequestError::UnexpectedReply),
         }
