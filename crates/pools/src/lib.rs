@@ -5,6 +5,7 @@
 
 mod shares;
 mod delivery;
+pub mod transit;
 
 pub use self::delivery::*;
 pub use self::shares::{Share, Shares};

@@ -19,6 +19,5 @@ pub mod resources;
 pub mod route_removal;
 pub mod schedule_permissions;
 pub mod storage_limits;
-mod transit;
 pub mod validate;
 pub mod write_grants;

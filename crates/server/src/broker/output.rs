@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dwell_api::{MessageStream, Payload};
 use dwell_consensus::raft::leader_lease::LeaderLease;
 use dwell_machine::Delivery;
+use dwell_pools::transit::Progress;
 use dwell_pools::{Admission, Flow, Reservation, TransferError, Transferred};
 use dwell_proto::metadata;
 use prost::Message;
@@ -15,7 +16,6 @@ use tonic::metadata::MetadataMap;
 
 use crate::admission::per_user_limits::PREFIX_BYTES;
 use crate::broker::error::RequestError;
-use crate::broker::transit::Progress;
 use crate::status::unavailable;
 
 /// The maximum number of chunks buffered for the connection.

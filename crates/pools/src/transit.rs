@@ -11,6 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::delivery::guarded;
+
 /// The size of the pieces in which progress is measured. Smaller pieces would need more system calls.
 const PIECE_BYTES: usize = 256 * 1024;
 /// The time in transit after which leases are extended.
@@ -23,7 +25,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// The number of delivery bytes of one call that have reached each stage.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub struct Progress {
     queued: AtomicU64,
     /// The bytes that the front end has taken. The client cannot have received any others.
     taken: AtomicU64,
@@ -41,21 +43,22 @@ impl Drop for Piece {
 }
 
 impl Progress {
-    pub(super) fn queue(&self, bytes: usize) {
+    /// Records that `bytes` more wait for the front end.
+    pub fn queue(&self, bytes: usize) {
         self.queued.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Removes the next piece from `data`, for the front end to write.
-    pub(super) fn take(self: &Arc<Self>, data: &mut Bytes) -> Bytes {
+    pub fn take(self: &Arc<Self>, data: &mut Bytes) -> Bytes {
         let piece = if data.len() > PIECE_BYTES { data.split_to(PIECE_BYTES) } else { std::mem::take(data) };
         let bytes = piece.len() as u64;
         self.taken.fetch_add(bytes, Ordering::Relaxed);
-        dwell_pools::guarded(piece, Piece(self.clone(), bytes))
+        guarded(piece, Piece(self.clone(), bytes))
     }
 }
 
 /// The deliveries of one call that have not been written yet, oldest first.
-pub(super) struct Transit<T> {
+pub struct Transit<T> {
     progress: Arc<Progress>,
     entries: VecDeque<Entry<T>>,
     /// The number of whole multiples of [`PIECE_BYTES`] that have been written.
@@ -78,12 +81,13 @@ impl<T> Entry<T> {
 }
 
 impl<T> Transit<T> {
-    pub(super) fn new(progress: Arc<Progress>) -> Transit<T> {
+    /// Creates an empty list for the call that reports to `progress`.
+    pub fn new(progress: Arc<Progress>) -> Transit<T> {
         Transit { progress, entries: VecDeque::new(), pieces: 0, progress_at: Instant::now() }
     }
 
     /// Adds a delivery that is about to be queued.
-    pub(super) fn push(&mut self, delivery: T) {
+    pub fn push(&mut self, delivery: T) {
         self.forget_written();
         let since = Instant::now();
         if self.entries.is_empty() {
@@ -93,7 +97,7 @@ impl<T> Transit<T> {
     }
 
     /// Records that all deliveries that were added have been queued.
-    pub(super) fn queued(&mut self) {
+    pub fn queued(&mut self) {
         let end = Some(self.progress.queued.load(Ordering::Relaxed));
         self.entries.iter_mut().rev().take_while(|entry| entry.end.is_none()).for_each(|entry| entry.end = end);
         self.forget_written();
@@ -109,27 +113,29 @@ impl<T> Transit<T> {
     }
 
     /// Returns whether the client is still reading, but too slowly to have received every delivery.
-    pub(super) fn is_delayed(&mut self) -> bool {
+    pub fn is_delayed(&mut self) -> bool {
         self.forget_written();
         let is_late = self.entries.front().is_some_and(|entry| entry.since.elapsed() >= DELAYED_AFTER);
         is_late && self.progress_at.elapsed() < STALLED_AFTER
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    /// Returns whether every delivery had been written at the last check.
+    pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    /// Returns the deliveries that had not been written at the last check.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.entries.iter().map(|entry| &entry.delivery)
     }
 
     /// Returns the deliveries that the client cannot have received.
-    pub(super) fn unsent(&self) -> impl Iterator<Item = &T> {
+    pub fn unsent(&self) -> impl Iterator<Item = &T> {
         self.untaken().map(|entry| &entry.delivery)
     }
 
     /// Returns whether a disconnect now would interrupt a slow transfer.
-    pub(super) fn is_slow(&self) -> bool {
+    pub fn is_slow(&self) -> bool {
         self.untaken().next().is_some_and(|entry| entry.since.elapsed() >= SLOW_AFTER)
     }
 
