@@ -9,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use cookie::{Cookie, SameSite};
 use dwell_transport::Remote;
-use http::header::{AUTHORIZATION, COOKIE, WWW_AUTHENTICATE};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, COOKIE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::Body as _;
 use tonic::Code;
@@ -21,6 +21,7 @@ use crate::extract::SMALL_BYTES;
 use crate::problem::{ErrorCode, Problem, Result};
 use crate::sessions::Session;
 use crate::state::{App, AppState};
+use crate::transit::LeasesInTransit;
 
 const CSRF_HEADER: &str = "x-csrf-token";
 
@@ -67,10 +68,16 @@ async fn run(app: &App, mut client: Remote, mut request: Request, next: Next) ->
 async fn meter(account: &dyn Account, response: Response) -> Result<Response> {
     let bytes = response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let Some(bytes) = bytes.filter(|bytes| *bytes > SMALL_BYTES) else { return Ok(response) };
-    let (memory, (head, body)) = (account.reserve_response(bytes)?, response.into_parts());
+    let (memory, (mut head, body)) = (account.reserve_response(bytes)?, response.into_parts());
     let data =
         axum::body::to_bytes(body, bytes).await.map_err(|it| Problem::new(ErrorCode::Internal, it.to_string()))?;
-    Ok(Response::from_parts(head, Body::from(dwell_pools::guarded(data, memory))))
+    let data = dwell_pools::guarded(data, memory);
+    head.headers.insert(CONTENT_LENGTH, bytes.into());
+    let body = match head.extensions.remove::<LeasesInTransit>() {
+        Some(leases) => leases.body(data),
+        None => Body::from(data),
+    };
+    Ok(Response::from_parts(head, body))
 }
 
 /// Returns the open session that a request's cookie identifies.

@@ -15,6 +15,7 @@ mod sessions;
 mod rates;
 mod state;
 mod caller;
+mod transit;
 mod node_status;
 mod extract;
 mod browser_policy;

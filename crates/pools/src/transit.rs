@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 use crate::delivery::guarded;
 
+/// The interval at which the leases of a response in transit are extended.
+pub const EXTEND_INTERVAL: Duration = Duration::from_millis(400);
 /// The size of the pieces in which progress is measured. Smaller pieces would need more system calls.
 const PIECE_BYTES: usize = 256 * 1024;
 /// The time in transit after which leases are extended.

@@ -1,5 +1,6 @@
 //! Receiving and settling messages.
 
+use axum::Extension;
 use dwell_proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,6 +14,7 @@ use crate::extract::{Json, Path};
 use crate::json::Duration;
 use crate::problem::Result;
 use crate::state::AppState;
+use crate::transit::LeasesInTransit;
 
 pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default().routes(routes!(receive)).routes(routes!(ack)).routes(routes!(nack)).routes(routes!(extend))
@@ -85,14 +87,21 @@ impl From<v1::Delivery> for Delivery {
     post, path = "/queues/{queue}/receive", tag = "Messages", request_body = Receive,
     responses((status = 200, body = Received))
 )]
-async fn receive(caller: Caller, Path(queue): Path<String>, Json(body): Json<Receive>) -> Result<Json<Received>> {
+async fn receive(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Json(body): Json<Receive>,
+) -> Result<(Extension<LeasesInTransit>, Json<Received>)> {
+    let lease_timeout_ms = body.lease_timeout.map_or(0, Duration::ms);
     let request = v1::ReceiveRequest {
-        queue,
+        queue: queue.clone(),
         messages_max: body.messages_max.unwrap_or(1),
         wait_ms: body.wait.map_or(0, Duration::ms),
-        lease_timeout_ms: body.lease_timeout.map_or(0, Duration::ms),
+        lease_timeout_ms,
     };
-    Ok(Json(Received { messages: convert_all(caller.write(request).await?.deliveries) }))
+    let messages: Vec<Delivery> = convert_all(caller.write(request).await?.deliveries);
+    let extend = v1::ExtendRequest { queue, leases: messages.iter().map(|it| it.lease.0).collect(), lease_timeout_ms };
+    Ok((Extension(LeasesInTransit { caller, extend }), Json(Received { messages })))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -10,7 +10,7 @@ use dwell_consensus::proposer::ProposeError;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::{Command, Delivery, Extend, Lease, Nack, Receive, Refusal, Reply};
 use dwell_pools::ALLOWANCE_BYTES;
-use dwell_pools::transit::Transit;
+use dwell_pools::transit::{EXTEND_INTERVAL, Transit};
 use dwell_proto::v1;
 use futures::FutureExt as _;
 use tokio::time::Instant;
@@ -36,8 +36,6 @@ const RENEWALS_PER_IDLE_TTL: u32 = 4;
 /// The minimum interval between renewals of a queue's idle TTL. This limits the rate at which a long-polling call
 /// writes log entries.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// The interval at which the leases of a response in transit are extended.
-const TRANSIT_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Handles `Receive` requests, including long polls.
 #[derive(Clone)]
@@ -142,7 +140,7 @@ impl ReceiveHandler {
                 is_queued = &mut send => if is_queued {
                     transit.queued();
                 },
-                () = tokio::time::sleep(TRANSIT_CHECK_INTERVAL) => {}
+                () = tokio::time::sleep(EXTEND_INTERVAL) => {}
             }
             if output.chunks.is_closed() && transit.unsent().next().is_some() {
                 if transit.is_slow() {
