@@ -164,7 +164,12 @@ impl Fault {
 
     /// Returns `true` if the fault needs nodes that have a disk watermark.
     pub fn needs_watermark(self) -> bool {
-        matches!(self, Fault::Backlog | Fault::DiskLowOne | Fault::DiskLowAll)
+        self.blocks_publishes() || self == Fault::DiskLowOne
+    }
+
+    /// Returns `true` if the fault takes a majority to its watermark, so that publishes are rejected and schedules wait.
+    pub fn blocks_publishes(self) -> bool {
+        matches!(self, Fault::Backlog | Fault::DiskLowAll)
     }
 
     /// Returns `true` if a connected majority, where the fault leaves one, must keep serving.

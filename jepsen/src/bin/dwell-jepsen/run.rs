@@ -329,6 +329,11 @@ fn listen(recorder: &Recorder, directory: &Path) -> anyhow::Result<Events> {
 fn record(recorder: &Recorder, event: &Event) {
     let nodes = event.nodes.iter().map(|node| format!("n{node}"));
     let fault = event.fault.map(Fault::name).unwrap_or_default();
+    if matches!(event.kind, EventKind::FaultStarted | EventKind::FaultStopped)
+        && event.fault.is_some_and(Fault::blocks_publishes)
+    {
+        recorder.watermark(event.kind == EventKind::FaultStarted);
+    }
     match event.kind {
         EventKind::FaultStarted => recorder.fault_started(fault, &event.text, nodes),
         EventKind::FaultStopped => recorder.fault_stopped(fault, &event.text),

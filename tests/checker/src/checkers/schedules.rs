@@ -1,15 +1,18 @@
 //! Invariant 9: a schedule fires once for each due time, and handles missed due times according to its misfire policy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::invariant::{Invariant, Violation};
 use crate::facts::Facts;
-use crate::history::{History, ScheduleFacts};
+use crate::history::{ClusterEvent, History, ScheduleFacts, Value};
 
 /// The maximum number of consecutive skipped due times to check individually.
 const SKIPPED_MAX: i64 = 1000;
+/// The time allowed for the nodes to notice that they are below their watermarks again.
+const WATERMARK_CLEARED_NS: u64 = 2_000_000_000;
 
-pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
+pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
     let mut fired: BTreeMap<u64, BTreeMap<i64, BTreeSet<u64>>> = BTreeMap::new();
     let mut unread = BTreeSet::new();
     for ((_, sequence), copy) in &facts.copies {
@@ -26,19 +29,37 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
             fired.entry(message).or_default().entry(due_ms).or_default().insert(*sequence);
         }
     }
-    let mut violations = Vec::new();
+    let (mut violations, watermarks) = (Vec::new(), watermarks_ms(history, facts));
     for (schedule, counted) in &facts.schedules {
         let empty = BTreeMap::new();
         let fired = fired.get(&schedule.message).unwrap_or(&empty);
         violations.extend(twice(schedule, fired));
         if facts.is_read(&schedule.queue) && !unread.contains(&schedule.message) {
-            violations.extend(missing(facts, schedule, fired));
+            violations.extend(missing(facts, schedule, fired, &watermarks));
             violations.extend(counted.filter(|counted| *counted != fired.len() as u64).map(|counted| {
                 violation(schedule, format!("reported {counted} firings, but {} were delivered", fired.len()))
             }));
         }
     }
     violations
+}
+
+/// Returns the periods of cluster time in which a watermark may have stopped schedules, although other timers fired.
+fn watermarks_ms(history: &History, facts: &Facts<'_>) -> Vec<RangeInclusive<i64>> {
+    let (mut periods, mut reached_ms) = (Vec::new(), None);
+    for event in &history.events {
+        match event.value {
+            Value::ClusterEvent(ClusterEvent::Watermark { is_reached: true }) => {
+                reached_ms = Some(facts.machine.earliest_ms(event.time_ns));
+            }
+            Value::ClusterEvent(ClusterEvent::Watermark { is_reached: false }) => {
+                let cleared_ms = facts.machine.latest_ms(event.time_ns + WATERMARK_CLEARED_NS);
+                periods.extend(reached_ms.take().map(|reached_ms| reached_ms..=cleared_ms));
+            }
+            _ => {}
+        }
+    }
+    periods
 }
 
 fn violation(schedule: &ScheduleFacts, reason: String) -> Violation {
@@ -58,7 +79,12 @@ fn twice(schedule: &ScheduleFacts, fired: &BTreeMap<i64, BTreeSet<u64>>) -> Vec<
 }
 
 /// Reports gaps in a schedule's sequence of firings, and firings that are not aligned with the schedule's interval.
-fn missing(facts: &Facts<'_>, schedule: &ScheduleFacts, fired: &BTreeMap<i64, BTreeSet<u64>>) -> Vec<Violation> {
+fn missing(
+    facts: &Facts<'_>,
+    schedule: &ScheduleFacts,
+    fired: &BTreeMap<i64, BTreeSet<u64>>,
+    watermarks: &[RangeInclusive<i64>],
+) -> Vec<Violation> {
     let mut violations = Vec::new();
     let every_ms = i64::try_from(schedule.every_ms.max(1)).unwrap_or(i64::MAX);
     let due: Vec<i64> = fired.keys().copied().collect();
@@ -79,7 +105,8 @@ fn missing(facts: &Facts<'_>, schedule: &ScheduleFacts, fired: &BTreeMap<i64, BT
         let mut skipped_ms = pair[0] + every_ms;
         while skipped_ms < pair[1] {
             let made_up_for = schedule.misfires_max > 0 && facts.clocks.time_lost_ns().is_none();
-            if made_up_for || was_on_time(facts, schedule, skipped_ms) {
+            let may_have_waited = watermarks.iter().any(|period| period.contains(&skipped_ms));
+            if made_up_for || !may_have_waited && was_on_time(facts, schedule, skipped_ms) {
                 violations.push(violation(schedule, format!("did not fire for due time {skipped_ms}")));
             }
             skipped_ms += every_ms;

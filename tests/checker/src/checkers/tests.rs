@@ -10,6 +10,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::*;
+use crate::history::{ClusterEvent, Event, Value};
 
 const SEEDS: u64 = 40;
 
@@ -77,4 +78,30 @@ fn a_stored_history_yields_the_same_report() {
     let mut written = Vec::new();
     history.write_json(&mut written).unwrap();
     assert_eq!(History::read_json(written.as_slice()).unwrap(), history);
+}
+
+#[test]
+fn a_watermark_excuses_only_the_firings_that_are_skipped_during_it() {
+    let skips = |history: &History| {
+        let violations = check_all(history).violations;
+        violations.iter().filter(|violation| violation.invariant == Invariant::Schedules).count()
+    };
+    let mut excused = 0;
+    for seed in 0..SEEDS {
+        let mut history = broker::history(seed);
+        mutations::not_fired(&mut history, &mut StdRng::seed_from_u64(seed));
+        let last = history.events.last().unwrap();
+        let with_watermark_from = |from_ns| {
+            let events = [(from_ns, true), (last.time_ns, false)].map(|(time_ns, is_reached)| Event {
+                time_ns,
+                value: Value::ClusterEvent(ClusterEvent::Watermark { is_reached }),
+                ..last.clone()
+            });
+            History { events: [&history.events[..], &events].concat() }
+        };
+        let reported = skips(&history);
+        assert_eq!(skips(&with_watermark_from(last.time_ns)), reported, "seed {seed}");
+        excused += reported - skips(&with_watermark_from(0));
+    }
+    assert!(excused > 0);
 }

@@ -32,6 +32,12 @@ pub struct Reading {
 }
 
 impl ClusterTimes {
+    /// Returns a lower bound on the cluster time at `at_ns` nanoseconds into the run, or `i64::MIN` if no bound is known.
+    pub fn earliest_ms(&self, at_ns: u64) -> i64 {
+        let earlier = self.readings.iter().filter(|reading| reading.to_ns <= at_ns);
+        earlier.map(|reading| reading.cluster_ms).max().unwrap_or(i64::MIN)
+    }
+
     /// Returns an upper bound on the cluster time at `at_ns` nanoseconds into the run, or `i64::MAX` if no bound is
     /// known.
     pub fn latest_ms(&self, at_ns: u64) -> i64 {

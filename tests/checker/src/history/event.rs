@@ -101,6 +101,7 @@ pub enum Function {
     Digest,
     Healed,
     AmqpDrained,
+    Watermark,
 }
 
 impl Function {
@@ -131,6 +132,7 @@ impl Function {
             Function::Started => "started",
             Function::Digest => "digest",
             Function::Healed => "healed",
+            Function::Watermark => "watermark",
             Function::AmqpDrained => "amqp-drained",
         }
     }
@@ -545,6 +547,11 @@ pub enum ClusterEvent {
         /// The digest of the entire state machine.
         digest: String,
     },
+    /// The start or end of a period in which a watermark may block publishes and schedules.
+    Watermark {
+        /// Whether the period starts.
+        is_reached: bool,
+    },
     /// The end of fault injection. All faults are healed, and the workload enters its final phase.
     Healed,
     /// The end of the AMQP workload. Its queues are empty and its clients have disconnected.
@@ -563,6 +570,7 @@ impl ClusterEvent {
             ClusterEvent::Members { .. } => Function::Members,
             ClusterEvent::Started { .. } => Function::Started,
             ClusterEvent::Digest { .. } => Function::Digest,
+            ClusterEvent::Watermark { .. } => Function::Watermark,
             ClusterEvent::Healed => Function::Healed,
             ClusterEvent::AmqpDrained => Function::AmqpDrained,
         }

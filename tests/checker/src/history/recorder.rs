@@ -103,6 +103,11 @@ impl Recorder {
         self.cluster_event(ClusterEvent::Clock { node: node.into(), error_ms, drift_ppm });
     }
 
+    /// Records whether a watermark may block publishes. Call this before filling the disks, and after freeing them.
+    pub fn watermark(&self, is_reached: bool) {
+        self.cluster_event(ClusterEvent::Watermark { is_reached });
+    }
+
     /// Records that the AMQP workload's queues are empty and will stay empty.
     pub fn amqp_drained(&self) {
         self.cluster_event(ClusterEvent::AmqpDrained);

@@ -355,7 +355,7 @@ fn firing(history: &mut History, random: &mut StdRng) -> Option<(i64, i64)> {
     choose(random, due.windows(3).map(|due| (due[0], due[1])).collect())
 }
 
-fn not_fired(history: &mut History, random: &mut StdRng) -> bool {
+pub(super) fn not_fired(history: &mut History, random: &mut StdRng) -> bool {
     let Some((_, due_ms)) = firing(history, random) else { return false };
     for event in &mut history.events {
         match &mut event.value {
