@@ -106,8 +106,6 @@ pub const CRITICAL_COPY_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum amount of work that one command can spend on firing schedules. This is enough for about 50 simple firings,
 /// which take about half a millisecond in total.
 pub const FIRINGS_COST_MAX: usize = 10_000;
-/// Maximum number of exchanges that a message can be routed through.
-pub const HOPS_MAX: usize = 100;
 /// The idle timeout for the queue that holds a deleted exchange's delayed messages. The queue is deleted once it has
 /// been empty for this long.
 pub const HOLDING_QUEUE_IDLE_MS: u64 = 10_000;

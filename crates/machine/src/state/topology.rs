@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use super::queues::Queues;
 use super::user_quotas::{Account, Resource, UserQuotas};
 use crate::command::{Binding, DeclareExchange, DestinationKind, ExchangeKind};
-use crate::limits::{HOPS_MAX, ROUTING_COST_MAX, TARGETS_MAX};
+use crate::limits::{ROUTING_COST_MAX, TARGETS_MAX};
 use crate::record::ExchangeRecord;
 use crate::reply::Refusal;
 use crate::routing::{Destination, Headers, Router};
@@ -331,7 +331,7 @@ impl Topology {
                 match destination {
                     Destination::Queue(queue) if reach(queue) => {}
                     Destination::Queue(_) => return,
-                    Destination::Exchange(next) if seen.len() < HOPS_MAX && seen.insert(next) => to_visit.push(next),
+                    Destination::Exchange(next) if seen.insert(next) => to_visit.push(next),
                     Destination::Exchange(_) => {}
                 }
             }
