@@ -33,9 +33,9 @@ pub enum Problem {
     /// A queue's dead letters cannot reach any queue, and accumulate until they can.
     #[error("dead letters will be retained in this queue because {0}")]
     Retaining(DeadEnd),
-    /// A queue holds dead letters that could not be routed. Contains their number.
+    /// A queue holds dead letters or delayed messages that could not be routed. Contains their number.
     #[error(
-        "retained dead letters: {0}; they match no queue, would form a cycle or too many copies, or target a queue \
+        "retained messages: {0}; they match no queue, would form a cycle or too many copies, or target a queue \
          that this queue's declarer may not write to; fix the route or the permission, or redrive or recall them \
          with `--state retained`"
     )]

@@ -62,8 +62,8 @@ pub struct MessageRecord {
     /// to another queue.
     #[prost(uint32, tag = "23")]
     pub published_priority: u32,
-    /// Whether this is an at-least-once dead letter that waits in a delayed exchange. If it is unroutable when it
-    /// becomes due, it is retained in the holding queue.
+    /// Whether this is an at-least-once dead letter that waits in a delayed exchange. A full queue cannot
+    /// reject it.
     #[prost(bool, tag = "24")]
     pub at_least_once: bool,
     /// The product of the numbers of target queues of the message's consecutive expiries and overflows, or 0 if it has

@@ -88,12 +88,7 @@ impl Invariants for AmqpQueues {
             Some(_) => totals.dead_lettered + totals.dead_letters_lost,
             None => totals.expired + totals.rejected + totals.exhausted + totals.overflowed,
         };
-        let removed = totals.acknowledged
-            + totals.recalled
-            + totals.replaced
-            + totals.redriven
-            + totals.routed
-            + totals.unroutable;
+        let removed = totals.acknowledged + totals.recalled + totals.replaced + totals.redriven + totals.routed;
         prop_assert_eq!(totals.published, stored + died + removed, "messages lost or duplicated in {:?}", queue);
 
         // Messages that are blocked by their ordering group cannot be trimmed.

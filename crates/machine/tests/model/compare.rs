@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dwell_machine::{
     Ack, Applied, Command, DeleteExchange, DeleteQueue, DeleteSchedule, DetachAll, Effect, Filter, Lease, Machine,
     MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, QueueSettings, Recall, Receive, RedriveMatching,
-    Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue,
+    Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
@@ -205,8 +205,8 @@ impl Pair {
             if self.reference.messages.is_empty() {
                 break;
             }
-            for queue in QUEUES {
-                self.take_all(queue)?;
+            for queue in QUEUES.map(String::from).into_iter().chain(EXCHANGES.map(holding_queue)) {
+                self.take_all(&queue)?;
             }
         }
         prop_assert!(self.reference.messages.is_empty(), "not drained: {:?}", self.reference.messages);

@@ -55,14 +55,18 @@ impl Reference {
     }
 
     /// Routes a delayed message that is now due, using the current bindings, and stores it in the target queues.
-    fn route_held(&mut self, sequence: u64, message: &Message) {
+    fn route_held(&mut self, dead: &Dead) {
+        let (sequence, message) = (dead.sequence, &dead.message);
         let record = &message.record;
         let targets =
             self.route(&record.exchange, &keys(&record.routing_key, &record.additional_keys), &record.content);
         let targets = targets.unwrap_or_default();
         let totals = self.totals(message.queue);
-        totals.routed += u64::from(!targets.is_empty());
-        totals.unroutable += u64::from(targets.is_empty());
+        if targets.is_empty() {
+            totals.unroutable += u64::from(!message.is_retained());
+            return self.retain(dead);
+        }
+        totals.routed += 1;
         for queue in targets {
             let settings = &self.queue(queue).settings;
             let ttl_ms = earliest([record.ttl_ms, settings.message_ttl_ms]);
@@ -82,7 +86,7 @@ impl Reference {
 
     /// Republishes a removed message to its queue's dead-letter target, if there is one.
     pub fn route_dead_letter(&mut self, dead: &Dead) {
-        let Some(reason) = dead.reason else { return self.route_held(dead.sequence, &dead.message) };
+        let Some(reason) = dead.reason else { return self.route_held(dead) };
         let Some(letter) = &dead.settings.dead_letter else { return };
         let record = &dead.message.record;
         let by_name = record.exchange.is_empty() && record.routing_key.is_empty();
@@ -116,7 +120,7 @@ impl Reference {
         let is_cascade = matches!(reason, DeathReason::Expired | DeathReason::Overflow);
         let cascade_copies = u32::from(is_cascade) * record.cascade_copies.max(1) * targets.len() as u32;
         if is_denied || targets.is_empty() && retains(&dead.settings) {
-            return self.retain(dead, reason);
+            return self.retain(dead);
         }
         let stored = targets.len();
         for queue in targets {

@@ -126,7 +126,7 @@ impl Reference {
         for sequence in self.matching(queue, &redrive.filter, false) {
             let Some(message) = self.messages.get(&sequence) else { continue };
             let origin = message.record.deaths.first().map(|death| self.find(&death.queue).ok());
-            let is_retained = message.is_retained();
+            let is_retained = matches!(message.place, Place::Retained(Some(_)));
             match to.or(is_retained.then_some(queue)).map(Some).or(origin) {
                 _ if matches!(message.place, Place::Leased { .. }) => leased += 1,
                 _ if self.is_expired(sequence) => {}

@@ -47,7 +47,8 @@ pub enum Place {
         deadline_ms: u64,
     },
     /// The message is a dead letter that could not be routed.
-    Retained(DeathReason),
+    /// A message that a delayed exchange could not route has no reason.
+    Retained(Option<DeathReason>),
 }
 
 /// A stored message.

@@ -1,6 +1,6 @@
 //! The reference model's implementation of retained dead letters.
 
-use dwell_machine::{Command, DeadLetterStrategy, DeathReason, QueueSettings};
+use dwell_machine::{Command, DeadLetterStrategy, QueueSettings};
 
 use crate::model::reference::{Dead, Message, Place, Reference};
 
@@ -20,13 +20,13 @@ impl Reference {
     }
 
     /// Keeps a dead letter in its source queue, unless that queue has been deleted.
-    pub fn retain(&mut self, dead: &Dead, reason: DeathReason) {
+    pub fn retain(&mut self, dead: &Dead) {
         if !self.queues.iter().any(|queue| queue.id == dead.message.queue) {
             self.has_unswept_letters = true;
             return;
         }
         let message = Message {
-            place: Place::Retained(reason),
+            place: Place::Retained(dead.reason),
             explanation: dead.explanation.clone(),
             ready_at_ms: dead.at_ms,
             expires_at_ms: 0,
@@ -66,13 +66,13 @@ impl Reference {
         let mut letters = Vec::new();
         for (&sequence, message) in &self.messages {
             if let Place::Retained(reason) = message.place {
-                let dead = self.dead(sequence, message.clone(), Some(reason));
+                let dead = self.dead(sequence, message.clone(), reason);
                 letters.push(Dead { explanation: message.explanation.clone(), at_ms: message.ready_at_ms, ..dead });
             }
         }
         letters.sort_by_key(|dead| dead.message.queue);
         (self.is_retry_pending, self.retry_paused_until_ms) = (false, self.now_ms + PAUSE_MS);
-        for dead in letters.iter().filter(|dead| dead.settings.dead_letter.is_some()) {
+        for dead in letters.iter().filter(|dead| dead.reason.is_none() || dead.settings.dead_letter.is_some()) {
             self.messages.remove(&dead.sequence);
             self.route_dead_letter(dead);
             if !self.messages.contains_key(&dead.sequence) {

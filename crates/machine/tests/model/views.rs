@@ -259,7 +259,7 @@ impl Pair {
         };
         let consumer = self.reference.consumers.get(&consumer);
         let mut record = message.record.clone();
-        if let Place::Retained(reason) = message.place {
+        if let Place::Retained(Some(reason)) = message.place {
             let queue = &self.reference.queue(message.queue).name;
             let death = dwell_machine::Death {
                 queue: queue.clone(),

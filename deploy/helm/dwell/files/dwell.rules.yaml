@@ -579,9 +579,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} cannot route its dead letters
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} retains messages that it cannot route
           description: >-
-            {{ $value | humanize }} dead letters are retained because their route matches no queue or forms a cycle, or
+            {{ $value | humanize }} messages are retained because their route matches no queue or forms a cycle, or
             because the queue's owner may not write to their destination.
           runbook_url: docs/operations/runbooks.md#dwelldeadlettersretained
 

@@ -9,7 +9,7 @@ use super::{fan_out, version};
 use crate::apply::step::{Departure, Step};
 use crate::command::{DeadLetter, DeadLetterStrategy, Due};
 use crate::limits::{CASCADE_COPIES_MAX, DEATHS_MAX};
-use crate::record::{Death, DeathReason, MessageRecord, encoded_len};
+use crate::record::{Death, DeathReason, MessageRecord};
 use crate::store::{Store, StoreResult};
 
 /// Copies a dead-lettered message to the next batch of target queues.
@@ -41,14 +41,15 @@ pub fn send(
         message.additional_keys.clear();
     }
 
-    let mut targets = fan_out::targets(step, &exchange, &key, &message);
+    let Some(mut targets) = fan_out::targets(step, &exchange, &key, &message) else {
+        return Ok(fan_out::blocked(step, &message));
+    };
     targets.queues.retain(|target| !is_cycle(&step.queues[*target].name, &message.deaths, is_amqp));
     let is_denied = exchange.is_empty() && !declarer_may_write(step, *queue_id, &targets);
     let is_cascade = !row.reason().is_verdict();
     let cascade_copies = if is_cascade { message.cascade_copies.max(1) * targets.queues.len() as u32 } else { 0 };
     if is_denied || cascade_copies > CASCADE_COPIES_MAX || retains && targets.queues.is_empty() && row.reached == 0 {
-        step.budget.charge_background(0, 1, encoded_len(&message));
-        return Ok(Progress::Blocked);
+        return Ok(fan_out::blocked(step, &message));
     }
 
     let routing_key = if exchange.is_empty() && message.additional_keys.is_empty() { String::new() } else { key };

@@ -2,7 +2,7 @@
 //!
 //! In the meantime, the message waits in the exchange's *holding queue*, where it can be listed, recalled and
 //! rescheduled as usual. It is never delivered from the holding queue. Instead, it is routed using the bindings that
-//! exist at its due time.
+//! exist at its due time. If they lead to no queue, it is retained until they do.
 
 use super::enqueue::Draft;
 use super::fan_out::Progress;
@@ -11,7 +11,7 @@ use crate::apply::overlap::HeldRun;
 use crate::apply::step::{Departure, Step};
 use crate::command::{Due, HOLDING_QUEUE_SUFFIX};
 use crate::limits::CASCADE_COPIES_MAX;
-use crate::record::{MessageRecord, encoded_len};
+use crate::record::MessageRecord;
 use crate::store::{Store, StoreResult};
 
 /// Routes a delayed message that has become due, copying it to the next batch of target queues.
@@ -24,12 +24,14 @@ pub fn send(
     targets::mark_delay_applied(&mut message.content);
     // Routing resumes at the delayed exchange, which is not always the exchange that the message was published to.
     let exchange = step.queues[*queue_id].name.strip_suffix(HOLDING_QUEUE_SUFFIX).unwrap_or_default().to_owned();
-    let mut targets = fan_out::targets(step, &exchange, &message.routing_key, &message);
+    let found = fan_out::targets(step, &exchange, &message.routing_key, &message);
+    let Some(mut targets) = found.filter(|targets| !targets.queues.is_empty() || row.reached > 0) else {
+        if row.retained_at_ms == 0 {
+            step.queues.modify(*queue_id).totals.unroutable += 1;
+        }
+        return Ok(fan_out::blocked(step, &message));
+    };
     let MessageRecord { at_least_once, cascade_copies, .. } = message;
-    if at_least_once && targets.queues.is_empty() && row.reached == 0 {
-        step.budget.charge_background(0, 1, encoded_len(&message));
-        return Ok(Progress::Blocked);
-    }
     let runs = HeldRun::find(step, departure, &message);
     let mut draft = Draft::moved(message, &row.ticket, Due::After(0));
     version::preserve(&mut draft.row, departure.sequence);
@@ -38,8 +40,7 @@ pub fn send(
         fan_out::skip_full(step, &mut targets, &draft)?;
     }
     if row.reached == 0 {
-        let totals = &mut step.queues.modify(*queue_id).totals;
-        *if targets.queues.is_empty() { &mut totals.unroutable } else { &mut totals.routed } += 1;
+        step.queues.modify(*queue_id).totals.routed += 1;
     }
     let progress = fan_out::store_batch(step, draft, &targets, row.reached)?;
     for run in runs {

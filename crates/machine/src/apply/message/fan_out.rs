@@ -14,6 +14,7 @@ use crate::apply::step::Step;
 use crate::command::{OnConflict, keys_bytes};
 use crate::limits::{BACKGROUND_COST_MAX, FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
 use crate::record::{MessageRecord, encoded_len};
+use crate::reply::Refusal;
 use crate::state::shared_bodies;
 use crate::store::{Store, StoreResult};
 
@@ -32,21 +33,28 @@ pub enum Progress {
 }
 
 /// Routes a stored message through `exchange`. The routing cost counts against the log entry's work budget.
-pub fn targets(step: &mut Step<'_, impl Store>, exchange: &str, key: &str, message: &MessageRecord) -> Targets {
+///
+/// Returns `None` if a routing limit is exceeded. The message then has targets, and must not be dropped.
+pub fn targets(step: &mut Step<'_, impl Store>, exchange: &str, key: &str, message: &MessageRecord) -> Option<Targets> {
     let keys: Vec<&str> = std::iter::once(key).chain(message.additional_keys.iter().map(String::as_str)).collect();
     if exchange.is_empty() {
-        return keys
-            .into_iter()
-            .filter_map(|key| step.queues.names().get(key).copied())
-            .collect::<BTreeSet<_>>()
-            .into();
+        let queues = keys.into_iter().filter_map(|key| step.queues.names().get(key).copied());
+        return Some(queues.collect::<BTreeSet<_>>().into());
     }
     let mut budget = ROUTING_COST_MAX;
     let routes = Routes { queues: step.queues, topology: step.topology };
     let found = routes.find(exchange, &keys, &message.content, &mut budget);
     step.budget.charge_background(ROUTING_COST_MAX - budget, 0, 0);
-    // The message is unroutable if the exchange does not exist or a routing limit is exceeded.
-    found.unwrap_or_default()
+    match found {
+        Err(Refusal::ExchangeNotFound { .. }) => Some(Targets::default()),
+        found => found.ok(),
+    }
+}
+
+/// Ends an attempt that stored nothing. Reading the message still counts against the log entry's work budget.
+pub fn blocked(step: &mut Step<'_, impl Store>, message: &MessageRecord) -> Progress {
+    step.budget.charge_background(0, 1, encoded_len(message));
+    Progress::Blocked
 }
 
 /// Removes the full AMQP queues with `reject-publish` from `targets`. As in RabbitMQ, they also reject messages that do

@@ -100,7 +100,7 @@ const TOTALS: [(&str, &str, ReadQueue); 21] = [
     ),
     (
         "dwell_queue_unroutable_total",
-        "Messages dropped from an exchange's holding queue because they matched no queue when they were due.",
+        "Messages retained in an exchange's holding queue because they could not be routed when they were due.",
         |queue| queue.totals.unroutable,
     ),
     (
