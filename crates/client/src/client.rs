@@ -328,7 +328,8 @@ impl Client {
     /// Leases up to `messages_max` (1 to 1000) ready messages.
     ///
     /// Waits up to `wait` (at most one minute) for the first message, and returns an empty list if none arrives. If a
-    /// response is lost, its messages are requeued after the queue's lease timeout.
+    /// response is lost, its messages are requeued after the queue's lease timeout. A download that is making progress
+    /// may outlast [`ClientOptions::retry_deadline`] by up to five minutes.
     pub async fn receive(
         &self,
         queue: impl Into<String>,
@@ -338,7 +339,7 @@ impl Client {
         let queue = queue.into();
         let message =
             v1::ReceiveRequest { queue: queue.clone(), messages_max, wait_ms: milliseconds(wait), lease_timeout_ms: 0 };
-        let policy = Policy { server_wait: wait, ..Policy::WRITE };
+        let policy = Policy { server_wait: wait, ..Policy::RECEIVE };
         let outcome = self.core.call_with(policy, || self.core.options.delivery_request(message.clone()));
         let response = outcome.await.result?;
         let settler = UnarySettler::new(self.core.clone(), queue);

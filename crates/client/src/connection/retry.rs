@@ -50,6 +50,8 @@ pub(crate) struct Policy {
     pub(crate) only_once: bool,
     /// The extra time that the server may need to respond. It extends both the attempt timeout and the retry deadline.
     pub(crate) server_wait: Duration,
+    /// The time for which an attempt may continue after the retry deadline, while data is in transit.
+    pub(crate) transfer_grace: Duration,
 }
 
 impl Policy {
@@ -62,7 +64,11 @@ impl Policy {
         only_reads: false,
         only_once: false,
         server_wait: Duration::ZERO,
+        transfer_grace: Duration::ZERO,
     };
+    /// The policy for leasing messages. Abandoning their download can cost them an attempt, so this policy allows for the
+    /// largest message on the slowest link.
+    pub(crate) const RECEIVE: Policy = Policy { transfer_grace: Duration::from_secs(300), ..Policy::WRITE };
     /// The retry policy for cluster changes. The server runs only one change at a time, so this policy retries while
     /// another change is in progress.
     pub(crate) const CHANGE: Policy = Policy { wait_when_aborted: true, ..Policy::WRITE };
@@ -124,7 +130,7 @@ impl Core {
         let mut backoff = Backoff::default();
         let mut repeated = false;
         loop {
-            let (reason, hint) = match self.attempt(policy, request(), deadline).await {
+            let (reason, hint) = match self.attempt(policy, request(), deadline + policy.transfer_grace).await {
                 Attempt::Answered(result) => return Outcome { result, repeated },
                 Attempt::NotSent(reason) => (reason, None),
                 Attempt::Failed(reason, _) if policy.only_once => {
