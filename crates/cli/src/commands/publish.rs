@@ -31,6 +31,8 @@ Exit status:
 const UNCONFIRMED: usize = 2000;
 /// The timeout for reading the due time of a published message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest body that is downloaded again to learn its due time.
+const LOOKUP_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug, Args)]
 pub struct PublishArguments {
@@ -112,11 +114,13 @@ impl PublishArguments {
 
 pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyhow::Result<()> {
     let client = global.streaming_client()?;
+    let body = arguments.body.read()?;
     let mut run = Run {
         publisher: client.publisher(PublisherOptions::default()),
         client,
         arguments: &arguments,
         output: global.output,
+        is_large: body.as_ref().is_some_and(|body| body.len() > LOOKUP_BYTES_MAX),
         unconfirmed: VecDeque::new(),
         stored: 0,
         duplicates: 0,
@@ -126,7 +130,6 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
         not_stored: 0,
         reason: None,
     };
-    let body = arguments.body.read()?;
     // Report the confirmed messages even if a later one fails.
     let result = match body {
         Some(body) => run.repeat(body).await,
@@ -148,6 +151,8 @@ struct Run<'a> {
     client: Client,
     publisher: Publisher,
     output: OutputFormat,
+    /// Whether the body exceeds [`LOOKUP_BYTES_MAX`].
+    is_large: bool,
     unconfirmed: VecDeque<Confirm>,
     /// The number of accepted messages, including duplicates.
     stored: u64,
@@ -214,13 +219,14 @@ impl Run<'_> {
     ///
     /// A confirm has a due time only with `--on-conflict`. Otherwise, the first message is read back, because the
     /// cluster's clock and the queue's default delay determine the time. The requested time is used for later messages,
-    /// and if the message cannot be read.
+    /// and if the message is large or cannot be read.
     async fn due_at_ms(&self, published: &Published) -> Option<i64> {
         if let Some(conflict) = published.conflict {
             return Some(conflict.due_at_ms);
         }
         let requested = self.arguments.requested_due_at_ms();
         if self.stored == 0
+            && !self.is_large
             && let Ok(Ok(stored)) = timeout(LOOKUP_TIMEOUT, self.client.get_message(&published.handle)).await
             && stored.state() == MessageState::Scheduled
             && stored.delivery_count == 0

@@ -35,7 +35,7 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
         }
         Error::Timeout { .. } => {
             "The request may have taken effect, so check before retrying. Run `dwell cluster status` to see whether \
-             the cluster has a leader."
+             the cluster has a leader. To send a large message over a slow link, raise --timeout."
         }
         Error::Unknown(_) => {
             "Before retrying, check the result with `dwell queue describe QUEUE`, `dwell browse QUEUE` or \
