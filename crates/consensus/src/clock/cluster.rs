@@ -12,7 +12,9 @@
 //! - A new leader continues from the previous leader's time, regardless of its own wall clock.
 //! - A namespace leader timestamps entries with the time obtained from the cluster leader. While the cluster leader is
 //!   unreachable, the namespace leader keeps time by these same rules.
-//! - A node does not timestamp entries if it has no cluster time and cannot reach a majority to obtain it.
+//! - A node does not timestamp entries if it has no cluster time and cannot reach a majority to obtain it, unless
+//!   it was told to trust its own clock. Agreement within a namespace is not enough, because a minority of wrong clocks
+//!   that boots first would release the backlog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,6 +116,12 @@ impl ClusterClock {
     /// Takes cluster time from `manual`, if given, instead of the nodes' clocks.
     pub fn with_manual(self, manual: Option<ManualClock>) -> ClusterClock {
         ClusterClock { manual, ..self }
+    }
+
+    /// Sets whether cluster time may resume from the local wall clock if there is no other source after a reboot.
+    pub fn trusting_local_clock(self, is_trusted: bool) -> ClusterClock {
+        self.state.lock().trusts_local_clock = is_trusted;
+        self
     }
 
     /// Returns the manual clock, or `None` unless this node is a test server.

@@ -104,6 +104,8 @@ pub(super) struct State {
     declined_at_us: Option<i64>,
     /// Whether a majority of the voters has responded recently, even if their clocks disagree.
     reaches_majority: bool,
+    /// Whether the operator vouches for the local wall clock at startup.
+    pub trusts_local_clock: bool,
     logged: Logged,
 }
 
@@ -285,7 +287,7 @@ impl State {
     /// cluster time. This node would later jump forward to that time, and delays based on the guessed time would expire
     /// early.
     pub fn may_begin_without_agreement(&self) -> bool {
-        self.saved().is_some() || self.reaches_majority
+        self.saved().is_some() || self.reaches_majority || self.trusts_local_clock
     }
 
     /// Initializes cluster time without agreement from a majority of the nodes' clocks.
@@ -296,8 +298,8 @@ impl State {
         let from_us = match saved {
             Some((saved_us, _)) => saved_us.max(last_us),
             // A new cluster has no log entries, so it starts from the wall clock. An existing cluster resumes from the
-            // time of its last entry.
-            None if last_us == 0 => moment.wall_us,
+            // time of its last entry, unless the wall clock is trusted to measure the downtime.
+            None if last_us == 0 || self.trusts_local_clock => moment.wall_us.max(last_us),
             None => last_us,
         };
         tracing::warn!(

@@ -512,6 +512,14 @@ async fn an_isolated_node_needs_a_checkpoint_to_timestamp_entries() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_isolated_node_resumes_from_a_trusted_clock() {
+    let cluster = without_their_leader(DAY);
+    cluster.conclude(2);
+    cluster.nodes[&2].clone().trusting_local_clock(true).stamp().await.unwrap();
+    assert!(error_of(&cluster, 2).abs() < 5 * MS);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_confirmed_leader_proceeds_when_clock_polls_time_out() {
     let cluster = without_their_leader(DAY);
     for is_confirmed in [false, true] {

@@ -23,7 +23,10 @@ pub enum ProposeError {
     Unknown(String),
     /// The command was not proposed, because this node's host was rebooted and the node does not know the cluster time
     /// yet.
-    #[error("cluster time is unknown: this node has had no contact with a quorum since startup")]
+    #[error(
+        "cluster time is unknown: this node has had no contact with a quorum since startup; start more nodes, or check \
+         its clock and restart it with `trust_clock_at_startup`"
+    )]
     TimeUnknown,
     /// A member does not support the command and would halt when applying it. The command was not proposed.
     #[error(transparent)]

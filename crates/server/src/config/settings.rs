@@ -203,6 +203,10 @@ settings! {
     /// between the minimum and the maximum to avoid split votes.
     election_timeout_ms_max: u64 = RaftOptions::default().election_timeout_max.as_millis() as u64,
         limits = 30..=HOUR_MS;
+    /// Whether a rebooted node resumes cluster time from its own clock if it finds neither a majority of clocks that
+    /// agree nor a node that knows the time. This lets its namespaces serve while most of the cluster is down. Enable it
+    /// only if the clock is synchronized before Dwell starts, because a wrong clock then releases messages early.
+    trust_clock_at_startup: bool = false;
     /// The time allowed for a graceful shutdown, during which the node transfers leadership and completes in-flight
     /// requests. Keep it below the grace period of the process supervisor, which defaults to 30 s in Kubernetes and 90
     /// s in systemd.

@@ -141,6 +141,7 @@ fn load_identity(config: &Config) -> Result<ClusterIdentity, ServerError> {
 fn load_clock(config: &Config, source: Arc<dyn Clock>, registry: &Registry) -> Result<ClusterClock, ServerError> {
     let directory = DataDirectory::new(&config.data_dir);
     let noted = directory.clock_checkpoint();
-    let clock = ClusterClock::new(config.node_id, source, ClockMetrics::register(registry)?);
+    let clock = ClusterClock::new(config.node_id, source, ClockMetrics::register(registry)?)
+        .trusting_local_clock(config.trust_clock_at_startup);
     Ok(clock.with_checkpoint(noted.as_deref(), move |note| directory.write_clock_checkpoint(note)))
 }

@@ -4,7 +4,7 @@
 use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalNode;
 use dwell_proto::{metadata, v1};
-use dwell_test_support::environment::{TestCluster, leader_status, patient, until};
+use dwell_test_support::environment::{TestCluster, assert_equal_digests, leader_status, patient, until};
 use dwell_test_support::login::known;
 use dwell_test_support::raw::{RawClient, message};
 use tonic::Request;
@@ -56,6 +56,24 @@ async fn a_namespace_keeps_serving_without_a_quorum_in_default() {
     assert!(matches!(outcome, Some(v1::publish_stream_response::Outcome::Confirmed(_))), "{outcome:?}");
     let url = format!("amqp://guest:guest@{}/{SHOP}", host.amqp_address());
     lapin::Connection::connect(&url, lapin::ConnectionProperties::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_with_trusted_clocks_serves_when_only_its_own_majority_has_rebooted() {
+    let cluster = TestCluster::start_nodes(5, &[("DWELL_TRUST_CLOCK_AT_STARTUP", "true")]).await.unwrap();
+    let shop = cluster.client().with_namespace(SHOP);
+    cluster.client().create_namespace(SHOP, NamespaceSettings::default().replicas(3)).await.unwrap();
+    shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    assert_equal_digests(&shop, 3).await;
+    let hosts = cluster.client().describe_namespace(SHOP).await.unwrap().node_ids;
+    cluster.kill_all().await.unwrap();
+    for host in hosts[..2].iter().map(|id| cluster.node(*id).unwrap()) {
+        // As after a reboot, the clock checkpoint is of no use.
+        std::fs::write(host.data_directory().join("CLOCK"), "").unwrap();
+        host.start().unwrap();
+    }
+    shop.publish_one(PublishMessage::new(QUEUE, "due").delay(std::time::Duration::from_millis(10))).await.unwrap();
+    until("the timer fires", async || shop.queue_counts(QUEUE).await.unwrap().ready == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
