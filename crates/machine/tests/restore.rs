@@ -145,6 +145,29 @@ fn an_accepted_loss_counts_as_one_restore() {
 }
 
 #[test]
+fn a_namespace_that_the_catalog_has_lost_is_neither_reused_nor_deleted() {
+    let create = |node: &mut Node, name: &str| {
+        let bootstrap_nodes = vec![BootstrapNode { node_id: 1, ..Default::default() }];
+        let create = CreateNamespace { name: name.into(), replicas: 1, bootstrap_nodes, ..Default::default() };
+        node.run(Command::CreateNamespace(create));
+        node.machine.catalog().get(name).unwrap().group_id
+    };
+    let mut node = Node::lead(MemoryStore::default(), START_MS);
+    let (old, outdated) = (create(&mut node, "old"), node.store.clone());
+    let lost = create(&mut node, "lost");
+
+    let mut node =
+        Node::lead_with(outdated, AdvanceIds { wall_ms: START_MS + 1, term: 2, loss_accepted_in_term: Some(1) });
+    let new = create(&mut node, "new");
+    assert!(new > lost);
+    for name in ["old", "new"] {
+        node.run(Command::DeleteNamespace(DeleteNamespace { name: name.into() }));
+    }
+    let catalog = read_catalog(&node.store).unwrap();
+    assert_eq!([old, lost, new].map(|group_id| catalog.is_deleted(group_id)), [true, false, true]);
+}
+
+#[test]
 fn a_consumer_resumes_without_its_leases_after_a_restore() {
     let attach = |holding| {
         let (queue, consumer_id) = (QUEUE.into(), "worker".into());

@@ -1,5 +1,7 @@
 //! The stored records of the namespace catalog.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 use crate::command::{BootstrapNode, Quotas};
@@ -65,7 +67,7 @@ impl NamespaceRecord {
     }
 }
 
-/// The header row of [`crate::Table::Catalog`]. Absent until a namespace is created or a node is drained.
+/// The header row of [`crate::Table::Catalog`]. Absent until one of its fields is set.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct CatalogRecord {
     /// The last allocated group ID, or 0 if none has been allocated.
@@ -74,4 +76,7 @@ pub(crate) struct CatalogRecord {
     /// The IDs of the draining nodes, in ascending order.
     #[prost(uint64, repeated, tag = "2")]
     pub draining: Vec<u64>,
+    /// The first and last group ID of each range that was skipped after an accepted data loss.
+    #[prost(btree_map = "uint64, uint64", tag = "3")]
+    pub skipped: BTreeMap<u64, u64>,
 }

@@ -21,6 +21,8 @@ pub struct Catalog {
     /// The namespaces that are being deleted, by name. They are in neither of the other maps.
     deleting: BTreeMap<String, Arc<NamespaceRecord>>,
     last_group: u64,
+    /// See [`CatalogRecord::skipped`].
+    skipped: BTreeMap<u64, u64>,
     draining: BTreeSet<u64>,
 }
 
@@ -51,9 +53,10 @@ impl Catalog {
     }
 
     /// Returns `true` if the Raft group belongs to a namespace that has been or is being deleted. Returns `false` for a
-    /// group that was created after this copy of the catalog was last updated.
+    /// group that was created after this copy of the catalog was last updated, or whose creation may have been lost.
     pub fn is_deleted(&self, group_id: u64) -> bool {
-        group_id > SYSTEM_GROUP && group_id <= self.last_group && !self.by_group.contains_key(&group_id)
+        let is_skipped = self.skipped.range(..=group_id).next_back().is_some_and(|(_, last)| group_id <= *last);
+        group_id > SYSTEM_GROUP && group_id <= self.last_group && !is_skipped && !self.by_group.contains_key(&group_id)
     }
 
     /// Returns `true` if the node is draining, which means that it should host no replicas.
@@ -71,6 +74,7 @@ impl Catalog {
         if id == HEADER_ROW {
             let row: CatalogRecord = decode(Table::Catalog, value)?;
             (self.last_group, self.draining) = (row.last_group, row.draining.into_iter().collect());
+            self.skipped = row.skipped;
             return Ok(());
         }
         let row: NamespaceRecord = decode(Table::Catalog, value)?;
@@ -89,6 +93,16 @@ impl Catalog {
         self.last_group = self.last_group.max(SYSTEM_GROUP).saturating_add(1);
         self.write_header(store);
         self.last_group
+    }
+
+    /// Skips the unallocated group IDs up to `last`, because lost log entries may have allocated them. A new namespace
+    /// with such an ID would take over the files of the lost one.
+    pub(crate) fn skip_groups(&mut self, store: &mut impl Store, last: u64) {
+        if last > self.last_group {
+            self.skipped.insert(self.last_group + 1, last);
+            self.last_group = last;
+            self.write_header(store);
+        }
     }
 
     /// Adds a namespace, or replaces the existing record that has the same name and Raft group ID.
@@ -163,7 +177,11 @@ impl Catalog {
     }
 
     fn write_header(&self, store: &mut impl Store) {
-        let row = CatalogRecord { last_group: self.last_group, draining: self.draining().collect() };
+        let row = CatalogRecord {
+            last_group: self.last_group,
+            draining: self.draining().collect(),
+            skipped: self.skipped.clone(),
+        };
         store.put_record(Table::Catalog, &key::id(HEADER_ROW), &row);
     }
 }

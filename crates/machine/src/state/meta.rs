@@ -130,7 +130,7 @@ impl Meta {
     }
 
     /// Advances all counters past the IDs that may have been issued in lost log entries.
-    pub fn advance_ids(&mut self, command: &AdvanceIds, clock: &Clock) -> Reply {
+    pub fn advance_ids(&mut self, command: &AdvanceIds, clock: &Clock) {
         let mut floor = command.wall_ms.saturating_mul(1000) % TIME_ID_END;
         if let Some(restore) = self.0.restore.as_mut().filter(|restore| restore.resumable_until_ms == 0) {
             restore.resumable_until_ms = clock.deadline_after(PRODUCER_IDLE_MS);
@@ -149,7 +149,6 @@ impl Meta {
             let last = self.last_mut(counter);
             *last = floor.max(*last);
         }
-        Reply::Done
     }
 
     /// Returns whether a restore may have lost the latest commands of the producer with this number, which is 0 for an

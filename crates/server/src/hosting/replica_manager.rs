@@ -209,6 +209,9 @@ impl Supervisor {
             let view = self.view.borrow().clone();
             let (placement, record) = (view.placement(self.group_id), view.catalog.by_group_id(self.group_id).cloned());
             drop(view);
+            if placement.is_current && placement.assignment == Assignment::Unknown {
+                tracing::warn!("the catalog has no record of this replica; its files are kept but not used");
+            }
             // Box this large future so that it takes up no space while the supervisor task is idle. A node may have a
             // thousand such tasks.
             let opened = Box::pin(self.open(placement, record)).await;
