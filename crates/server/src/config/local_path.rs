@@ -35,9 +35,11 @@ pub fn check_local_path(path: &Path) -> Result<(), NotLocal> {
     }
 }
 
-/// Returns whether a colon has two digits on each side, as in a backup that is named after a timestamp.
+/// Returns whether the first colon is that of an ISO 8601 timestamp, after which backups are often named. Digits around it
+/// are not enough, because `minio01:9000` has them too.
 fn is_time_of_day(before: &str, after: &str) -> bool {
-    before.bytes().rev().take(2).chain(after.bytes().take(2)).filter(u8::is_ascii_digit).count() == 4
+    let shape = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "0");
+    shape(before).ends_with("0000-00-00T00") && shape(after).starts_with("00")
 }
 
 #[cfg(test)]
@@ -47,7 +49,11 @@ mod tests {
     #[test]
     fn only_local_paths_are_accepted() {
         let check = |path: &str| check_local_path(Path::new(path));
-        for remote in ["s3://b/monday", "S3:/b", "s3:b", "file:///b", "/backups/gs://b", "me@host:b", "10.0.0.12:/b"] {
+        let with_digits = ["minio01:9000/b", "me@10.0.0.12:2027-01-01"];
+        for remote in ["s3://b/monday", "S3:/b", "s3:b", "file:///b", "/backups/gs://b", "me@host:b", "10.0.0.12:/b"]
+            .into_iter()
+            .chain(with_digits)
+        {
             assert_eq!(check(remote), Err(NotLocal::Remote), "{remote}");
         }
         assert_eq!((check("~/b"), check("-")), (Err(NotLocal::Tilde), Err(NotLocal::Stream)));
