@@ -46,8 +46,13 @@ fn scattered_deletions_are_reclaimed_after_compaction_and_the_next_snapshot() {
         let is_reclaimed = || directory.space().state_bytes < full * 4 / 5;
         reclaim_until(&store, u64::MAX, || !plan(&store).apply(u64::MAX, true).unwrap() && is_reclaimed());
         assert!(store.current_snapshot().unwrap().stale_bytes() > full / 2);
-        drop(store.snapshot_builder().build().unwrap());
-        reclaim_until(&store, u64::MAX, || directory.space().snapshot_bytes < full / 10);
+        // A compaction that is still running makes the new snapshot stale too. A node then takes another.
+        reclaim_until(&store, u64::MAX, || {
+            if store.current_snapshot().unwrap().stale_bytes() >= full / 20 {
+                drop(store.snapshot_builder().build().unwrap());
+            }
+            directory.space().snapshot_bytes < full / 10
+        });
 
         for message in 0..messages {
             let expected = (message % 3 != 0).then(|| Bytes::from(incompressible(message, body_bytes)).into());
