@@ -228,7 +228,7 @@ pub(crate) async fn complete_changes(raft: Raft, mut leadership: watch::Receiver
 }
 
 fn is_joint(raft: &Raft) -> bool {
-    raft.metrics().borrow_watched().membership_config.get_joint_config().len() > 1
+    raft.server_metrics().borrow_watched().membership_config.get_joint_config().len() > 1
 }
 
 fn refusal(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> MembershipError {

@@ -10,7 +10,9 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Returns all members of the group with their addresses.
 pub(crate) fn members(raft: &Raft) -> Vec<(NodeId, NodeAddress)> {
-    let metrics = raft.metrics();
+    // openraft updates `server_metrics()` before `metrics()`. A caller that the former has woken could still find the old
+    // members in the latter, and would not be woken again.
+    let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     metrics.membership_config.nodes().map(|(id, address)| (*id, address.clone())).collect()
 }
