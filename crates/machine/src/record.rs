@@ -4,6 +4,7 @@ mod encoding;
 
 mod token_bucket;
 
+mod group;
 mod history;
 mod message;
 mod schedule;
@@ -24,6 +25,7 @@ pub use queue::*;
 pub use session::*;
 
 pub(crate) use encoding::*;
+pub(crate) use group::*;
 pub use schedule::*;
 pub use time_zones::*;
 pub(crate) use topology::*;

@@ -16,7 +16,7 @@ mod consumer;
 mod queue;
 mod queues;
 
-pub(crate) mod ordering_groups;
+mod ordering_groups;
 pub(crate) mod message_records;
 pub(crate) mod messages;
 mod consumers;
@@ -53,6 +53,7 @@ pub(crate) use policies::Policies;
 pub(crate) use producers::{Producers, Sequenced};
 pub(crate) use queue::dedupe::DedupeIndex;
 pub(crate) use queue::outcome_log::OutcomeCache;
+pub(crate) use queue::ready_index::{Next, Suspects};
 pub(crate) use queue::{Load, Queue};
 pub(crate) use queues::{HOLDING_QUEUE_MARKER, Queues};
 pub(crate) use recall_patterns::RecallPatterns;

@@ -18,4 +18,4 @@ pub(crate) use row_key::RowKey;
 pub(crate) use sorted_map::SortedMap;
 pub(crate) use table::Table;
 pub(crate) use traits::{ReadExt, Store, StoreRead, WriteExt};
-pub(crate) use value::{Value, decode};
+pub(crate) use value::{Decodable, Value, decode};

@@ -7,6 +7,15 @@ use crate::reply::Delivery;
 use crate::state::{Clock, Consumers, Counter, Leases, Meta, NO_CONSUMER, Queue, UserQuotas};
 use crate::store::{Position, Store};
 
+/// The holder and duration of a new lease.
+pub(crate) struct Terms {
+    pub consumer: u64,
+    /// The timeout, or 0 for the queue's.
+    pub timeout_ms: u64,
+    /// See [`LeaseRecord::is_shared`].
+    pub is_shared: bool,
+}
+
 /// A handler that grants, extends and releases a queue's leases, and keeps the consumer records in sync.
 pub(crate) struct LeaseHandler<'a, S> {
     pub store: &'a mut S,
@@ -19,12 +28,12 @@ pub(crate) struct LeaseHandler<'a, S> {
 }
 
 impl<S: Store> LeaseHandler<'_, S> {
-    /// Leases a message to a consumer. The caller must first remove the message from the ready or scheduled set. If
-    /// `timeout_ms` is 0, the queue's timeout is used.
-    pub fn grant(&mut self, consumer: u64, timeout_ms: u64, position: Position, ticket: Ticket) -> Delivery {
+    /// Leases a message to a consumer. The caller must first remove the message from the ready or scheduled set.
+    pub fn grant(&mut self, terms: Terms, position: Position, ticket: Ticket) -> Delivery {
+        let Terms { consumer, timeout_ms, is_shared } = terms;
         let Position { ready_at_ms, sequence } = position;
         let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
-        let lease = LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms, successor: 0 };
+        let lease = LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms, successor: 0, is_shared };
         self.leases.insert(self.store, &mut self.queue.leases, sequence, lease);
         self.consumers.add_lease(self.queue, self.quotas, sequence, &lease);
         self.queue.totals.delivered += 1;
@@ -105,7 +114,7 @@ impl<S: Store> LeaseHandler<'_, S> {
             requeued: lease.ticket.requeued,
             ready_at_ms: lease.ready_at_ms,
             deadline_ms: self.clock.deadline_in_cluster_time(lease.deadline_ms),
-            bytes: lease.ticket.bytes.saturating_add(lease.ticket.metadata_bytes),
+            bytes: lease.ticket.delivered_bytes(),
             key_due_ms: lease.ticket.key_due_ms,
             message: None,
         }

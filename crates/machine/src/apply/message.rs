@@ -3,7 +3,7 @@
 //! Every stored message has a row in the `Messages` table, and one more record that depends on its state:
 //!
 //! - A scheduled message has a release timer, unless it expires before it is due.
-//! - A ready or blocked message has a row in the corresponding index.
+//! - A ready message has a row in the ready index.
 //! - A leased message has a lease.
 //! - A dead letter that cannot be routed yet has a row in the `Retained` table.
 //! - A message that is waiting to be routed to other queues has a timer that resumes the routing.
@@ -16,6 +16,7 @@ mod ready;
 pub(crate) mod lease;
 
 pub(crate) mod throttle;
+pub(crate) mod drain;
 
 pub(crate) mod removal;
 pub(crate) mod retention;
@@ -23,9 +24,9 @@ pub(crate) mod overflow;
 pub(crate) mod dispatch;
 pub(crate) mod delay;
 pub(crate) mod ttl_expiry;
-pub(crate) mod requeue;
 
 pub(crate) mod reschedule;
+pub(crate) mod requeue;
 pub(crate) mod targets;
 pub(crate) mod enqueue;
 

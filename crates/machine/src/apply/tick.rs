@@ -4,7 +4,7 @@
 use super::admin::cluster_time;
 use super::consume::{lease_expiry, session};
 use super::error::ApplyResult;
-use super::message::{delay, dispatch, follow_up, retention, throttle, ttl_expiry};
+use super::message::{delay, dispatch, drain, follow_up, retention, throttle, ttl_expiry};
 use super::schedule::firing;
 use super::step::Step;
 use super::storage_limits;
@@ -124,6 +124,7 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
         TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue),
         TimerKind::Throttle => throttle::on_queue_timer(step, timer.queue),
         TimerKind::Group => throttle::on_group_timer(step, timer)?,
+        TimerKind::Drain => drain::on_timer(step, timer.queue)?,
         TimerKind::History => {
             if let Some(queue) = step.queues.try_modify(timer.queue) {
                 let deleted = queue.history.trim(step.store, step.timers, step.clock, queue.history_settings())?;

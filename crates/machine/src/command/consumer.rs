@@ -183,6 +183,10 @@ pub struct Nack {
     /// ready after that delay. Otherwise, they return to their previous positions immediately.
     #[prost(bool, tag = "11")]
     pub skip_delivery_count: bool,
+    /// The number of deliveries that a client left unsettled when it went away, or 0 if the nack comes from a handler.
+    /// The handlers of abandoned messages may still be running, and any one of the messages may be the cause.
+    #[prost(uint32, tag = "12")]
+    pub abandoned: u32,
 }
 
 /// A command that extends the deadlines of leases.

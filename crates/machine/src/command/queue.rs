@@ -126,6 +126,15 @@ impl QueueSettings {
         self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
     }
 
+    /// Returns a key that sorts more urgent messages first. With aging, one priority level is worth `aging_ms` of
+    /// waiting, so the order of two messages never changes.
+    pub(crate) fn urgency(&self, priority: u32, ready_at_ms: u64) -> i128 {
+        match self.aging_ms {
+            0 => -i128::from(priority),
+            aging_ms => i128::from(ready_at_ms) - i128::from(priority) * i128::from(aging_ms),
+        }
+    }
+
     /// Returns whether the queue as a whole has a rate or concurrency limit.
     #[inline]
     pub(crate) fn throttles(&self) -> bool {

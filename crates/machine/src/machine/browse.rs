@@ -115,11 +115,10 @@ impl PageBudget {
 /// Reads up to `limit` index entries for messages in the requested state, starting at the cursor `from`.
 fn rows(store: &impl StoreRead, queue: &Queue, browse: &Browse, from: &[u8], limit: usize) -> StoreResult<Vec<Row>> {
     let cursor = |table: Table, row_key: &[u8]| Bytes::from([&[table as u8], row_key].concat());
-    let tables: &[Table] = match browse.state {
-        MessageState::Scheduled => &[Table::Due],
-        MessageState::Ready if from.first() == Some(&(Table::Waiting as u8)) => &[Table::Waiting],
-        MessageState::Ready => &[Table::Ready, Table::Waiting],
-        MessageState::Retained => &[Table::Retained],
+    let table = match browse.state {
+        MessageState::Scheduled => Table::Due,
+        MessageState::Ready => Table::Ready,
+        MessageState::Retained => Table::Retained,
         MessageState::Leased => {
             let first = from.get(1..).and_then(key::parse_message).map_or(0, |(_, sequence)| sequence);
             let row = |it| (cursor(Table::Leases, &key::message(queue.id, it)), messages::locate_leased(queue, it));
@@ -127,11 +126,9 @@ fn rows(store: &impl StoreRead, queue: &Queue, browse: &Browse, from: &[u8], lim
         }
     };
     let mut rows = Vec::new();
-    for &table in tables {
-        let from = from.strip_prefix(&[table as u8]).unwrap_or_default();
-        for (row_key, value) in scan_index(store, queue, table, &browse.filter, from, limit - rows.len())? {
-            rows.push((cursor(table, &row_key), messages::locate_by_index(store, queue, table, &row_key, value)?));
-        }
+    let from = from.strip_prefix(&[table as u8]).unwrap_or_default();
+    for (row_key, value) in scan_index(store, queue, table, &browse.filter, from, limit)? {
+        rows.push((cursor(table, &row_key), messages::locate_by_index(store, queue, table, &row_key, value)?));
     }
     Ok(rows)
 }

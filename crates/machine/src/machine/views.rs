@@ -28,6 +28,10 @@ pub struct QueueView {
     pub totals: Totals,
     /// The number of ready messages that additional consumers could start, given the queue's groups and limits.
     pub startable: u64,
+    /// Whether a message that may have crashed a consumer waits for an idle consumer.
+    pub has_suspect: bool,
+    /// Whether a consumer gets no messages so that it becomes idle for such a message.
+    pub is_draining: bool,
     /// The size of the message history.
     pub history_bytes: u64,
     /// The number of consumers, including disconnected consumers whose sessions have not timed out yet.
@@ -248,6 +252,8 @@ impl Machine {
             counts: queue.counts(),
             totals: queue.totals,
             startable: queue.startable(&self.state.clock),
+            has_suspect: queue.ready.has_suspect(),
+            is_draining: queue.throttle.drain.is_some_and(|drain| drain.consumer != 0),
             history_bytes: queue.history.row().bytes,
             consumers: queue.roster.subscriber_count(),
             created_at_ms: queue.created_at_ms,

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::encoding::encoded_len;
-use super::token_bucket::TokenBucket;
 use crate::command::{ConflictAction, Content, OnConflict};
 
 /// A row of [`crate::Table::Messages`]: the immutable part of a message.
@@ -86,6 +85,10 @@ pub struct MessageRecord {
     /// The [recall pattern](crate::PublishMessage::recall_pattern) that the publisher had when it published the message.
     #[prost(string, optional, tag = "30")]
     pub recall_pattern: Option<String>,
+    /// The sequence number minus the message's *rank*, which orders messages with the same ready time. It is 0 unless
+    /// the message has taken the rank of a message that it replaced in its group.
+    #[prost(uint64, tag = "31")]
+    pub rank_offset: u64,
 }
 
 /// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
@@ -171,8 +174,8 @@ pub(crate) struct Ticket {
     /// The number of requeues that did not count as delivery attempts.
     #[prost(uint32, tag = "21")]
     pub requeued: u32,
-    /// Whether this is a suspected poison message, which may have crashed a consumer. Until the message is settled, it
-    /// is delivered only to a consumer that holds no other messages.
+    /// Whether this is a *suspect*, which may have crashed a consumer. Until the message is settled, it is delivered
+    /// only to a consumer that holds no other messages.
     #[prost(bool, tag = "22")]
     pub alone: bool,
     /// The size of the message's metadata (everything except the body), in bytes. Sizes below [`METADATA_BYTES_MIN`]
@@ -190,10 +193,12 @@ pub(crate) struct Ticket {
     /// Whether the message has a [TTL of 0](crate::PublishMessage::zero_ttl).
     #[prost(bool, tag = "26")]
     pub zero_ttl: bool,
-    /// The offset of the message's key in the ready index from its ready time. Round-robin delivery uses it to move a
-    /// group to the back of the queue. It is 0 unless the message is its group's candidate.
-    #[prost(uint64, tag = "27")]
-    pub turn_offset_ms: u64,
+    /// See [`MessageRecord::rank_offset`].
+    #[prost(uint64, tag = "29")]
+    pub rank_offset: u64,
+    /// The time of the first publish that has changed the due time since the last delivery, or 0 if there is none.
+    #[prost(uint64, tag = "30")]
+    pub debounced_since_ms: u64,
     /// Whether a handler may still be running because a lease ended without an ack or nack. Later deliveries
     /// do not clear this flag.
     #[prost(bool, tag = "28")]
@@ -209,6 +214,17 @@ impl Ticket {
         self.moved || self.key_due_ms != 0
     }
 
+    /// Returns whether the message is delivered through a group. Suspects without a group of their own form group 0.
+    #[inline]
+    pub fn is_group_member(&self) -> bool {
+        self.group != 0 || self.alone
+    }
+
+    /// Returns whether the message has been leased before.
+    pub fn was_delivered(&self) -> bool {
+        self.delivery_count > 0 || self.requeued > 0
+    }
+
     /// Returns whether the message has expired at `now_ms`.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
@@ -217,6 +233,11 @@ impl Ticket {
     /// Returns the number of the current or next delivery attempt, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.delivery_count.saturating_add(1)
+    }
+
+    /// Returns the approximate size of the message in a delivery.
+    pub fn delivered_bytes(&self) -> u64 {
+        self.bytes.saturating_add(self.metadata_bytes)
     }
 
     /// Returns the number of bytes that the message adds to its queue's size.
@@ -340,50 +361,6 @@ impl DeathRecord {
             ..Death::default()
         }
     }
-}
-
-/// A row of [`crate::Table::Groups`]: an ordering group that has ready or delivered messages.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct GroupRecord {
-    /// The sequence number of the message that is in progress for this ordering group, or 0 if there is none. A message
-    /// is in progress if it is leased or has been requeued after a delivery.
-    #[prost(uint64, tag = "1")]
-    pub current: u64,
-    /// The group's next message, which is in [`crate::Table::Ready`]. `None` while the group's limits allow no delivery.
-    #[prost(message, optional, tag = "2")]
-    pub candidate: Option<CandidateRecord>,
-    /// The number of the group's messages in [`crate::Table::Waiting`].
-    #[prost(uint64, tag = "3")]
-    pub waiting: u64,
-    /// The number of leased messages other than `current`.
-    #[prost(uint32, tag = "4")]
-    pub leased: u32,
-    /// The position of `current` while the group's limits hold back its retry in [`crate::Table::Waiting`].
-    #[prost(message, optional, tag = "5")]
-    pub blocked_retry: Option<CandidateRecord>,
-    /// A lower bound on the group's keys in [`crate::Table::Waiting`]. Scans start here to skip tombstones.
-    #[prost(message, optional, tag = "6")]
-    pub waiting_from: Option<CandidateRecord>,
-    /// The state of the group's rate limit, unless the bucket is full.
-    #[prost(message, optional, tag = "7")]
-    pub bucket: Option<TokenBucket>,
-    /// The deadline of the group's timer on the monotonic clock, or 0 if it is not set.
-    #[prost(uint64, tag = "8")]
-    pub timer_ms: u64,
-}
-
-/// The position of a message within its ordering group.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct CandidateRecord {
-    #[prost(uint32, tag = "1")]
-    pub priority: u32,
-    #[prost(uint64, tag = "2")]
-    pub ready_at_ms: u64,
-    #[prost(uint64, tag = "3")]
-    pub sequence: u64,
-    /// See [`Ticket::turn_offset_ms`].
-    #[prost(uint64, tag = "4")]
-    pub turn_offset_ms: u64,
 }
 
 /// A message body that is shared by several queues, stored in [`crate::Table::Bodies`].

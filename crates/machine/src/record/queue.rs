@@ -1,5 +1,7 @@
 //! The stored records for queues and for namespace-wide metadata.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
 
@@ -208,9 +210,11 @@ pub(crate) struct QueueRecord {
     pub throttle: Option<ThrottleRecord>,
     #[prost(message, required, tag = "52")]
     pub history: HistoryRecord,
+    #[prost(message, optional, boxed, tag = "53")]
+    pub rotation: Option<Box<RotationRecord>>,
 }
 
-/// The state of a queue's rate limit and round-robin delivery.
+/// The state of what holds back a queue's deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct ThrottleRecord {
     #[prost(message, required, tag = "1")]
@@ -218,12 +222,42 @@ pub(crate) struct ThrottleRecord {
     /// The deadline of the timer that resumes delivery, on the monotonic clock, or 0 if it is not set.
     #[prost(uint64, tag = "2")]
     pub timer_ms: u64,
-    /// The latest time in the ready index at which a group has been served round-robin.
+    /// The next group to which changed settings must be applied.
+    #[prost(fixed64, optional, tag = "4")]
+    pub rescan_from: Option<u64>,
+    #[prost(message, optional, tag = "5")]
+    pub drain: Option<DrainRecord>,
+}
+
+/// The state of a queue in which a suspect waits for an idle consumer.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct DrainRecord {
+    /// The deadline of the timer on the monotonic clock.
+    #[prost(uint64, tag = "1")]
+    pub timer_ms: u64,
+    /// The time for which a consumer is drained.
+    #[prost(uint64, tag = "2")]
+    pub duration_ms: u64,
+    /// The last lease token from before the wait or the last unsuccessful drain.
     #[prost(uint64, tag = "3")]
-    pub last_turn_ms: u64,
-    /// The next group to which changed limits must be applied, or 0 if there is none.
-    #[prost(fixed64, tag = "4")]
-    pub rescan_from: u64,
+    pub last_token: u64,
+    /// The key of the consumer that is being drained, or 0.
+    #[prost(uint64, tag = "4")]
+    pub consumer: u64,
+}
+
+/// The totals of a queue's groups, and the state of round-robin delivery.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct RotationRecord {
+    /// The sum of the groups' startable messages.
+    #[prost(uint64, tag = "1")]
+    pub startable: u64,
+    /// The last round-robin number that was drawn.
+    #[prost(uint64, tag = "2")]
+    pub last_number: u64,
+    /// The round-robin number of the ungrouped messages, by priority.
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub ungrouped: BTreeMap<u32, u64>,
 }
 
 /// The number of messages in a queue, by state.
@@ -317,7 +351,7 @@ pub struct Totals {
     pub snoozed: u64,
 }
 
-/// Bookkeeping for a queue's ready messages at one priority level.
+/// Bookkeeping for a queue's ready messages or turns at one priority level.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LaneRecord {
     #[prost(uint32, tag = "1")]
@@ -330,4 +364,7 @@ pub(crate) struct LaneRecord {
     pub head_ready_at_ms: u64,
     #[prost(uint64, tag = "4")]
     pub head_sequence: u64,
+    /// The tag of the table that holds the rows.
+    #[prost(uint32, tag = "5")]
+    pub table: u32,
 }

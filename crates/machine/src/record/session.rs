@@ -52,6 +52,12 @@ pub(crate) struct ConsumerRecord {
     /// The number of requested messages that have not been delivered, or `None` if the consumer prefetches.
     #[prost(uint32, optional, tag = "16")]
     pub demand: Option<u32>,
+    /// Whether the consumer may have started more than one of the messages that it held when it was detached.
+    #[prost(bool, tag = "17")]
+    pub attempted_several: bool,
+    /// Whether the consumer gets no message until it is idle, so that it can take a suspect.
+    #[prost(bool, tag = "18")]
+    pub is_draining: bool,
 }
 
 /// A row of [`crate::Table::Producers`].
@@ -233,6 +239,9 @@ pub(crate) struct LeaseRecord {
     /// have been removed since.
     #[prost(uint64, tag = "6")]
     pub successor: u64,
+    /// Whether the holder has other messages, which may be the reason that this lease is never settled.
+    #[prost(bool, tag = "7")]
+    pub is_shared: bool,
 }
 
 impl LeaseRecord {

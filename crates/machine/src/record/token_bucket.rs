@@ -50,13 +50,13 @@ impl From<RateLimit> for Shape {
 impl TokenBucket {
     /// Returns the time until a token is available, or 0 if one is available now.
     pub fn wait_ms(self, limit: RateLimit, now_ms: u64) -> u64 {
-        let shape = Shape::from(limit);
-        self.refill_ms(&shape, shape.capacity - TOKEN, now_ms)
+        self.wait_for_ms(1, limit, now_ms)
     }
 
-    /// Returns the time until the bucket is full, after which it no longer needs to be stored.
-    pub fn full_in_ms(self, limit: RateLimit, now_ms: u64) -> u64 {
-        self.refill_ms(&limit.into(), 0, now_ms)
+    /// Returns the time until `tokens` are available or the bucket is full.
+    pub fn wait_for_ms(self, tokens: u64, limit: RateLimit, now_ms: u64) -> u64 {
+        let shape = Shape::from(limit);
+        self.refill_ms(&shape, shape.capacity.saturating_sub(u128::from(tokens) * TOKEN), now_ms)
     }
 
     /// Returns the number of available tokens.

@@ -39,6 +39,8 @@ impl Consumer {
             Availability::Unavailable
         } else if self.held.is_empty() {
             Availability::Idle
+        } else if self.row.is_draining {
+            Availability::Unavailable
         } else {
             Availability::Available
         }

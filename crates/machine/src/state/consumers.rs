@@ -199,19 +199,25 @@ impl<S: Store> ConsumerHandler<'_, S> {
         self.update(key, |row| row.demand = demand);
     }
 
+    pub fn set_draining(&mut self, key: u64, is_draining: bool) {
+        self.update(key, |row| row.is_draining = is_draining);
+    }
+
     /// Detaches a consumer, starts its session timeout, and records which of its deliveries count as attempts.
     pub fn detach(&mut self, command: &Detach) {
         let &Detach { consumer: key, in_order, started, unsent, .. } = command;
         let Some(consumer) = self.consumers.get(key) else { return };
-        let tokens = consumer.held.keys().filter_map(|sequence| Some(self.queue.leases.get(*sequence)?.token));
+        let tokens = || consumer.held.keys().filter_map(|sequence| Some(self.queue.leases.get(*sequence)?.token));
         // The client may have started processing one more message than it reported, but none that it did not receive.
-        let next = started.map(|started| tokens.filter(|token| *token > started).min().unwrap_or(started));
+        let next = started.map(|started| tokens().filter(|token| *token > started).min().unwrap_or(started));
         let received = unsent.checked_sub(1).map(|received| received.max(started.unwrap_or(0)));
         let attempted_through = next.into_iter().chain(received).min();
+        let attempted = tokens().filter(|token| attempted_through.is_none_or(|last| *token <= last)).count();
         let clock = self.clock;
         self.update(key, |row| {
             row.session_deadline_ms = clock.deadline_after(row.session_timeout_ms);
             (row.detached_cleanly, row.attempted_through) = (in_order, attempted_through);
+            row.attempted_several = attempted > 1;
         });
     }
 

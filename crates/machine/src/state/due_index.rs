@@ -89,6 +89,11 @@ impl DueIndex {
         self.releases.first_before(store, until)
     }
 
+    /// Returns whether a queue has a message to release that precedes `until`.
+    pub fn has_release_before(&mut self, store: &impl StoreRead, queue_id: u64, until: Position) -> StoreResult<bool> {
+        self.releases.has_before(store, queue_id, until)
+    }
+
     /// Like [`Resolution::for_each`], but caches the counts. Use it for a range that can have many non-empty buckets.
     pub fn for_each_cached(
         &self,

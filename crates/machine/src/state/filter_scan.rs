@@ -3,10 +3,6 @@
 //!
 //! The scan visits all messages in one state before it moves on to the next state. It runs in bounded batches, each of
 //! which returns a cursor for resuming the scan.
-//!
-//! During a mutation, messages that are blocked by their ordering group are visited before deliverable messages.
-//! Otherwise, recalling a deliverable message could unblock another message and move it to a position that the scan has
-//! already passed.
 
 use std::sync::Arc;
 
@@ -31,10 +27,20 @@ const PAGE: usize = 250;
 #[repr(u8)]
 pub(crate) enum Phase {
     Scheduled = 1,
-    Waiting = 2,
     Ready = 3,
     Leased = 4,
     Retained = 5,
+}
+
+impl Phase {
+    fn next(self) -> Option<Phase> {
+        match self {
+            Phase::Scheduled => Some(Phase::Ready),
+            Phase::Ready => Some(Phase::Leased),
+            Phase::Leased => Some(Phase::Retained),
+            Phase::Retained => None,
+        }
+    }
 }
 
 /// The action that a scan applies to matching messages.
@@ -47,23 +53,6 @@ pub(crate) enum Plan {
 }
 
 impl Plan {
-    /// Returns the phase that follows `phase`.
-    ///
-    /// A redrive moves the head of an ordering group before the messages waiting behind it, which preserves their
-    /// order. Moving the head can unblock a higher-priority message. If the scan has already passed that message's new
-    /// position, the message is left for a later redrive.
-    fn next(self, phase: Phase) -> Option<Phase> {
-        match (self, phase) {
-            (Plan::Mutate(_), Phase::Scheduled) => Some(Phase::Waiting),
-            (Plan::Mutate(_), Phase::Waiting) => Some(Phase::Ready),
-            (Plan::Redrive(_), Phase::Scheduled) => Some(Phase::Ready),
-            (Plan::Redrive(_), Phase::Ready) => Some(Phase::Waiting),
-            (Plan::Mutate(_), Phase::Ready) | (Plan::Redrive(_), Phase::Waiting) => Some(Phase::Leased),
-            (_, Phase::Leased) => Some(Phase::Retained),
-            (_, Phase::Retained) => None,
-        }
-    }
-
     /// Returns whether the scan should skip a message. A reschedule skips messages that already have the new due time,
     /// because it would otherwise revisit them forever. A redrive skips expired messages.
     fn skips(self, located: &Located, now_ms: u64) -> bool {
@@ -115,7 +104,6 @@ impl Cursor {
     fn decode(text: &Bytes) -> Option<Cursor> {
         let phase = match text.first()? {
             1 => Phase::Scheduled,
-            2 => Phase::Waiting,
             3 => Phase::Ready,
             4 => Phase::Leased,
             5 => Phase::Retained,
@@ -183,7 +171,7 @@ impl<'a> FilterScan<'a> {
         let is_any = !(scheduled || ready || leased || retained);
         match phase {
             Phase::Scheduled => is_any || scheduled,
-            Phase::Waiting | Phase::Ready => is_any || ready,
+            Phase::Ready => is_any || ready,
             Phase::Leased => is_any || leased,
             // Rescheduling or redriving a whole queue must not deliver its dead letters again.
             Phase::Retained => retained || is_any && matches!(self.plan, Plan::Mutate(Mutation::Recall(_))),
@@ -198,7 +186,7 @@ impl<'a> FilterScan<'a> {
             if !rows.is_empty() {
                 return Ok(Some(rows));
             }
-            let Some(next) = self.plan.next(self.phase()) else { return Ok(None) };
+            let Some(next) = self.phase().next() else { return Ok(None) };
             (self.cursor.phase, self.cursor.from) = (next, Bytes::new());
         }
     }
@@ -206,7 +194,6 @@ impl<'a> FilterScan<'a> {
     fn table(&self) -> Table {
         match self.phase() {
             Phase::Scheduled => Table::Due,
-            Phase::Waiting => Table::Waiting,
             Phase::Ready => Table::Ready,
             Phase::Leased => Table::Leases,
             Phase::Retained => Table::Retained,
@@ -242,7 +229,10 @@ impl<'a> FilterScan<'a> {
                 key::parse_message(&row_key).and_then(|(_, sequence)| messages::locate_leased(queue, sequence))
             }
             // Processing an earlier message on this page may have removed this index entry.
-            table if table != Table::Due && store.get(table, &row_key)?.is_none() => None,
+            Table::Ready => match messages::read_ready(store, &row_key)? {
+                Some(value) => messages::locate_by_index(store, queue, Table::Ready, &row_key, value)?,
+                None => None,
+            },
             table => messages::locate_by_index(store, queue, table, &row_key, value)?,
         };
         let Some(found) = found.filter(|it| it.position.sequence <= self.cursor.last_sequence) else { return Ok(None) };
@@ -302,7 +292,7 @@ impl<'a> FilterScan<'a> {
 }
 
 /// Reads a queue's entries from one of the message indexes, starting at the key `from`. The scan is narrowed
-/// to avoid tombstones and to stay within the filter's range of due times.
+/// to avoid tombstones and to stay within the filter's range of due times. [`Table::Ready`] selects all ready messages.
 pub fn scan_index(
     store: &impl StoreRead,
     queue: &Queue,
@@ -317,7 +307,7 @@ pub fn scan_index(
     match table {
         Table::Due if filter.due_before_ms != 0 => scan(&due(filter.due_from_ms), &due(filter.due_before_ms)),
         Table::Due => scan(&due(filter.due_from_ms), &end),
-        Table::Ready => queue.ready.first_key().map_or(Ok(Vec::new()), |first| scan(&first, &end)),
+        Table::Ready => queue.ready.scan(store, from, limit),
         _ => scan(&key::id(queue.id), &end),
     }
 }

@@ -1,36 +1,36 @@
 //! A cache of the first entries of a stored message index.
 
 use crate::record::Ticket;
-use crate::store::{Position, RowKey, SortedMap, StoreRead, StoreResult, Table, decode, key, malformed};
+use crate::store::{Decodable, Position, RowKey, SortedMap, StoreRead, StoreResult, Table, decode, key, malformed};
 
 /// The maximum number of cached entries. This is also the number of rows that a refill reads.
 const ENTRIES_MAX: usize = 64;
 
-/// The first entries of an index that maps positions to tickets. The cache avoids opening a store iterator for every
+/// The first entries of an index that maps positions to records. The cache avoids opening a store iterator for every
 /// message, and never affects results. Its owner must report every change to the index.
 ///
 /// The default value describes an empty index.
 #[derive(Debug, Default)]
-pub(crate) struct IndexHead {
-    entries: SortedMap<Position, Ticket>,
+pub(crate) struct IndexHead<V = Ticket> {
+    entries: SortedMap<Position, V>,
     /// The position from which entries are not cached, or `None` if all are. Refills start here, so they do not read
     /// the same tombstones twice.
     uncached_from: Option<Position>,
 }
 
-impl IndexHead {
+impl<V: Decodable> IndexHead<V> {
     /// Creates an unfilled cache for an index that has no entries before `start`.
-    pub fn starting_at(start: Position) -> IndexHead {
+    pub fn starting_at(start: Position) -> Self {
         IndexHead { entries: SortedMap::default(), uncached_from: Some(start) }
     }
 
     /// Returns the first entry, or `None` if the index is empty or the cache needs a [refill](Self::refill).
-    pub fn first(&self) -> Option<&(Position, Ticket)> {
+    pub fn first(&self) -> Option<&(Position, V)> {
         self.entries.first()
     }
 
     /// Removes and returns the [first](Self::first) entry.
-    pub fn pop_first(&mut self) -> Option<(Position, Ticket)> {
+    pub fn pop_first(&mut self) -> Option<(Position, V)> {
         self.entries.pop_first()
     }
 
@@ -40,9 +40,9 @@ impl IndexHead {
     }
 
     #[inline]
-    pub fn insert(&mut self, position: Position, ticket: Ticket) {
+    pub fn insert(&mut self, position: Position, value: V) {
         if self.uncached_from.is_none_or(|from| position < from) {
-            self.entries.insert(position, ticket);
+            self.entries.insert(position, value);
             if self.entries.len() > ENTRIES_MAX {
                 self.uncached_from = self.entries.pop_last().map(|(last, _)| last);
             }
@@ -54,7 +54,7 @@ impl IndexHead {
     }
 
     /// Reads the next rows if the cache is empty. `key_of` returns the key of a position, and must end with that
-    /// position. Rows without a ticket are skipped, so the cache can remain empty although its lower bound advances.
+    /// position. Rows without a record are skipped, so the cache can remain empty although its lower bound advances.
     pub fn refill<const N: usize>(
         &mut self,
         store: &impl StoreRead,

@@ -108,6 +108,15 @@ impl Leases {
         self.restore(table, sequence, lease);
     }
 
+    /// Records that the holder of a lease has other messages too.
+    pub fn set_shared(store: &mut impl Store, table: &mut LeaseTable, sequence: u64) {
+        if let Ok(slot) = table.by_sequence.find(&sequence) {
+            let lease = table.by_sequence.at_mut(slot);
+            lease.is_shared = true;
+            store.put(Table::Leases, &key::message(table.queue_id, sequence), *lease);
+        }
+    }
+
     /// Makes the message `successor` wait for a lease. Any previous successor must already have been removed.
     pub fn set_successor(&mut self, store: &mut impl Store, table: &mut LeaseTable, sequence: u64, successor: u64) {
         if let Some(lease) = self.remove(store, table, sequence, None) {

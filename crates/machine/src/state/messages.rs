@@ -1,9 +1,9 @@
 //! Finds the current state and position of stored messages.
 
 use super::queue::Queue;
-use super::{id_index, message_records, ordering_groups};
+use super::{id_index, message_records};
 use crate::limits::MUTATE_HANDLES_MAX;
-use crate::record::{DeathRecord, ExpiryRecord, GroupRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
+use crate::record::{DeathRecord, ExpiryRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, Timer, Value, decode, key, malformed};
 
 /// The state of a stored message.
@@ -25,6 +25,12 @@ pub(crate) struct Located {
     pub state: MessageState,
     pub position: Position,
     pub ticket: Ticket,
+}
+
+impl Located {
+    fn at_key(state: MessageState, ranked: Position, ticket: Ticket) -> Located {
+        Located { state, position: ranked.unranked(ticket.rank_offset), ticket }
+    }
 }
 
 /// Looks up messages by the hash of their message ID. Returns one page of sequence numbers greater than `after`, and a
@@ -76,7 +82,7 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
     {
         return Ok(Some(found));
     }
-    locate_without_release(store, queue, sequence, &message, place)
+    locate_by_record(store, queue, sequence, &message, place)
 }
 
 /// Locates a message that is not leased and whose record has already been read.
@@ -92,17 +98,16 @@ pub fn locate_unleased(
     }
     let place = message_records::place(store, queue.id, sequence)?;
     match locate_scheduled_at(store, queue, sequence, place.filter(|it| it.ready_at_ms != message.ready_at_ms))? {
-        None => locate_without_release(store, queue, sequence, message, place),
+        None => locate_by_record(store, queue, sequence, message, place),
         found => Ok(found),
     }
 }
 
-/// Locates a message that will be released at `position`.
+/// Locates a message that will be released at the ranked `position`.
 fn locate_scheduled(store: &impl StoreRead, queue: &Queue, position: Position) -> StoreResult<Option<Located>> {
     // The row is empty if the message expires before it is due.
     let value = store.get(Table::Due, &key::due(queue.id, position))?.filter(|value| !value.is_empty());
-    let ticket = value.map(|value| decode(Table::Due, value)).transpose()?;
-    Ok(ticket.map(|ticket| Located { state: MessageState::Scheduled, position, ticket }))
+    value.map(|value| Ok(Located::at_key(MessageState::Scheduled, position, decode(Table::Due, value)?))).transpose()
 }
 
 fn locate_scheduled_at(
@@ -114,8 +119,8 @@ fn locate_scheduled_at(
     place.map_or(Ok(None), |it| locate_scheduled(store, queue, Position { ready_at_ms: it.ready_at_ms, sequence }))
 }
 
-/// Locates a message that is ready, is retained, or will expire before it is due.
-fn locate_without_release(
+/// Locates a message that is ready, is retained, has an inherited rank, or will expire before it is due.
+fn locate_by_record(
     store: &impl StoreRead,
     queue: &Queue,
     sequence: u64,
@@ -129,34 +134,24 @@ fn locate_without_release(
     {
         return Ok(Some(Located { state: MessageState::Scheduled, position, ticket }));
     }
-    match ready_ticket(store, queue.id, position, message)? {
-        Some(ticket) => Ok(Some(Located { state: MessageState::Ready, position, ticket })),
+    let ranked = position.ranked(message.rank_offset);
+    if ranked != position
+        && let Some(found) = locate_scheduled(store, queue, ranked)?
+    {
+        return Ok(Some(found));
+    }
+    match read_ready(store, &key::ready(queue.id, key::priority(message.priority), ranked))? {
+        Some(value) => Ok(Some(Located::at_key(MessageState::Ready, ranked, decode(Table::Ready, value)?))),
         None => locate_retained(store, queue, sequence),
     }
 }
 
-/// Reads the index entry of a ready message, which may be deliverable or blocked.
-fn ready_ticket(
-    store: &impl StoreRead,
-    queue_id: u64,
-    position: Position,
-    message: &MessageRecord,
-) -> StoreResult<Option<Ticket>> {
-    let priority = key::priority(message.priority);
-    let blocked_by = |group| store.get_record(Table::Waiting, &key::waiting(queue_id, group, priority, position));
-    let mut ticket = store.get_record(Table::Ready, &key::ready(queue_id, priority, position))?;
-    if ticket.is_none() && !message.group.is_empty() {
-        let group = key::hash(&message.group);
-        let row = store.get_record::<GroupRecord>(Table::Groups, &key::group(queue_id, group))?;
-        ticket = match row.and_then(|row| row.candidate).filter(|it| it.sequence == position.sequence) {
-            Some(candidate) => store.get_record(Table::Ready, &ordering_groups::candidate_key(queue_id, &candidate))?,
-            None => blocked_by(group)?,
-        };
-    }
-    if ticket.is_none() { blocked_by(key::SUCCESSORS) } else { Ok(ticket) }
+/// Reads the row of a ready message from whichever table has it.
+pub fn read_ready(store: &impl StoreRead, row_key: &[u8]) -> StoreResult<Option<Value>> {
+    store.get(Table::Ready, row_key)?.map_or_else(|| store.get(Table::Waiting, row_key), |value| Ok(Some(value)))
 }
 
-/// Locates a message from its entry in the `Due`, `Waiting`, `Ready` or `Retained` index.
+/// Locates a message from a row that [`super::scan_index`] returned for `table`.
 pub fn locate_by_index(
     store: &impl StoreRead,
     queue: &Queue,
@@ -164,25 +159,15 @@ pub fn locate_by_index(
     row_key: &[u8],
     value: Value,
 ) -> StoreResult<Option<Located>> {
-    let position = match table {
-        Table::Due => key::parse_triple(row_key).map(|(ready_at_ms, sequence)| Position { ready_at_ms, sequence }),
-        Table::Retained => {
-            let (_, sequence) = key::parse_message(row_key).ok_or_else(|| malformed(table, row_key))?;
-            return locate_retained(store, queue, sequence);
-        }
-        Table::Waiting => key::parse_waiting(row_key),
-        _ => key::parse_ready(row_key),
-    };
-    let position = position.ok_or_else(|| malformed(table, row_key))?;
-    if table != Table::Due {
-        let ticket: Ticket = decode(table, value)?;
-        let position = position.without_offset(ticket.turn_offset_ms);
-        return Ok(Some(Located { state: MessageState::Ready, position, ticket }));
-    }
-    // The row is read again, because the caller may have changed the message since its scan.
-    match locate_scheduled(store, queue, position)? {
-        // A message that will expire before it is due has no release timer, so fall back to a full lookup.
-        None => locate(store, queue, position.sequence),
-        found => Ok(found),
+    let position = key::parse_position(row_key).ok_or_else(|| malformed(table, row_key))?;
+    match table {
+        Table::Ready => Ok(Some(Located::at_key(MessageState::Ready, position, decode(table, value)?))),
+        // The row is read again, because the caller may have changed the message since its scan.
+        Table::Due => match locate_scheduled(store, queue, position)? {
+            // A message that will expire before it is due has no release timer, so fall back to a full lookup.
+            None => locate(store, queue, position.sequence),
+            found => Ok(found),
+        },
+        _ => locate_retained(store, queue, position.sequence),
     }
 }

@@ -1,7 +1,7 @@
 //! A queue's settings, counters and indexes.
 
 mod lane;
-mod ready_index;
+pub(crate) mod ready_index;
 mod history;
 mod roster;
 pub(crate) mod dedupe;
@@ -15,11 +15,11 @@ use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
 use crate::record::{AppliedPolicies, Counts, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals};
-use crate::store::{Store, Timer, TimerKind, key};
+use crate::store::{Store, StoreRead, StoreResult, Timer, TimerKind, key};
 use dedupe::DedupeIndex;
 use history::History;
 use outcome_log::OutcomeLog;
-use ready_index::ReadyIndex;
+use ready_index::{Next, ReadyIndex, Suspects};
 use roster::Roster;
 
 /// A queue. [`QueueRecord`] documents the fields that are persisted.
@@ -162,6 +162,7 @@ impl Queue {
             counts: self.counts(),
             totals: self.totals,
             lanes: self.ready.lane_records(),
+            rotation: self.ready.rotation_record(),
             last_served,
             deleted: self.deleted,
             swept_below: self.swept_below,
@@ -217,11 +218,11 @@ impl Queue {
         let own = self.policies.as_mut().map_or(&mut self.settings, |policies| &mut policies.own_settings);
         let previous = std::mem::replace(own, settings);
         self.declared.get_or_insert_with(|| Box::new(previous));
-        self.ready.track_bytes(self.settings.tracks_ready_bytes());
+        self.ready.configure(&self.settings);
     }
 
     pub(super) fn apply_policies(&mut self, policies: Option<AppliedPolicies>, settings: QueueSettings) {
-        self.ready.track_bytes(settings.tracks_ready_bytes());
+        self.ready.configure(&settings);
         (self.policies, self.settings) = (policies.map(Box::new), settings);
     }
 
@@ -279,6 +280,22 @@ impl Queue {
         !self.settings.paused && self.ready.has_deliverable()
     }
 
+    /// Returns what the queue's consumers can take, or `None` if none has credit.
+    #[inline]
+    pub fn consumer_demand(&self) -> Option<Suspects> {
+        self.roster.has_available().then(|| match self.throttle.drain {
+            _ if !self.ready.has_suspect() || !self.roster.has_idle() => Suspects::Skipped,
+            Some(drain) if drain.consumer != 0 => Suspects::First,
+            _ => Suspects::InOrder,
+        })
+    }
+
+    /// Selects the source of the next delivery.
+    #[inline]
+    pub fn next(&mut self, store: &impl StoreRead, suspects: Suspects) -> StoreResult<Option<Next>> {
+        self.ready.next(store, &self.settings, suspects)
+    }
+
     /// Returns whether the queue is not paused, and its rate and concurrency limits allow another delivery.
     #[inline]
     pub fn may_deliver(&self, clock: &Clock) -> bool {
@@ -305,8 +322,6 @@ impl Queue {
     /// Estimates the number of ready messages that additional consumers could start now.
     pub fn startable(&self, clock: &Clock) -> u64 {
         let (ready, leased) = (self.ready.count(), self.leases.count());
-        let group_burst = self.settings.group_rate_limit.map_or(u32::MAX, |limit| limit.burst);
-        let per_group = self.settings.group_concurrency_max.min(group_burst).max(1);
         let tokens = match self.settings.rate_limit.map(|it| self.throttle.bucket.available(it, clock.elapsed_ms())) {
             None => u64::MAX,
             Some(0) => 0,
@@ -314,8 +329,7 @@ impl Queue {
             // autoscaler's tolerance.
             Some(tokens) => tokens.max(leased / 4),
         };
-        let startable =
-            self.ready.deliverable_count().saturating_mul(per_group.into()).min(tokens).min(self.free_slots());
+        let startable = self.ready.startable().min(tokens).min(self.free_slots());
         // A backlog needs one consumer even between two tokens.
         startable.max(u64::from(leased == 0)).min(ready)
     }

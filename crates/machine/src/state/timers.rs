@@ -184,7 +184,7 @@ impl Timers {
     }
 
     /// Returns whether a cluster-time timer had already fired when the clock was set back.
-    pub fn fired_before_rewind(&self, store: &impl StoreRead, timer: Timer) -> StoreResult<bool> {
+    fn fired_before_rewind(&self, store: &impl StoreRead, timer: Timer) -> StoreResult<bool> {
         let timer_key = timer.key();
         Ok(timer_key[..] < self.fired_below[..] && store.get(Table::Timers, &timer_key)?.is_none())
     }

@@ -81,16 +81,16 @@ impl Position {
     pub const MIN: Position = Position { ready_at_ms: 0, sequence: 0 };
     pub const MAX: Position = Position { ready_at_ms: u64::MAX, sequence: u64::MAX };
 
-    /// Returns the key position of a message in the ready index, given its round-robin offset.
+    /// Returns the position in a message's index keys, given its [rank offset](crate::MessageRecord::rank_offset).
     #[inline]
-    pub fn with_offset(self, offset_ms: u64) -> Position {
-        Position { ready_at_ms: self.ready_at_ms.saturating_add(offset_ms), ..self }
+    pub fn ranked(self, offset: u64) -> Position {
+        Position { sequence: self.sequence.wrapping_sub(offset), ..self }
     }
 
-    /// Reverses [`Position::with_offset`].
+    /// Reverses [`Position::ranked`].
     #[inline]
-    pub fn without_offset(self, offset_ms: u64) -> Position {
-        Position { ready_at_ms: self.ready_at_ms.saturating_sub(offset_ms), ..self }
+    pub fn unranked(self, offset: u64) -> Position {
+        Position { sequence: self.sequence.wrapping_add(offset), ..self }
     }
 
     /// Returns the smallest position after this one.
@@ -105,7 +105,7 @@ pub(crate) fn parse_position(key: &[u8]) -> Option<Position> {
     Some(Position { ready_at_ms, sequence })
 }
 
-/// Returns the key of a `Ready` row. Higher priorities sort first.
+/// Returns the key of a `Ready`, `Waiting`, `Turns` or `SuspectTurns` row. Higher priorities sort first.
 pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
     let mut key = [0; 25];
     key[..8].copy_from_slice(&queue.to_be_bytes());
@@ -113,11 +113,6 @@ pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
     key[9..17].copy_from_slice(&position.ready_at_ms.to_be_bytes());
     key[17..].copy_from_slice(&position.sequence.to_be_bytes());
     key
-}
-
-/// Parses the position from a [`ready`] key. Returns `None` if the key is malformed.
-pub(crate) fn parse_ready(key: &[u8]) -> Option<Position> {
-    parse_position(key).filter(|_| key.len() == 25)
 }
 
 /// Hashes a message ID or an ordering group name using SipHash-1-3 with an all-zero key. The result is never 0 and does
@@ -172,11 +167,8 @@ pub(crate) fn group(queue: u64, group: u64) -> [u8; 16] {
     message(queue, group)
 }
 
-/// The group under which successors wait in the `Waiting` table. No name has this [`hash`].
-pub(crate) const SUCCESSORS: u64 = 0;
-
-/// Returns the key of a `Waiting` row. Keys within an ordering group sort in delivery order.
-pub(crate) fn waiting(queue: u64, group: u64, priority: u8, position: Position) -> [u8; 33] {
+/// Returns the key of a `GroupMembers` row. Keys within a group sort in delivery order.
+pub(crate) fn member(queue: u64, group: u64, priority: u8, position: Position) -> [u8; 33] {
     let mut key = [0; 33];
     key[..8].copy_from_slice(&queue.to_be_bytes());
     key[8..16].copy_from_slice(&group.to_be_bytes());
@@ -184,11 +176,6 @@ pub(crate) fn waiting(queue: u64, group: u64, priority: u8, position: Position) 
     key[17..25].copy_from_slice(&position.ready_at_ms.to_be_bytes());
     key[25..].copy_from_slice(&position.sequence.to_be_bytes());
     key
-}
-
-/// Parses the position from a [`waiting`] key. Returns `None` if the key is malformed.
-pub(crate) fn parse_waiting(key: &[u8]) -> Option<Position> {
-    parse_position(key).filter(|_| key.len() == 33)
 }
 
 /// Returns the key of a `Dedupe` row. The dedupe ID comes last, so it needs no terminator.
@@ -224,6 +211,8 @@ pub(crate) enum TimerKind {
     Group = 9,
     /// Deletes a queue's oldest history.
     History = 10,
+    /// Starts or ends the draining of a consumer for a suspect.
+    Drain = 11,
 }
 
 /// The decoded key of a `Timers` row.
@@ -272,6 +261,7 @@ impl Timer {
             8 => TimerKind::Throttle,
             9 => TimerKind::Group,
             10 => TimerKind::History,
+            11 => TimerKind::Drain,
             _ => return None,
         };
         Some(Timer { at_ms: number(0..8)?, kind, queue: number(9..17)?, sequence: number(17..25)? })
@@ -370,7 +360,7 @@ mod tests {
             let order = b.0.cmp(&a.0).then(position(a).cmp(&position(b)));
             let (left, right) = (ready(queue, a.0, position(a)), ready(queue, b.0, position(b)));
             prop_assert_eq!(left.cmp(&right), order);
-            prop_assert_eq!(parse_ready(&left), Some(position(a)));
+            prop_assert_eq!(parse_position(&left), Some(position(a)));
         }
 
         #[test]
@@ -391,14 +381,14 @@ mod tests {
         }
 
         #[test]
-        fn waiting_keys_sort_by_group_then_priority_then_position(
+        fn member_keys_sort_by_group_then_priority_then_position(
             a in (0u64..3, any::<u8>(), 0u64..4, 0u64..4), b in (0u64..3, any::<u8>(), 0u64..4, 0u64..4), queue: u64,
         ) {
             let position = |(_, _, ready_at_ms, sequence)| Position { ready_at_ms, sequence };
             let order = a.0.cmp(&b.0).then(b.1.cmp(&a.1)).then(position(a).cmp(&position(b)));
-            let (left, right) = (waiting(queue, a.0, a.1, position(a)), waiting(queue, b.0, b.1, position(b)));
+            let (left, right) = (member(queue, a.0, a.1, position(a)), member(queue, b.0, b.1, position(b)));
             prop_assert_eq!(left.cmp(&right), order);
-            prop_assert_eq!(parse_waiting(&left), Some(position(a)));
+            prop_assert_eq!(parse_position(&left), Some(position(a)));
         }
 
         #[test]

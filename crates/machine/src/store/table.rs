@@ -18,8 +18,8 @@ pub enum Table {
     /// Messages, keyed by queue and sequence number. Small delayed messages are keyed by queue, original due time and
     /// sequence number instead.
     Messages = 6,
-    /// An index of deliverable messages by queue, priority, ready time and sequence number. The values are message
-    /// summaries.
+    /// The ready messages that wait for nothing but a consumer, keyed by queue, priority, ready time and sequence
+    /// number. The values are message summaries.
     Ready = 7,
     /// Timers, ordered by due time.
     Timers = 8,
@@ -43,11 +43,9 @@ pub enum Table {
     DueCounts = 16,
     /// An index of messages by queue, message ID hash and sequence number. The values are empty.
     MessageIds = 17,
-    /// An index of ready messages that are blocked by their ordering group. Keyed by queue, group, priority, ready time
-    /// and sequence number. The values are message summaries. Group 0 holds messages that wait for the lease of an
-    /// older message with the same ID.
+    /// All other ready messages, stored like those in `Ready`: members of groups, successors and suspects.
     Waiting = 18,
-    /// The current or next message of each ordering group, keyed by queue and group.
+    /// The state of each group, keyed by queue and group.
     Groups = 19,
     /// The original message for each `dedupe_id`, keyed by queue and `dedupe_id`.
     Dedupe = 20,
@@ -75,11 +73,17 @@ pub enum Table {
     History = 30,
     /// An index of the messages in each segment of history pages, keyed by queue and segment number.
     HistoryIndex = 31,
+    /// An index of each group's ready messages by queue, group, priority, ready time and rank.
+    GroupMembers = 32,
+    /// The groups that may run, keyed by queue, priority and order of service.
+    Turns = 33,
+    /// Like `Turns`, for the groups whose next message is a suspect.
+    SuspectTurns = 34,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 31] = [
+    pub const ALL: [Table; 34] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -111,10 +115,13 @@ impl Table {
         Table::WriteGrants,
         Table::History,
         Table::HistoryIndex,
+        Table::GroupMembers,
+        Table::Turns,
+        Table::SuspectTurns,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 32;
+    pub const TAGS_END: usize = 35;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.
@@ -134,6 +141,9 @@ impl Table {
                 | Table::Retained
                 | Table::History
                 | Table::HistoryIndex
+                | Table::GroupMembers
+                | Table::Turns
+                | Table::SuspectTurns
         )
     }
 }

@@ -10,7 +10,8 @@ use prost::Message;
 use super::error::{StoreResult, corrupt};
 use super::table::Table;
 use crate::record::{
-    EndingsRecord, LeaseRecord, MessageRecord, PlaceRecord, QueueRecord, RECORD_VERSION, Ticket, encode,
+    EndingsRecord, GroupRecord, LeaseRecord, MemberRecord, MessageRecord, PlaceRecord, QueueRecord, RECORD_VERSION,
+    Ticket, TurnRecord, encode,
 };
 
 /// A value in the state store.
@@ -55,6 +56,16 @@ impl LazilyEncoded for Ticket {}
 impl LazilyEncoded for LeaseRecord {}
 
 impl LazilyEncoded for PlaceRecord {}
+
+impl LazilyEncoded for MemberRecord {}
+
+impl LazilyEncoded for TurnRecord {}
+
+impl LazilyEncoded for GroupRecord {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self.lanes[..])
+    }
+}
 
 impl LazilyEncoded for EndingsRecord {
     fn heap_bytes(&self) -> usize {

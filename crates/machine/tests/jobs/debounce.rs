@@ -204,3 +204,33 @@ fn nothing_runs_early_at_any_fraction_of_a_second() {
     node.run_until(HOUR_MS);
     assert_eq!(node.times(), (0..100).map(|number| 101 * number + 900).collect::<Vec<_>>());
 }
+
+#[test]
+fn the_maximum_wait_bounds_a_message_that_has_been_delivered() {
+    for action in [ConflictAction::Replace, ConflictAction::ReplaceDueTime] {
+        let mut node = Node::plain();
+        node.publish([named("key")]);
+        node.receive(1);
+        node.fail(0, 0);
+        let on_conflict = Some(OnConflict { action: action.into(), max_wait_ms: 20_000 });
+        let due_times = [0, 5000, 10_000, 15_000].map(|after_ms| {
+            node.run_until(HOUR_MS + after_ms);
+            node.upsert(PublishMessage { on_conflict, ..replacing("", 10_000) }).due_at_ms - HOUR_MS
+        });
+        assert_eq!(due_times, [10_000, 15_000, 20_000, 20_000]);
+    }
+}
+
+#[test]
+fn a_ttl_restarts_after_a_snooze_or_a_backoff() {
+    let mut node = Node::new(QueueSettings { message_ttl_ms: 5000, ..QueueSettings::default() });
+    node.attach(1, 1);
+    node.publish([PublishMessage { expire_at_ms: 35_000, ..job("a") }]);
+    node.snooze(0, 10_000);
+    node.run_until(20_000);
+    node.fail(1, 10_000);
+    node.run_until(30_000);
+    node.snooze(2, 10_000);
+    node.run_until(HOUR_MS);
+    assert_eq!((node.times(), node.view().totals.expired), (vec![0, 10_000, 30_000], 1));
+}

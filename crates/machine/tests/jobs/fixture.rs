@@ -141,6 +141,12 @@ impl Node {
         self.attach(1, credit);
     }
 
+    /// Breaks a consumer's stream, and waits for its session to time out.
+    pub fn crash(&mut self, number: u64) {
+        self.apply(Command::Detach(Detach { consumer: number, attachment: number, ..Detach::default() }));
+        self.run_until(self.machine.now_ms() + consumer(number).session_timeout_ms);
+    }
+
     pub fn demand(&mut self, count: u32) {
         self.apply(Command::Demand(Demand { consumer: 1, attachment: 1, count }));
     }
@@ -213,6 +219,11 @@ pub fn named(id: &str) -> PublishMessage {
     let mut message = job(id);
     message.content.message_id = id.into();
     message
+}
+
+/// Returns a message whose body is its ID, in the group that the ID's first letter names.
+pub fn member(id: &str) -> PublishMessage {
+    PublishMessage { group: id[..1].into(), ..named(id) }
 }
 
 /// Returns a message with the ID `key` and a conflict action.

@@ -80,7 +80,7 @@ impl Invariants for AmqpQueues {
         convert(command, &self.0)
     }
 
-    fn check_queue(&self, queue: &QueueView, unblocked: u64) -> Checked {
+    fn check_queue(&self, queue: &QueueView) -> Checked {
         let QueueView { settings, totals, .. } = queue;
         let Counts { scheduled, ready, leased, retained, .. } = queue.counts;
         let stored = scheduled + ready + leased + retained;
@@ -91,8 +91,7 @@ impl Invariants for AmqpQueues {
         let removed = totals.acknowledged + totals.recalled + totals.replaced + totals.redriven + totals.routed;
         prop_assert_eq!(totals.published, stored + died + removed, "messages lost or duplicated in {:?}", queue);
 
-        // Messages that are blocked by their ordering group cannot be trimmed.
-        if settings.overflow() != Overflow::Reject && settings.messages_max > 0 && unblocked > 0 {
+        if settings.overflow() != Overflow::Reject && settings.messages_max > 0 {
             let limit = if settings.amqp.is_some_and(|amqp| amqp.zero_length) { 0 } else { settings.messages_max };
             prop_assert!(ready <= limit, "length limit exceeded in {:?}", queue);
         }

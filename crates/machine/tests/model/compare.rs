@@ -95,20 +95,15 @@ impl Pair {
     fn apply(&mut self, commands: Vec<Command>) -> Result<Applied, TestCaseError> {
         let applied = self.machine.apply(&mut StrictStore(&mut self.store), self.clock_ms, commands.clone());
         let applied = applied.map_err(fault)?;
+        // The model has no timers for draining consumers, which few workloads reach.
+        prop_assume!(QUEUES.iter().filter_map(|name| self.machine.queue(name)).all(|queue| !queue.is_draining));
         self.client.observe(&commands, &applied);
         Ok(applied)
     }
 
     /// Runs a bulk mutation. The state machine processes it in batches, while the reference model processes it all at
     /// once.
-    pub fn mutate_matching(&mut self, mut mutate: MutateMatching) -> Checked {
-        if let Some(Mutation::ExpireNow(_)) = mutate.mutation
-            && self.has_waiting(&mutate.queue)
-        {
-            // Recall the messages instead of expiring them. Messages blocked by their ordering group are processed in
-            // an unspecified order, so the order of their dead letters could differ from the model's.
-            mutate.mutation = Some(Mutation::Recall(Recall {}));
-        }
+    pub fn mutate_matching(&mut self, mutate: MutateMatching) -> Checked {
         let step = |cursor| MutateMatching { cursor, ..mutate.clone() };
         self.in_steps(
             |cursor| Command::MutateMatching(step(cursor)),
@@ -116,23 +111,13 @@ impl Pair {
         )
     }
 
-    /// Runs a redrive on the state machine and the reference model. Does nothing if any message is blocked by its
-    /// ordering group, because such messages are redriven in an unspecified order.
+    /// Runs a redrive on the state machine and the reference model.
     fn redrive_matching(&mut self, redrive: RedriveMatching) -> Checked {
-        if self.has_waiting(&redrive.queue) {
-            return Ok(());
-        }
         let step = |cursor| RedriveMatching { cursor, ..redrive.clone() };
         self.in_steps(
             |cursor| Command::RedriveMatching(step(cursor)),
             |pair, cursor| pair.machine.count_redrive(&pair.store, &step(cursor), pair.reference.now_ms),
         )
-    }
-
-    /// Returns whether the queue has ready messages that are blocked by their ordering group.
-    fn has_waiting(&self, queue: &str) -> bool {
-        let queue = self.reference.find(queue);
-        queue.is_ok_and(|queue| (self.reference.eligible(queue).len() as u64) < self.reference.counts(queue).ready)
     }
 
     fn in_steps(

@@ -68,13 +68,23 @@ impl Reference {
             if result.outcome() != ConflictOutcome::Replaced {
                 self.totals(queue).deduplicated += 1;
                 if result.due_at_ms != self.messages[&newest].ready_at_ms {
+                    self.message(newest).debounced_since_ms = self.waiting_since_ms(newest);
                     self.reschedule(newest, Reschedule { delay_ms: 0, deliver_at_ms: result.due_at_ms });
                     self.turns_ended.insert(queue);
                 }
+                self.inherits_lost_lease = false;
                 return (newest, Some(result));
             }
             record.first_published_at_ms = self.waiting_since_ms(newest);
+            let (old, new) = (&self.messages[&newest], self.last_sequence + 1);
+            if !record.group.is_empty() && old.record.group == record.group && result.due_at_ms <= old.ready_at_ms {
+                if result.due_at_ms == old.ready_at_ms {
+                    record.rank_offset = new - newest + old.record.rank_offset;
+                }
+                self.hand_over(newest, new);
+            }
         }
+        self.inherits_lost_lease |= waiting.iter().any(|old| self.messages[old].lease_lost);
         self.replace_with(Conflicts { waiting, leased }, self.last_sequence + 1);
         record.ready_at_ms = result.due_at_ms;
         record.expires_at_ms = expiry(result.due_at_ms.max(self.now_ms), record.ttl_ms, record.expire_at_ms);
@@ -118,7 +128,7 @@ impl Reference {
     }
 
     /// Stores a dead letter or a message from a delayed exchange.
-    pub fn arrive(&mut self, queue: u64, copy: MessageRecord, first_death: Option<Death>) {
+    pub fn arrive(&mut self, queue: u64, copy: MessageRecord, first_death: Option<Death>, lease_lost: bool) {
         if self.is_superseded(queue, &copy) {
             self.totals(queue).deduplicated += 1;
             return;
@@ -127,6 +137,7 @@ impl Reference {
         if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
             self.evict_for(queue, &copy.content, copy.priority);
         }
+        self.inherits_lost_lease = lease_lost;
         self.admit_or_replace(queue, copy, on_conflict, first_death);
     }
 
@@ -172,6 +183,7 @@ impl Reference {
     fn waiting_since_ms(&self, sequence: u64) -> u64 {
         let message = &self.messages[&sequence];
         match (message.delivery_count + message.requeued, message.record.first_published_at_ms) {
+            _ if message.debounced_since_ms != 0 => message.debounced_since_ms,
             (0, 0) => message.record.published_at_ms,
             (0, first_ms) => first_ms,
             _ => self.now_ms,
@@ -183,11 +195,20 @@ impl Reference {
         self.messages.get(&sequence).is_some_and(|it| !it.is_retained() && !expires_first(it))
     }
 
-    /// Unblocks the successor of a message whose lease ends. Returns whether the successor takes the place of a retry.
-    pub fn release_successor(&mut self, sequence: u64) -> bool {
-        let Some(successor) = self.message(sequence).successor.take() else { return false };
+    /// Unblocks the successor of a message whose lease ends, and returns it if it takes the place of a retry.
+    pub fn release_successor(&mut self, sequence: u64) -> Option<u64> {
+        let successor = self.message(sequence).successor.take()?;
         self.turns_ended.insert(self.messages[&sequence].queue);
-        self.can_still_run(successor)
+        self.can_still_run(successor).then_some(successor)
+    }
+
+    pub fn yield_to(&mut self, sequence: u64, successor: u64) {
+        self.message(successor).lease_lost |= self.messages[&sequence].lease_lost;
+        let heir = &self.messages[&successor];
+        if heir.record.group == self.messages[&sequence].record.group && heir.ready_at_ms <= self.now_ms {
+            self.hand_over(sequence, successor);
+        }
+        self.remove_replaced(sequence);
     }
 
     pub fn remove_replaced(&mut self, sequence: u64) {

@@ -57,6 +57,7 @@ impl Reference {
             session_deadline_ms: None,
             left_in_order: false,
             tried_through: None,
+            tried_several: false,
             priority: attach.priority,
             exclusive: attach.exclusive,
             exclusive_owner: attach.exclusive_owner,
@@ -115,7 +116,7 @@ impl Reference {
         let held = self.held_by(detach.consumer);
         let mut tokens: Vec<u64> = held.iter().map(|sequence| self.delivery(*sequence).token).collect();
         tokens.sort_unstable();
-        let next_after = |started: u64| tokens.into_iter().find(|token| *token > started).unwrap_or(started);
+        let next_after = |started: u64| tokens.iter().copied().find(|token| *token > started).unwrap_or(started);
         if let Some(consumer) = self.consumers.get_mut(&detach.consumer)
             && consumer.attachment == detach.attachment
             // Detaching the same stream again has no effect, even if the second command asks to close the session.
@@ -123,6 +124,7 @@ impl Reference {
         {
             consumer.left_in_order = detach.in_order;
             consumer.tried_through = detach.started.map(next_after);
+            consumer.tried_several = tokens.get(1).is_some_and(|second| consumer.has_tried(*second));
             if detach.close {
                 self.close(detach.consumer, Return::Close);
             } else {
@@ -229,7 +231,8 @@ impl Reference {
             self.elect(gone.queue);
         }
         for (sequence, token) in held.iter().zip(tokens) {
-            let has_tried = !gone.left_in_order && gone.tried_through.is_none_or(|last| token <= last);
+            let has_tried = gone.has_tried(token);
+            self.message(*sequence).is_shared = gone.tried_several;
             self.message(*sequence).lease_lost = true;
             self.requeue(*sequence, if has_tried { how } else { Return::InOrder }, "");
         }

@@ -77,10 +77,11 @@ impl Reference {
                 ttl_ms,
                 dedupe_id: String::new(),
                 first_published_at_ms: 0,
+                rank_offset: 0,
                 version: self.lineage(sequence, message).version,
                 ..record.clone()
             };
-            self.arrive(queue, copy, None);
+            self.arrive(queue, copy, None, message.lease_lost);
         }
     }
 
@@ -144,7 +145,7 @@ impl Reference {
                 cascade_copies,
                 ..self.lineage(dead.sequence, &dead.message)
             };
-            self.arrive(queue, copy, Some(first.clone()));
+            self.arrive(queue, copy, Some(first.clone()), dead.message.lease_lost);
         }
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == dead.message.queue) {
             queue.totals.dead_lettered += u64::from(stored > 0);

@@ -226,7 +226,7 @@ impl Invariants for Monitor {
         Ok(())
     }
 
-    fn check_queue(&self, queue: &QueueView, _unblocked: u64) -> Checked {
+    fn check_queue(&self, queue: &QueueView) -> Checked {
         // A trim that needs several batches continues a millisecond later, which `replicas` waits for.
         if let Some(history) = queue.settings.history.filter(|it| it.disabled || it.bytes_max > 0) {
             prop_assert!(queue.history_bytes <= history.bytes_max, "history too large in {queue:?}");

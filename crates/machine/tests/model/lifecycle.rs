@@ -6,6 +6,7 @@ use dwell_machine::{
     limits::{HORIZON_MS, PRODUCER_IDLE_MS, SCHEDULE_KEPT_MS},
 };
 
+use crate::model::publish::expiry;
 use crate::model::reference::{Place, Reference};
 
 /// The reason that a lease ended without an acknowledgement.
@@ -41,7 +42,7 @@ impl Return {
 /// A timer. Timers with the same due time are processed in the order in which the variants are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    Release { queue: u64, sequence: u64 },
+    Release { queue: u64, rank: u64, sequence: u64 },
     Expiry { queue: u64, sequence: u64 },
     Dedupe,
     Producer,
@@ -68,6 +69,7 @@ impl Reference {
         };
         let (queue, reply) = self.settle(&nack.queue, &nack.leases, |this, queue, sequence| {
             this.message(sequence).alone = false;
+            this.message(sequence).is_shared = false;
             let deaths = this.deaths.len();
             if nack.reject {
                 this.totals(queue).rejected += 1;
@@ -125,7 +127,7 @@ impl Reference {
 
     /// Releases a message's lease without acknowledging the message.
     pub fn requeue(&mut self, sequence: u64, how: Return, reason: &str) {
-        let (now_ms, has_successor) = (self.now_ms, self.release_successor(sequence));
+        let (now_ms, successor) = (self.now_ms, self.release_successor(sequence));
         let event = self.attempt_event(sequence, how.event(), reason);
         let is_try = !matches!(how, Return::InOrder | Return::Uncounted { .. });
         let message = self.message(sequence);
@@ -137,17 +139,26 @@ impl Reference {
         self.totals(queue).requeued += u64::from(!is_try);
         let delivery_limit = self.queue(queue).settings.delivery_limit;
         let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
-        let is_exhausted = is_try && delivery_limit > 0 && delivery_count >= tries_max;
-        self.message(sequence).lease_lost |= how == Return::Timeout;
-        if how == Return::Death && delivery_limit > 0 {
-            self.message(sequence).alone = true;
+        let mut is_exhausted = is_try && delivery_limit > 0 && delivery_count >= tries_max;
+        let message = self.message(sequence);
+        message.lease_lost |= how == Return::Timeout;
+        message.debounced_since_ms = 0;
+        if is_exhausted && message.is_shared && !message.alone {
+            (is_exhausted, message.alone) = (false, true);
+            (message.delivery_count, message.requeued) = (delivery_count - 1, message.requeued + 1);
         }
+        let is_next_last = is_try && delivery_count + 1 == tries_max && (how != Return::Close || delivery_count > 1);
+        message.alone |= delivery_limit > 0 && (how == Return::Death || is_next_last && message.is_shared);
         let delay_ms = match how {
             Return::Nack { delay_ms: delay_ms @ 1.., .. } | Return::Uncounted { delay_ms } => delay_ms,
             Return::Nack { immediate: true, .. } | Return::Close | Return::InOrder => 0,
             Return::Nack { .. } | Return::Timeout | Return::Death => self.backoff_ms(queue, delivery_count),
         };
-        let is_delayed = delay_ms > 0 && !is_exhausted && !has_successor && !self.is_expired(sequence);
+        let message = self.message(sequence);
+        if delay_ms > 0 {
+            message.expires_at_ms = expiry(now_ms + delay_ms, message.record.ttl_ms, message.record.expire_at_ms);
+        }
+        let is_delayed = delay_ms > 0 && !is_exhausted && successor.is_none() && !self.is_expired(sequence);
         self.record_event(
             sequence,
             HistoryEvent { due_at_ms: if is_delayed { now_ms + delay_ms } else { 0 }, ..event },
@@ -155,8 +166,8 @@ impl Reference {
         if is_exhausted {
             self.totals(queue).exhausted += 1;
             self.die(sequence, DeathReason::DeliveryLimit);
-        } else if has_successor {
-            self.remove_replaced(sequence);
+        } else if let Some(successor) = successor {
+            self.yield_to(sequence, successor);
         } else if is_delayed {
             let message = self.message(sequence);
             message.ready_at_ms = now_ms + delay_ms;
@@ -203,7 +214,7 @@ impl Reference {
                     self.leave_holding_queue(sequence);
                     self.process_deaths();
                 }
-                Timer::Release { queue, sequence } => {
+                Timer::Release { queue, sequence, .. } => {
                     // Report the due time for the lateness metrics even if the message has already expired.
                     self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
                     self.become_ready(sequence);
@@ -226,6 +237,10 @@ impl Reference {
         }
         while let Some((_, queue, sequence)) = self.lease_deadlines().filter(|due| due.0 <= now_ms).min() {
             self.notify_revoked(sequence, RevokeReason::TimedOut);
+            if let Place::Leased { consumer, token, .. } = self.messages[&sequence].place {
+                let holder = self.consumers.get(&consumer);
+                self.message(sequence).is_shared |= holder.is_some_and(|it| it.tried_several || !it.has_tried(token));
+            }
             self.requeue(sequence, Return::Timeout, "");
             self.dispatch_returned(queue);
         }
@@ -252,7 +267,10 @@ impl Reference {
             let (queue, expires_at_ms) = (message.queue, message.expires_at_ms);
             let expires_first = expires_at_ms != 0 && expires_at_ms <= message.ready_at_ms;
             if message.place == Place::Scheduled && !expires_first {
-                timers.push((message.ready_at_ms, Timer::Release { queue, sequence }));
+                timers.push((
+                    message.ready_at_ms,
+                    Timer::Release { queue, rank: sequence - message.record.rank_offset, sequence },
+                ));
             }
             if matches!(message.place, Place::Scheduled | Place::Ready) && expires_at_ms != 0 {
                 timers.push((expires_at_ms, Timer::Expiry { queue, sequence }));

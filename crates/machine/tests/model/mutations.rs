@@ -159,7 +159,7 @@ impl Reference {
             return false;
         }
         self.totals(queue).redriven += 1;
-        self.remove_message(sequence, HistoryEventKind::Redriven.into());
+        self.inherits_lost_lease = self.remove_message(sequence, HistoryEventKind::Redriven.into()).lease_lost;
         let settings = self.queue(target).settings.clone();
         let ready_at_ms = ready_at_ms.max(self.now_ms);
         let mut deaths = record.deaths;
@@ -192,18 +192,18 @@ impl Reference {
         true
     }
 
-    /// Returns a message's sort key for bulk operations. Scheduled messages come first, in order of due time. They are
-    /// followed by ready messages that are waiting behind others in their message group, then the remaining ready
-    /// messages, leased messages, and finally retained dead letters.
-    fn walk_position(&self, sequence: u64) -> (u8, Reverse<u32>, u64, u64) {
+    /// Returns a message's sort key for browsing and bulk operations.
+    pub fn walk_position(&self, sequence: u64) -> (u8, Reverse<u32>, u64, u64) {
         let message = &self.messages[&sequence];
-        let (priority, ready_at_ms, sequence) = lane_position(sequence, message);
+        let (priority, ready_at_ms, rank) = lane_position(sequence, message);
         match message.place {
-            Place::Scheduled => (0, Reverse(0), ready_at_ms, sequence),
-            Place::Ready if self.eligible(message.queue).contains(&sequence) => (2, priority, ready_at_ms, sequence),
-            Place::Ready => (1, priority, ready_at_ms, sequence),
-            Place::Leased { .. } => (3, Reverse(0), 0, sequence),
-            Place::Retained(_) => (4, Reverse(0), 0, sequence),
+            Place::Scheduled if (1..=ready_at_ms).contains(&message.expires_at_ms) => {
+                (0, Reverse(0), ready_at_ms, sequence)
+            }
+            Place::Scheduled => (0, Reverse(0), ready_at_ms, rank),
+            Place::Ready => (1, priority, ready_at_ms, rank),
+            Place::Leased { .. } => (2, Reverse(0), 0, sequence),
+            Place::Retained(_) => (3, Reverse(0), 0, sequence),
         }
     }
 
@@ -254,16 +254,19 @@ impl Reference {
     }
 
     pub fn reschedule(&mut self, sequence: u64, new: Reschedule) {
-        if self.release_successor(sequence) {
-            return self.remove_replaced(sequence);
+        if let Some(successor) = self.release_successor(sequence) {
+            return self.yield_to(sequence, successor);
         }
         let now_ms = self.now_ms;
-        self.release_group(sequence);
-        let message = self.message(sequence);
-        message.ready_at_ms = match new.deliver_at_ms {
+        let due_ms = match new.deliver_at_ms {
             0 => now_ms + new.delay_ms,
             deliver_at_ms => deliver_at_ms.max(now_ms),
         };
+        if self.messages[&sequence].place != Place::Scheduled || due_ms > self.messages[&sequence].ready_at_ms {
+            self.release_group(sequence);
+        }
+        let message = self.message(sequence);
+        message.ready_at_ms = due_ms;
         message.expires_at_ms = expiry(message.ready_at_ms, message.record.ttl_ms, message.record.expire_at_ms);
         message.place = Place::Scheduled;
         let event = HistoryEvent { due_at_ms: message.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };

@@ -305,7 +305,9 @@ impl Reference {
             delivery_count,
             requeued,
             alone,
-            lease_lost: false,
+            lease_lost: std::mem::take(&mut self.inherits_lost_lease),
+            is_shared: false,
+            debounced_since_ms: 0,
             place,
             first_death,
             routes_due: self.is_holding(queue),
@@ -318,7 +320,7 @@ impl Reference {
             self.expire(sequence);
         } else if ready_at_ms <= self.now_ms && self.is_holding(queue) {
             self.leave_holding_queue(sequence);
-        } else if ready_at_ms <= self.now_ms {
+        } else if ready_at_ms <= self.now_ms && !self.follows_release(sequence) {
             self.become_ready(sequence);
             self.dispatch_arrival(queue, sequence);
         }
@@ -396,21 +398,16 @@ impl Reference {
             if self.fits(queue, content) {
                 return true;
             }
-            let order =
-                |victim: &u64| (self.messages[victim].record.priority, self.messages[victim].ready_at_ms, *victim);
-            let first = self.eligible(queue).into_iter().min_by_key(order);
+            let ready = self.messages.iter().filter(|(_, it)| it.queue == queue && it.place == Place::Ready);
+            let first = ready.min_by_key(|(at, it)| (it.record.priority, self.walk_position(**at))).map(|(at, _)| *at);
             let Some(victim) = first.filter(|victim| self.messages[victim].record.priority <= priority) else {
                 return false;
             };
             self.totals(queue).overflowed += 1;
-            let was_alone = self.messages[&victim].alone;
             if settings.overflow() == Overflow::DeadLetterHead {
                 self.die(victim, DeathReason::Overflow);
             } else {
                 self.remove_message(victim, HistoryEventKind::Evicted.into());
-            }
-            if was_alone {
-                self.allow_wake(queue);
             }
         }
         self.fits(queue, content)

@@ -11,9 +11,6 @@ use dwell_machine::{
 use crate::model::reference::{Message, Place, Queue, Reference};
 use crate::model::retention::retains;
 
-/// The highest message priority.
-const PRIORITY_MAX: u64 = 255;
-
 /// Returns each setting's name and value, in protobuf tag order.
 fn listed(settings: &QueueSettings) -> [(&'static str, String); 21] {
     [
@@ -217,19 +214,25 @@ impl Reference {
         self.queue_mut(queue).last_used_ms = self.now_ms;
         let (mut deliveries, mut bytes) = (Vec::new(), 0);
         while deliveries.len() < receive.messages_max as usize && self.may_deliver(queue) {
-            let Some(sequence) = self.first_unexpired(queue) else { break };
+            let Some(sequence) = self.first_unexpired(queue, deliveries.is_empty()) else { break };
             bytes += self.messages[&sequence].record.content.body.len() as u64;
             let is_alone = self.messages[&sequence].alone;
-            if (receive.bytes_max > 0 && bytes > receive.bytes_max || is_alone) && !deliveries.is_empty() {
+            if receive.bytes_max > 0 && bytes > receive.bytes_max && !deliveries.is_empty() {
                 break;
             }
             deliveries.push(self.lease(sequence, 0, receive.lease_timeout_ms));
+            if (1..bytes).contains(&receive.bytes_max) && !is_alone {
+                break;
+            }
             if is_alone {
                 // A suspected poison message is never batched with other messages. Other receive requests may therefore
                 // be woken to take the remaining messages.
                 self.allow_wake(queue);
                 break;
             }
+        }
+        for delivery in &deliveries {
+            self.message(delivery.sequence).is_shared = deliveries.len() > 1;
         }
         Ok(Reply::Received { queue, deliveries })
     }
@@ -248,7 +251,7 @@ impl Reference {
         let ready = self.messages.iter().filter(|(_, message)| message.queue == id && message.place == Place::Ready);
         let successors: BTreeSet<u64> = self.messages.values().filter_map(|message| message.successor).collect();
         for (&sequence, message) in ready.filter(|(sequence, _)| !successors.contains(sequence)) {
-            let (group, position) = (message.record.group.as_str(), lane_position(sequence, message));
+            let (group, position) = (message.record.group.as_str(), (self.delivery_order(sequence), sequence));
             match current.get(group) {
                 _ if group.is_empty() => drop(eligible.insert(sequence)),
                 Some(current) => eligible.extend((*current == sequence).then_some(sequence)),
@@ -258,27 +261,41 @@ impl Reference {
                 }
             }
         }
-        eligible.extend(first_of_group.into_values().map(|(_, _, sequence)| sequence));
+        eligible.extend(first_of_group.into_values().map(|(_, sequence)| sequence));
         eligible
     }
 
-    /// Returns the next ready message in delivery order.
-    fn first_ready(&self, queue: u64) -> Option<u64> {
-        let aging_ms = self.queue(queue).settings.aging_ms;
-        let position = |sequence: &u64| {
-            let message = &self.messages[sequence];
-            let waited_ms = self.now_ms.saturating_sub(message.ready_at_ms);
-            let gained = waited_ms.checked_div(aging_ms).unwrap_or(0);
-            let priority = (u64::from(message.record.priority) + gained).min(PRIORITY_MAX);
-            (Reverse(priority), message.ready_at_ms, *sequence)
+    /// Returns the next ready message in delivery order. Only an idle consumer can take a suspect.
+    fn first_ready(&self, queue: u64, is_idle: bool) -> Option<u64> {
+        let eligible = self.eligible(queue).into_iter().filter(|it| is_idle || !self.messages[it].alone);
+        eligible.min_by_key(|it| self.delivery_order(*it))
+    }
+
+    fn delivery_order(&self, sequence: u64) -> (Reverse<i64>, u64, u64) {
+        let message = &self.messages[&sequence];
+        let (Reverse(priority), ready_at_ms, rank) = lane_position(sequence, message);
+        let effective = match self.queue(message.queue).settings.aging_ms {
+            0 => priority.into(),
+            aging_ms => (u64::from(priority) * aging_ms + self.now_ms) as i64 - ready_at_ms as i64,
         };
-        self.eligible(queue).into_iter().min_by_key(position)
+        (Reverse(effective), ready_at_ms, rank)
+    }
+
+    /// Returns whether a new message has a group and follows a message that has yet to be released.
+    pub fn follows_release(&self, sequence: u64) -> bool {
+        let new = &self.messages[&sequence];
+        let is_released = |it: &Message| it.queue == new.queue && !(1..=it.ready_at_ms).contains(&it.expires_at_ms);
+        !new.record.group.is_empty()
+            && self
+                .messages
+                .iter()
+                .any(|(at, it)| is_released(it) && self.walk_position(*at) < self.walk_position(sequence))
     }
 
     /// Returns the next ready message that has not expired. Expired messages ahead of it are removed immediately,
     /// without waiting for their timers.
-    fn first_unexpired(&mut self, queue: u64) -> Option<u64> {
-        while let Some(sequence) = self.first_ready(queue) {
+    fn first_unexpired(&mut self, queue: u64, is_idle: bool) -> Option<u64> {
+        while let Some(sequence) = self.first_ready(queue, is_idle) {
             if !self.is_expired(sequence) {
                 return Some(sequence);
             }
@@ -340,13 +357,17 @@ impl Reference {
     /// receives no other messages.
     pub fn dispatch(&mut self, queue: u64) {
         while !self.suspended.contains(&queue) && self.next_consumer(queue, false).is_some() {
-            let Some(sequence) = self.first_unexpired(queue) else { break };
+            let Some(sequence) = self.first_unexpired(queue, self.next_consumer(queue, true).is_some()) else { break };
             let Some(consumer) = self.next_consumer(queue, self.messages[&sequence].alone) else { break };
+            self.message(sequence).is_shared =
+                self.consumers[&consumer].demand.is_none() && !self.held_by(consumer).is_empty();
             self.queue_mut(queue).last_served = consumer;
             let (attachment, delivery) = (self.consumers[&consumer].attachment, self.lease(sequence, consumer, 0));
             self.effects.push(Effect::Deliver { consumer, attachment, delivery });
         }
-        if self.queues.iter().any(|it| it.id == queue && it.settings.concurrency_max > 0) {
+        let has_groups =
+            self.messages.values().any(|it| it.queue == queue && (it.alone || !it.record.group.is_empty()));
+        if self.queues.iter().any(|it| it.id == queue && (it.settings.concurrency_max > 0 || has_groups)) {
             self.allow_wake(queue);
         }
     }
@@ -378,9 +399,9 @@ impl Reference {
         self.allow_wake(queue);
     }
 
-    /// Dispatches a queue in which a message has become due, unless that message is blocked or has expired.
+    /// Dispatches a queue in which a message has become due, unless that message has expired.
     pub fn dispatch_arrival(&mut self, queue: u64, sequence: u64) {
-        if self.next_consumer(queue, false).is_some() && self.eligible(queue).contains(&sequence) {
+        if self.messages.contains_key(&sequence) {
             self.dispatch(queue);
         }
         self.allow_wake(queue);
@@ -396,5 +417,5 @@ impl Reference {
 
 /// Returns the key that sorts ready messages into delivery order. Priority aging is ignored.
 pub fn lane_position(sequence: u64, message: &Message) -> (Reverse<u32>, u64, u64) {
-    (Reverse(message.record.priority), message.ready_at_ms, sequence)
+    (Reverse(message.record.priority), message.ready_at_ms, sequence - message.record.rank_offset)
 }

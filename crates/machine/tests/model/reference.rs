@@ -68,6 +68,10 @@ pub struct Message {
     pub alone: bool,
     /// Whether an attempt ended without a response from its handler.
     pub lease_lost: bool,
+    /// Whether the holder of the lease has other messages too.
+    pub is_shared: bool,
+    /// The start of the series of publishes that have changed the due time since the last delivery, or 0.
+    pub debounced_since_ms: u64,
     pub place: Place,
     /// The newer message with the same ID that waits for this message's lease to end.
     pub successor: Option<u64>,
@@ -119,6 +123,7 @@ pub struct Consumer {
     /// The highest lease token whose delivery counts as an attempt if the stream fails. This covers every delivery that
     /// the client reported as started, plus the next one. `None` if the client did not report its progress.
     pub tried_through: Option<u64>,
+    pub tried_several: bool,
     pub priority: i32,
     pub exclusive: bool,
     pub exclusive_owner: bool,
@@ -126,6 +131,12 @@ pub struct Consumer {
     pub supports_demand: bool,
     /// The number of requested messages, or `None` if the consumer prefetches.
     pub demand: Option<u32>,
+}
+
+impl Consumer {
+    pub fn has_tried(&self, token: u64) -> bool {
+        !self.left_in_order && self.tried_through.is_none_or(|last| token <= last)
+    }
 }
 
 /// The retained state of an idempotent producer.
@@ -213,6 +224,8 @@ pub struct Reference {
     pub last_consumer: u64,
     pub last_binding: u64,
     pub last_schedule: u64,
+    /// Whether the next message to be stored inherits a lost lease.
+    pub inherits_lost_lease: bool,
     pub deaths: VecDeque<Dead>,
     pub effects: Vec<Effect>,
     pub released_due_ms: Vec<u64>,
@@ -479,6 +492,12 @@ impl Reference {
         let is_recalled = matches!(end, MutationOutcome::Recalled | MutationOutcome::Revoked);
         self.dedupe.retain(|_, (first, until_ms)| *first != sequence || !is_kept || until_ms.is_some() && !is_recalled);
         message
+    }
+
+    /// Makes the message `to` the current message of its group, if `from` is.
+    pub fn hand_over(&mut self, from: u64, to: u64) {
+        let current = &mut self.queue_mut(self.messages[&from].queue).current;
+        current.values_mut().filter(|it| **it == from).for_each(|it| *it = to);
     }
 
     /// Unblocks the message's ordering group so that its next message can be delivered.

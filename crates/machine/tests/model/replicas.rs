@@ -23,8 +23,8 @@ pub trait Invariants {
         Ok(())
     }
 
-    /// Checks a queue when no work is due. `unblocked` is the number of messages in its ready index.
-    fn check_queue(&self, queue: &QueueView, unblocked: u64) -> Checked;
+    /// Checks a queue when no work is due.
+    fn check_queue(&self, queue: &QueueView) -> Checked;
 }
 
 /// A state machine, and the store of a follower that restarts before every log entry.
@@ -93,7 +93,7 @@ impl<I: Invariants> Replicas<I> {
         prop_assert_eq!(tables.map(rows), [stored, scheduled, leased, retained], "rows of {:?}", queue);
         prop_assert_eq!(rows(Table::Ready) + rows(Table::Waiting), ready, "ready rows of {:?}", queue);
         prop_assert_eq!(bytes == 0, stored == 0, "size of {:?}", queue);
-        self.invariants.check_queue(queue, rows(Table::Ready))
+        self.invariants.check_queue(queue)
     }
 
     /// Deletes all resources with the messages still in them, and checks that no rows are leaked.

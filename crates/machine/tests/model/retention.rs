@@ -33,7 +33,7 @@ impl Reference {
             delivery_count: 0,
             requeued: 0,
             alone: false,
-            lease_lost: false,
+            debounced_since_ms: 0,
             ..dead.message.clone()
         };
         self.messages.insert(dead.sequence, message);

@@ -15,7 +15,6 @@ use proptest::test_runner::TestCaseError;
 
 use crate::model::compare::{Checked, Pair, fault, plain};
 use crate::model::mutations::matches;
-use crate::model::queues::lane_position;
 use crate::model::reference::{Message, Place, Queue};
 use crate::model::schedules::next_after;
 use crate::model::workload::{EXCHANGES, MESSAGE_IDS, QUEUES, SCHEDULES};
@@ -128,7 +127,7 @@ impl Pair {
             let Some(page) = page.map_err(fault)? else { return Err(TestCaseError::fail("no history")) };
             let (missing, newest) = expected.split_at(expected.len().saturating_sub(page.events.len()));
             let events = page.events.into_iter().rev().map(|event| HistoryEvent { message_id_hash: 0, ..event });
-            // A bulk mutation visits blocked messages in an unspecified order.
+            // Only the order of one message's events is specified.
             let [events, newest] = [events.collect(), newest.to_vec()].map(|mut events: Vec<HistoryEvent>| {
                 events.sort_by_key(|event| event.sequence);
                 events
@@ -223,32 +222,12 @@ impl Pair {
             }
         }
         let sequences: Vec<u64> = shown.iter().map(|view| view.sequence).collect();
-        let (mut first, mut last) = self.expected_order(queue, state);
-        for sequences in [&mut first, &mut last] {
-            sequences.retain(|sequence| matches(filter, &self.reference.messages[sequence]));
-        }
-        let (front, rest) = sequences.split_at(first.len().min(sequences.len()));
-        prop_assert_eq!(front, &first[..], "{:?} messages of {}", state, queue.name);
-        let mut rest = rest.to_vec();
-        rest.sort_unstable();
-        prop_assert_eq!(rest, last, "messages of {} blocked by their ordering group", queue.name);
+        let is_listed = |it: &Message| it.queue == queue.id && state == state_of(it) && matches(filter, it);
+        let mut expected: Vec<u64> =
+            self.reference.messages.iter().filter(|it| is_listed(it.1)).map(|it| *it.0).collect();
+        expected.sort_by_key(|sequence| self.reference.walk_position(*sequence));
+        prop_assert_eq!(sequences, expected, "{:?} messages of {}", state, queue.name);
         Ok(())
-    }
-
-    /// Returns the expected browse results as two lists of sequence numbers. The messages in the first list must appear
-    /// in order, followed by the messages in the second list in any order.
-    fn expected_order(&self, queue: &Queue, state: MessageState) -> (Vec<u64>, Vec<u64>) {
-        let messages = &self.reference.messages;
-        let eligible = self.reference.eligible(queue.id);
-        let in_state = messages.iter().filter(|(_, message)| message.queue == queue.id && state == state_of(message));
-        let waits = |sequence: &u64| state == MessageState::Ready && !eligible.contains(sequence);
-        let (last, mut first): (Vec<u64>, Vec<u64>) = in_state.map(|(sequence, _)| *sequence).partition(waits);
-        match state {
-            MessageState::Scheduled => first.sort_by_key(|sequence| (messages[sequence].ready_at_ms, *sequence)),
-            MessageState::Ready => first.sort_by_key(|sequence| lane_position(*sequence, &messages[sequence])),
-            MessageState::Leased | MessageState::Retained => {}
-        }
-        (first, last)
     }
 
     fn expected_view(&self, sequence: u64) -> MessageView {
@@ -372,7 +351,6 @@ impl Pair {
             self.reference.messages.values().filter(|message| property(message)).count()
         };
         let reference = &self.reference;
-        let eligible: usize = reference.queues.iter().map(|queue| reference.eligible(queue.id).len()).sum();
         let ready = with(|message| message.place == Place::Ready);
         prop_assert_eq!(rows(Table::Queues), reference.queues.len(), "rows of queues");
         prop_assert_eq!(rows(Table::Consumers), reference.consumers.len(), "rows of consumers");
@@ -390,8 +368,7 @@ impl Pair {
         prop_assert_eq!(rows(Table::Endings), endings, "rows of final outcomes");
         prop_assert_eq!(rows(Table::Messages), reference.messages.len(), "rows of messages");
         prop_assert_eq!(rows(Table::Due), with(|message| message.place == Place::Scheduled), "rows of due times");
-        prop_assert_eq!(rows(Table::Ready), eligible, "rows of ready messages");
-        prop_assert_eq!(rows(Table::Waiting), ready - eligible, "rows of messages blocked by their group");
+        prop_assert_eq!(rows(Table::Ready) + rows(Table::Waiting), ready, "rows of ready messages");
         prop_assert_eq!(rows(Table::Leases), with(|at| state_of(at) == MessageState::Leased), "rows of leases");
         prop_assert_eq!(rows(Table::Retained), with(Message::is_retained), "rows of retained dead letters");
         let with_id = with(|message| !message.record.content.message_id.is_empty());

@@ -196,6 +196,7 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             leases: words.leases()?,
             delay_ms: words.number("delay", 0)?,
             reason: words.text("reason").unwrap_or_default(),
+            abandoned: 0,
         }),
         "extend" => Command::Extend(Extend {
             queue: words.next("queue")?.into(),

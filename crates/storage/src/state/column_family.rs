@@ -37,6 +37,9 @@ impl Family {
             | Table::Due
             | Table::MessageIds
             | Table::Waiting
+            | Table::GroupMembers
+            | Table::Turns
+            | Table::SuspectTurns
             | Table::Retained
             | Table::Windows => Family::Index,
             Table::Meta

@@ -113,6 +113,7 @@ pub fn claim_window(store: &mut impl Store, queues: &mut Queues, schedules: &mut
         | TimerKind::Death
         | TimerKind::Throttle
         | TimerKind::Group
+        | TimerKind::Drain
         | TimerKind::History => true,
         TimerKind::Schedule => schedules.claim_window(store, timer.queue),
         TimerKind::IdleQueue => {

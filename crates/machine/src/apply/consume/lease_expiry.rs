@@ -20,7 +20,10 @@ pub fn run(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> 
             step.lease_handler(queue_id).end(sequence, None);
             continue;
         }
-        let lease = lease::revoke(step, queue_id, sequence, RevokeReason::TimedOut)?;
+        let mut lease = lease::revoke(step, queue_id, sequence, RevokeReason::TimedOut)?;
+        // The work timeout of a crashed consumer can pass before its session timeout.
+        lease.is_shared |=
+            step.consumers.get(lease.consumer).is_some_and(|it| it.row.attempted_several || !it.has_attempted(&lease));
         let mode = if lease.token == LeaseRecord::INVALIDATED { Requeue::Uncounted(0) } else { Requeue::AfterBackoff };
         requeue(step, queue_id, sequence, lease, mode, HistoryEventKind::TimedOut.into())?;
         dispatch::run_and_wake(step, queue_id)?;

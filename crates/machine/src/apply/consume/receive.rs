@@ -1,11 +1,12 @@
 //! Handles the `Receive` command, which leases messages without a consumer session.
 
 use crate::apply::error::ApplyResult;
-use crate::apply::message::{dispatch, lease, throttle};
+use crate::apply::lease_handler::Terms;
+use crate::apply::message::{dispatch, throttle};
 use crate::apply::step::Step;
 use crate::command::Receive;
 use crate::reply::{Refusal, Reply};
-use crate::state::{NO_CONSUMER, Resource};
+use crate::state::{Leases, NO_CONSUMER, Resource, Suspects};
 use crate::store::Store;
 
 /// Leases ready messages, up to the command's limits.
@@ -19,20 +20,30 @@ pub fn receive(step: &mut Step<'_, impl Store>, command: &Receive) -> ApplyResul
     }
     queue.touch(step.store, step.timers, step.clock);
     step.quotas.check(&queue.owner, Resource::Leases, command.messages_max as usize)?;
-    let bytes_max = if command.bytes_max == 0 { u64::MAX } else { command.bytes_max };
-    let (mut deliveries, mut bytes) = (Vec::new(), 0_u64);
+    let mut bytes_left = if command.bytes_max == 0 { u64::MAX } else { command.bytes_max };
+    let mut deliveries = Vec::new();
     while deliveries.len() < command.messages_max as usize {
-        let Some((position, ticket)) = dispatch::pop_ready(step, queue_id, |_| true)? else { break };
-        bytes = bytes.saturating_add(ticket.bytes).saturating_add(ticket.metadata_bytes);
-        if (bytes > bytes_max || ticket.alone) && !deliveries.is_empty() {
-            step.queues.modify(queue_id).ready.insert(step.store, position, ticket);
+        let is_shared = !deliveries.is_empty();
+        let (bytes_max, suspects) =
+            if is_shared { (bytes_left, Suspects::Skipped) } else { (u64::MAX, Suspects::InOrder) };
+        let Some((position, ticket)) = dispatch::take_next(step, queue_id, bytes_max, |_| Some(suspects))? else {
             break;
+        };
+        let terms = Terms { consumer: NO_CONSUMER, timeout_ms: command.lease_timeout_ms, is_shared };
+        deliveries.push(step.lease_handler(queue_id).grant(terms, position, ticket));
+        match bytes_left.checked_sub(ticket.delivered_bytes()) {
+            Some(left) if !ticket.alone => bytes_left = left,
+            _ => break,
         }
-        deliveries.push(lease::grant(step, queue_id, NO_CONSUMER, command.lease_timeout_ms, position, ticket)?);
-        if ticket.alone {
-            step.unblocked.insert(queue_id);
-            break;
-        }
+    }
+    let queue = step.queues.modify(queue_id);
+    if let [first, _, ..] = &deliveries[..] {
+        Leases::set_shared(step.store, &mut queue.leases, first.sequence);
+    }
+    // Isolation can cut a batch short, which leaves messages for other receivers.
+    let is_isolated = deliveries.first().and_then(|it| queue.leases.get(it.sequence)).is_some_and(|it| it.ticket.alone);
+    if is_isolated || queue.ready.has_suspect() {
+        step.unblocked.insert(queue_id);
     }
     throttle::set_timer(step, queue_id)?;
     Ok(Reply::Received { queue: queue_id, deliveries })

@@ -192,9 +192,10 @@ fn close(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode: Requeue)
 /// requeued according to `mode`. Other messages are requeued without counting a delivery attempt.
 fn requeue_leases(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode: Requeue) -> StoreResult<()> {
     let Some(consumer) = step.consumers.get(key) else { return Ok(()) };
-    let queue_id = consumer.row.queue;
+    let (queue_id, is_shared) = (consumer.row.queue, consumer.row.attempted_several);
     for sequence in consumer.held.keys().copied().take(limit).collect::<Vec<_>>() {
-        let Some(lease) = lease::end(step, queue_id, sequence, None)? else { continue };
+        let Some(mut lease) = lease::end(step, queue_id, sequence, None)? else { continue };
+        lease.is_shared = is_shared;
         let is_attempted = step.consumers.get(key).is_none_or(|consumer| consumer.has_attempted(&lease));
         let mode = if is_attempted { mode } else { Requeue::Uncounted(0) };
         requeue(step, queue_id, sequence, lease, mode, HistoryEventKind::ConsumerLost.into())?;

@@ -41,9 +41,11 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
             lost.push(*lease);
             continue;
         };
-        // This message did not crash the consumer, so it is no longer a suspected poison message.
-        row.ticket.alone = false;
-        let failure = HistoryEvent { reason: command.reason.clone(), ..HistoryEventKind::Failed.into() };
+        // A handler that reports a failure has not crashed, so its message is no longer a suspect.
+        row.ticket.alone &= command.abandoned > 0;
+        row.is_shared = command.abandoned > 1;
+        let kind = if command.abandoned > 0 { HistoryEventKind::ConsumerLost } else { HistoryEventKind::Failed };
+        let failure = HistoryEvent { reason: command.reason.clone(), ..kind.into() };
         if command.reject {
             step.queues.modify(queue_id).record_attempt(lease.sequence, &row.ticket, failure);
             removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Died(DeathReason::Rejected))?;

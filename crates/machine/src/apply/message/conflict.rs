@@ -14,7 +14,7 @@ use super::removal::Removal;
 use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{ConflictAction, Content, Due, OnConflict, PublishMessage};
-use crate::record::{ConflictOutcome, ConflictResult, MessageRecord};
+use crate::record::{ConflictOutcome, ConflictResult, MessageRecord, Ticket};
 use crate::state::{Load, Located, MessageState, message_records, messages, shared_bodies};
 use crate::store::{Position, Store, StoreResult, key};
 
@@ -93,12 +93,17 @@ pub fn store(
         let to = Position { ready_at_ms: result.due_at_ms, ..kept.position };
         if to != kept.position {
             reschedule::withdraw(step, queue_id, kept)?;
-            reschedule::reinsert(step, queue_id, kept, to)?;
+            let ticket = Ticket { debounced_since_ms: conflicts.first_published_at_ms, ..kept.ticket };
+            reschedule::reinsert(step, queue_id, &Located { ticket, ..*kept }, to)?;
         }
         step.queues.modify(queue_id).totals.deduplicated += 1;
         return Ok((to.sequence, Some(result)));
     }
     let sequence = step.meta.row().last_sequence + 1;
+    if let Some(old) = conflicts.waiting.last() {
+        inherit_place(step, queue_id, old, Position { ready_at_ms: result.due_at_ms, sequence }, &mut draft.row)?;
+    }
+    draft.lease_lost |= conflicts.waiting.iter().any(|old| old.ticket.lease_lost);
     conflicts.replace_with(step, queue_id, sequence)?;
     let queue = step.queues.modify(queue_id);
     queue.newest_version = queue.newest_version.max(draft.row.version_or(sequence));
@@ -109,7 +114,29 @@ pub fn store(
     draft.due = Due::Inherited(result.due_at_ms);
     draft.row.first_published_at_ms = conflicts.first_published_at_ms;
     draft.row.conflict_action = Some(options.action);
-    Ok((enqueue::insert(step, queue_id, draft)?, Some(result)))
+    enqueue::insert(step, queue_id, draft)?;
+    step.queues.modify(queue_id).ready.inherited_number = 0;
+    Ok((sequence, Some(result)))
+}
+
+/// Gives a replacement at `new` the old message's place in its group, unless it is postponed or has another group.
+fn inherit_place(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    old: &Located,
+    new: Position,
+    row: &mut MessageRecord,
+) -> StoreResult<()> {
+    let Located { position, ticket, .. } = old;
+    if row.group.is_empty() || key::hash(&row.group) != ticket.group || new.ready_at_ms > position.ready_at_ms {
+        return Ok(());
+    }
+    if new.ready_at_ms == position.ready_at_ms {
+        row.rank_offset = new.sequence - position.ranked(ticket.rank_offset).sequence;
+    }
+    let mut groups = step.ordering_groups(queue_id);
+    groups.queue.ready.inherited_number = groups.number(ticket)?;
+    groups.hand_over(ticket.group, position.sequence, new.sequence)
 }
 
 /// Returns the additional room that a message of the given size needs if it keeps or replaces a waiting message.
@@ -213,7 +240,8 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
                 continue;
             }
             conflicts.first_published_at_ms = match row.first_published_at_ms {
-                _ if found.ticket.delivery_count > 0 || found.ticket.requeued > 0 => step.clock.now_ms(),
+                _ if found.ticket.debounced_since_ms != 0 => found.ticket.debounced_since_ms,
+                _ if found.ticket.was_delivered() => step.clock.now_ms(),
                 0 => row.published_at_ms,
                 first_ms => first_ms,
             };

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
-use super::{lease, overflow, ready, removal, throttle};
+use super::{drain, overflow, ready, removal, throttle};
+use crate::apply::lease_handler::Terms;
 use crate::apply::step::Step;
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::{MessageRecord, Ticket};
 use crate::reply::{Delivery, Effect};
-use crate::state::{Load, Queue};
-use crate::store::{Position, Store, StoreResult};
+use crate::state::{Consumer, Load, Next, Queue, Suspects};
+use crate::store::{Position, Store, StoreResult, Table, corrupt};
 
 /// Marks a message as ready, or delivers it immediately if a consumer is waiting. Pass the record in `message` if it is
 /// already in memory, so that the leader does not have to read it from the store.
@@ -26,14 +27,25 @@ pub fn admit(
     }
     // Each new message allows one more to be trimmed, so that publishers cannot outpace a length limit.
     step.budget.trimmed = step.budget.trimmed.saturating_sub(1);
-    if ready::try_block(step, queue_id, position, &ticket)? {
-        return overflow::trim(step, queue_id);
-    }
     let queue = step.queues.modify(queue_id);
     let is_next =
         !queue.ready.has_deliverable() && queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id);
+    if ticket.is_group_member() || queue.leases.is_successor(position.sequence) {
+        if is_next
+            && !queue.leases.is_successor(position.sequence)
+            && step.ordering_groups(queue_id).is_free(ticket.group)?
+            && let Some(consumer) = step.queues.modify(queue_id).roster.pick(&ticket)
+        {
+            step.ordering_groups(queue_id).acquire(ticket.group, position.sequence)?;
+            deliver(step, queue_id, consumer, position, ticket, message);
+            return Ok(());
+        }
+        ready::insert(step, queue_id, position, ticket)?;
+        return run_and_wake(step, queue_id);
+    }
     if is_next && let Some(consumer) = queue.roster.pick(&ticket) {
-        return deliver(step, queue_id, consumer, position, ticket, message);
+        deliver(step, queue_id, consumer, position, ticket, message);
+        return Ok(());
     }
     queue.ready.insert(step.store, position, ticket);
     if queue.roster.has_available() || queue.settings().throttles() || queue.settings().trims_front() {
@@ -52,9 +64,6 @@ fn expires_on_arrival(queue: &Queue, ticket: &Ticket) -> bool {
 }
 
 /// Delivers ready messages until none are left or no consumer has credit.
-///
-/// A suspected poison message is delivered only to a consumer that holds no other leases. If there is no such consumer,
-/// delivery stops and later messages wait.
 pub fn run(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     if step.queues[queue_id].settings().throttles() {
         // Any command can free a slot or take the last token.
@@ -96,60 +105,87 @@ pub fn catch_up(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
 
 /// Delivers up to `leases_max` messages. Messages that no consumer can accept are then subject to the length limit.
 fn run_up_to(step: &mut Step<'_, impl Store>, queue_id: u64, leases_max: usize) -> StoreResult<()> {
-    let has_credit = |queue: &Queue| queue.roster.has_available();
     for _ in 0..leases_max {
-        let Some((position, ticket)) = pop_ready(step, queue_id, has_credit)? else {
-            return overflow::trim(step, queue_id);
+        let Some((position, ticket)) = take_next(step, queue_id, u64::MAX, Queue::consumer_demand)? else {
+            return finish(step, queue_id);
         };
-        let queue = step.queues.modify(queue_id);
-        let Some(consumer) = queue.roster.pick(&ticket) else {
-            queue.ready.insert(step.store, position, ticket);
-            return overflow::trim(step, queue_id);
-        };
+        let mismatch = || corrupt(Table::Turns, format!("a suspect of queue {queue_id} has an ordinary turn"));
+        let consumer = step.queues.modify(queue_id).roster.pick(&ticket).ok_or_else(mismatch)?;
         step.budget.dispatched += 1;
-        deliver(step, queue_id, consumer, position, ticket, None)?;
+        deliver(step, queue_id, consumer, position, ticket, None);
     }
-    if step.queues[queue_id].has_deliverable() && has_credit(&step.queues[queue_id]) {
+    let queue = &step.queues[queue_id];
+    if !queue.settings().paused && queue.consumer_demand().is_some_and(|suspects| queue.ready.has_next(suspects)) {
         step.queues.set_behind(queue_id, true);
-        return Ok(());
+        return drain::watch(step, queue_id);
     }
-    overflow::trim(step, queue_id)
+    finish(step, queue_id)
 }
 
-/// Removes and returns the queue's next ready message, provided that `has_demand` returns `true`.
+/// Deals with the messages that no consumer can accept.
+#[inline]
+fn finish(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
+    let queue = &step.queues[queue_id];
+    let trims = queue.settings().trims_front();
+    if queue.ready.has_suspect() || queue.throttle.drain.is_some() {
+        drain::watch(step, queue_id)?;
+    }
+    if trims { overflow::trim(step, queue_id) } else { Ok(()) }
+}
+
+/// Takes the queue's next message out of the ready state, and charges it to its group. The caller must lease it.
+/// Returns `None` if `demand` does, or if the message is larger than `bytes_max`.
 ///
 /// Also removes a limited number of expired messages from the head of the queue. Any remaining expired messages are
 /// removed later by their expiry timers.
-pub fn pop_ready(
+pub fn take_next(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
-    has_demand: impl Fn(&Queue) -> bool,
+    bytes_max: u64,
+    demand: impl Fn(&Queue) -> Option<Suspects>,
 ) -> StoreResult<Option<(Position, Ticket)>> {
     let now_ms = step.clock.now_ms();
     for _ in 0..RELEASE_STEP_MAX {
         let queue = step.queues.modify(queue_id);
-        if !has_demand(queue) || !queue.may_deliver(step.clock) || step.suspended.contains(&queue_id) {
-            break;
+        let is_open = |_: &Suspects| queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id);
+        let Some(suspects) = demand(queue).filter(is_open) else { break };
+        match queue.next(step.store, suspects)? {
+            None => break,
+            Some(Next::Ungrouped(priority)) => match queue.ready.pop(step.store, priority)? {
+                Some((position, ticket)) if ticket.is_expired(now_ms) => {
+                    removal::expire(step, queue_id, position.sequence, &ticket)?
+                }
+                Some((position, ticket)) if ticket.delivered_bytes() > bytes_max => {
+                    queue.ready.insert(step.store, position, ticket);
+                    break;
+                }
+                first => {
+                    queue.ready.end_ungrouped_turn(priority);
+                    return Ok(first);
+                }
+            },
+            Some(Next::Group(turn)) => match step.ordering_groups(queue_id).peek(&turn)? {
+                Some((position, ticket)) if ticket.is_expired(now_ms) => {
+                    ready::remove(step, queue_id, position, &ticket)?;
+                    removal::expire(step, queue_id, position.sequence, &ticket)?;
+                }
+                Some((_, ticket)) if ticket.delivered_bytes() > bytes_max => break,
+                Some((position, ticket)) => {
+                    step.ordering_groups(queue_id).take(position, &ticket)?;
+                    return Ok(Some((position, ticket)));
+                }
+                // A lowered limit can block any number of groups. The ticks that apply it also continue dispatch.
+                None if step.budget.is_half_used() => {
+                    step.unblocked.remove(&queue_id);
+                    wake(step, queue_id);
+                    break;
+                }
+                None => {
+                    step.budget.charge_background(0, 1, 0);
+                    step.unblocked.insert(queue_id);
+                }
+            },
         }
-        let Some((position, ticket)) = queue.ready.pop(step.store, now_ms, queue.settings().aging_ms)? else { break };
-        if !ticket.is_expired(now_ms) {
-            if ticket.group == 0 || step.ordering_groups(queue_id).confirm(position, &ticket)? {
-                return Ok(Some((position, ticket)));
-            }
-            // A lowered limit can block any number of groups, so the next tick may have to continue.
-            step.budget.charge_background(0, 1, 0);
-            step.queues.set_behind(queue_id, true);
-            if step.budget.is_half_used() {
-                wake(step, queue_id);
-                break;
-            }
-            step.unblocked.insert(queue_id);
-            continue;
-        }
-        if ticket.alone {
-            step.unblocked.insert(queue_id);
-        }
-        removal::expire(step, queue_id, position.sequence, &ticket)?;
     }
     Ok(None)
 }
@@ -161,13 +197,14 @@ fn deliver(
     position: Position,
     ticket: Ticket,
     message: Option<Arc<MessageRecord>>,
-) -> StoreResult<()> {
-    let delivery = Delivery { message, ..lease::grant(step, queue_id, consumer, 0, position, ticket)? };
-    if let Some((attachment, demand)) = step.consumers.get(consumer).map(|it| (it.row.attachment, it.row.demand)) {
-        step.emit(Effect::Deliver { consumer, attachment, delivery });
-        if let Some(demand) = demand {
-            step.consumer_handler(queue_id).set_demand(consumer, Some(demand - 1));
-        }
+) {
+    let Some(Consumer { row, held, .. }) = step.consumers.get(consumer) else { return };
+    let (attachment, demand) = (row.attachment, row.demand);
+    // A prefetched message waits in the client for the earlier ones.
+    let terms = Terms { consumer, timeout_ms: 0, is_shared: demand.is_none() && !held.is_empty() };
+    let delivery = Delivery { message, ..step.lease_handler(queue_id).grant(terms, position, ticket) };
+    step.emit(Effect::Deliver { consumer, attachment, delivery });
+    if let Some(demand) = demand {
+        step.consumer_handler(queue_id).set_demand(consumer, Some(demand - 1));
     }
-    Ok(())
 }

@@ -29,6 +29,8 @@ pub(crate) struct Draft {
     pub routes_due: bool,
     /// The conflict handling that [`super::conflict::store`] applies.
     pub on_conflict: Option<OnConflict>,
+    /// Whether a handler may still be running this message, or one that it replaces.
+    pub lease_lost: bool,
 }
 
 impl Draft {
@@ -66,8 +68,9 @@ impl Draft {
             version: 0,
             conflict_queue: 0,
             recall_pattern: message.recall_pattern,
+            rank_offset: 0,
         };
-        Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict }
+        Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict, lease_lost: false }
     }
 
     /// Prepares a message that is being moved from another queue. The message is not deduplicated again.
@@ -80,9 +83,18 @@ impl Draft {
             at_least_once: false,
             cascade_copies: 0,
             first_published_at_ms: 0,
+            rank_offset: 0,
             ..row
         };
-        Draft { row, body_bytes: ticket.bytes, due, dedupe: DedupeKind::None, routes_due: false, on_conflict: None }
+        Draft {
+            row,
+            body_bytes: ticket.bytes,
+            due,
+            dedupe: DedupeKind::None,
+            routes_due: false,
+            on_conflict: None,
+            lease_lost: ticket.lease_lost,
+        }
     }
 
     /// Applies the message's `x-delay` header if the copy for `queue_id` has reached a delayed exchange. A later due
@@ -150,6 +162,8 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
         routes_due: draft.routes_due,
         zero_ttl: row.zero_ttl,
         key_due_ms: message_records::key_due_ms(row, now_ms),
+        rank_offset: row.rank_offset,
+        lease_lost: draft.lease_lost,
         ..Ticket::default()
     };
     queue.record_activity(step.clock);
@@ -188,7 +202,7 @@ fn place(
         let reason = if overflows { DeathReason::Overflow } else { DeathReason::Expired };
         // Clear `expires_at_ms`, because no expiry timer has been created for this message.
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Died(reason))?;
-    } else if position.ready_at_ms > now_ms {
+    } else if position.ready_at_ms > now_ms || delay::must_follow_release(step, queue_id, position, &ticket)? {
         delay::schedule(step, queue_id, position, ticket);
     } else if ticket.routes_due && row.conflict_action.is_some() {
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Routed)?;

@@ -1,29 +1,12 @@
-//! Moves messages into and out of the leased state, and updates the groups and successors that depend on a lease.
+//! Ends leases, and updates the groups and successors that depend on them.
 
 use super::ready;
 use crate::apply::step::Step;
 use crate::command::Lease;
-use crate::record::{LeaseRecord, Ticket};
-use crate::reply::{Delivery, Effect, RevokeReason};
+use crate::record::LeaseRecord;
+use crate::reply::{Effect, RevokeReason};
 use crate::state::{Located, MessageState, message_records, messages};
-use crate::store::{Position, Store, StoreResult, Table, corrupt, key};
-
-/// Leases a deliverable message that is no longer in the ready index. If `timeout_ms` is 0, the queue's timeout is used.
-#[inline]
-pub fn grant(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    consumer: u64,
-    timeout_ms: u64,
-    position: Position,
-    mut ticket: Ticket,
-) -> StoreResult<Delivery> {
-    if ticket.group != 0 {
-        step.ordering_groups(queue_id).acquire(position, &ticket)?;
-        ticket.turn_offset_ms = 0;
-    }
-    Ok(step.lease_handler(queue_id).grant(consumer, timeout_ms, position, ticket))
-}
+use crate::store::{Store, StoreResult, Table, corrupt};
 
 /// Ends a lease, provided that `token` matches or is `None`. The caller must then requeue or remove the message. The
 /// returned record names a successor only if that message takes the place of a retry.
@@ -39,7 +22,7 @@ pub fn end(
         lease.successor = 0;
     }
     if lease.ticket.group != 0 {
-        step.ordering_groups(queue_id).release(sequence, &lease.ticket)?;
+        step.ordering_groups(queue_id).release(lease.ticket.group, sequence)?;
     }
     Ok(Some(lease))
 }
@@ -68,7 +51,7 @@ fn release_successor(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u
         return Ok(false);
     };
     if state == MessageState::Ready {
-        queue.ready.remove_blocked(step.store, key::SUCCESSORS, position, &ticket);
+        queue.ready.remove_waiting(step.store, position, &ticket);
         ready::insert(step, queue_id, position, ticket)?;
         step.unblocked.insert(queue_id);
     }

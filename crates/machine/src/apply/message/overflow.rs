@@ -3,16 +3,14 @@
 //! A native queue makes room before it stores a message, and evicts its lowest priority first. An AMQP queue with
 //! `drop-head` behaves as in RabbitMQ: it stores the message, and is then [trimmed](trim) from the front.
 
-use std::collections::BTreeMap;
-
-use super::removal;
 use super::removal::Removal;
+use super::{ready, removal};
 use crate::apply::step::Step;
 use crate::command::{Overflow, PublishMessage};
 use crate::limits::{DEAD_LETTER_EVICTIONS_MAX, FEW_EVICTIONS, LONG_PREVIEWS_MAX, OVERFLOW_STEP_MAX};
-use crate::record::{DeathReason, Ticket};
+use crate::record::DeathReason;
 use crate::state::{Load, Queue};
-use crate::store::{Position, Store, StoreResult};
+use crate::store::{Store, StoreResult};
 
 /// The maximum number of messages that one log entry trims from a backlog. Dead-lettering them leaves part of the work
 /// budget for timers.
@@ -44,7 +42,8 @@ pub fn make_room(step: &mut Step<'_, impl Store>, queue_id: u64, message: &Publi
 pub fn accepts(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
     let (queue, size) = (&step.queues[queue_id], Load::from(&message.content));
     if queue.settings().trims_front() {
-        return Ok(can_trim(queue));
+        // Only ready messages can be trimmed.
+        return Ok(queue.counts().ready > 0 || queue.fits(Load::default(), Load::default()));
     }
     if queue.fits(size, Load::default()) {
         return Ok(true);
@@ -63,24 +62,11 @@ pub fn accepts(step: &mut Step<'_, impl Store>, queue_id: u64, message: &Publish
         && preview_evictions(step, queue_id, priority, OVERFLOW_STEP_MAX)?.covers(needed))
 }
 
-/// Only deliverable messages can be trimmed. Others, such as a blocked ordering group, must not grow unbounded.
-fn can_trim(queue: &Queue) -> bool {
-    queue.ready.has_deliverable() || queue.fits(Load::default(), Load::default())
-}
-
 /// Returns the load of the first `limit` messages that [`evict_for`] would remove for a message of `priority`.
 fn preview_evictions(step: &mut Step<'_, impl Store>, queue_id: u64, priority: u8, limit: usize) -> StoreResult<Load> {
-    let in_order = |(position, ticket): (Position, Ticket)| ((ticket.priority, position), ticket);
-    let lowest = step.queues[queue_id].ready.lowest(step.store, priority, limit)?;
-    let mut victims: BTreeMap<_, _> = lowest.into_iter().map(in_order).collect();
-    let (groups, mut copies, mut freed) = (step.ordering_groups(queue_id), BTreeMap::new(), Load::default());
-    for _ in 0..limit {
-        let Some(((_, position), ticket)) = victims.pop_first() else { break };
+    let mut freed = Load::default();
+    for ticket in step.queues[queue_id].ready.lowest(step.store, priority, limit)? {
         freed.add(Load::single(ticket.bytes, ticket.headers_bytes));
-        if ticket.group != 0 {
-            let next = groups.preview_advance(&mut copies, position.sequence, &ticket)?;
-            victims.extend(next.filter(|(_, next)| next.priority <= priority.into()).map(in_order));
-        }
     }
     step.budget.routing += limit * COST_PER_PREVIEWED;
     Ok(freed)
@@ -123,25 +109,20 @@ pub fn trim(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
             step.queues.set_behind(queue_id, true);
             break;
         }
-        let front = step.queues.modify(queue_id).ready.pop(step.store, step.clock.now_ms(), 0)?;
-        let Some((position, ticket)) = front else { break };
+        let Some(highest) = step.queues[queue_id].ready.highest_priority() else { break };
         step.budget.trimmed += 1;
-        evict(step, queue_id, position.sequence, &ticket, Removal::Died(DeathReason::Overflow))?;
+        evict(step, queue_id, highest, Removal::Died(DeathReason::Overflow))?;
     }
     Ok(())
 }
 
-fn evict(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    sequence: u64,
-    ticket: &Ticket,
-    removal: Removal,
-) -> StoreResult<()> {
-    if ticket.alone {
-        step.unblocked.insert(queue_id);
-    }
-    removal::end(step, queue_id, sequence, ticket, removal)
+/// Evicts the oldest ready message of a priority.
+fn evict(step: &mut Step<'_, impl Store>, queue_id: u64, priority: u8, removal: Removal) -> StoreResult<()> {
+    let Some((position, ticket)) = step.queues.modify(queue_id).ready.oldest(step.store, priority)? else {
+        return Ok(());
+    };
+    ready::remove(step, queue_id, position, &ticket)?;
+    removal::end(step, queue_id, position.sequence, &ticket, removal)
 }
 
 /// Evicts ready messages to make room for a new message. Returns whether the new message fits.
@@ -158,8 +139,7 @@ fn evict_for(step: &mut Step<'_, impl Store>, queue_id: u64, size: Load, priorit
             Overflow::DeadLetterHead => Removal::Died(DeathReason::Overflow),
         };
         let Some(lowest) = evictable(queue, priority) else { break };
-        let Some((position, ticket)) = queue.ready.pop_priority(step.store, lowest)? else { break };
-        evict(step, queue_id, position.sequence, &ticket, removal)?;
+        evict(step, queue_id, lowest, removal)?;
     }
     Ok(step.queues[queue_id].fits(size, Load::default()))
 }

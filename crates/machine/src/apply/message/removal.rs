@@ -71,7 +71,7 @@ pub fn end(
 ) -> StoreResult<()> {
     step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
     if ticket.group != 0 {
-        step.ordering_groups(queue_id).advance(sequence, ticket)?;
+        step.ordering_groups(queue_id).advance(ticket.group, sequence)?;
     }
     let queue = step.queues.modify(queue_id);
     if let Some(kind) = removal.kind() {

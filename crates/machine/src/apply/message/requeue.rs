@@ -1,11 +1,11 @@
 //! Requeues messages that were delivered but not acknowledged.
 
 use super::removal::Removal;
-use super::{delay, overflow, ready, removal};
+use super::{delay, overflow, ready, removal, reschedule};
 use crate::apply::step::Step;
 use crate::record::{DeathReason, HistoryEvent, HistoryEventKind, LeaseRecord, Ticket};
 use crate::state::message_records;
-use crate::store::{Position, Store, StoreResult, Timer};
+use crate::store::{Position, Store, StoreResult};
 
 /// The way in which a message is requeued. With a delay of 0, the message returns to its previous position in the
 /// queue.
@@ -20,10 +20,6 @@ pub(crate) enum Requeue {
     /// Requeue immediately, behind all ready messages.
     ToBack,
     /// The consumer crashed. The message is requeued after the queue's backoff delay.
-    ///
-    /// The message may have caused the crash. If the queue has a delivery limit, the message will only be redelivered
-    /// to a consumer that holds no other messages. This prevents repeated crashes from using up other messages'
-    /// delivery attempts.
     SessionExpired,
 }
 
@@ -49,31 +45,61 @@ pub fn requeue(
         ticket.requeued = ticket.requeued.saturating_add(1);
         event.set_kind(if delay_ms > 0 { HistoryEventKind::Snoozed } else { HistoryEventKind::Returned });
     } else {
-        ticket.delivery_count = ticket.attempt();
-        let returns_max = queue.settings().returns_max();
-        is_exhausted = returns_max.is_some_and(|max| ticket.delivery_count > max);
-        ticket.alone |= mode == Requeue::SessionExpired && returns_max.is_some() && !is_exhausted;
+        is_exhausted = use_attempt(&mut ticket, queue.settings().returns_max(), lease.is_shared, mode, event.kind());
     }
-    let removal = if is_exhausted {
-        Some(Removal::Died(DeathReason::DeliveryLimit))
-    } else if lease.successor != 0 {
-        Some(Removal::Replaced)
-    } else {
-        (ticket.is_expired(now_ms) || ticket.zero_ttl).then_some(Removal::Died(DeathReason::Expired))
-    };
+    ticket.debounced_since_ms = 0;
     let delay_ms = match (mode, &queue.settings().backoff) {
         (Requeue::After(delay_ms) | Requeue::Uncounted(delay_ms), _) => delay_ms,
-        (_, Some(backoff)) => backoff.wait_ms(now_ms, sequence, ticket.delivery_count),
+        (_, Some(backoff)) => backoff.wait_ms(now_ms, sequence, lease.ticket.attempt()),
         (_, None) => 0,
     };
-    if removal.is_none() && delay_ms > 0 {
-        event.due_at_ms = now_ms.saturating_add(delay_ms);
+    let due_ms = now_ms.saturating_add(delay_ms);
+    let mut retry = ticket;
+    if delay_ms > 0
+        && ticket.expires_at_ms != 0
+        && let Some(message) = message_records::read(step.store, queue_id, sequence, &ticket)?
+    {
+        retry.expires_at_ms = message.expiry_if_ready_at(due_ms);
+    }
+    let is_expired = retry.is_expired(now_ms) || ticket.zero_ttl;
+    if delay_ms > 0 && !is_exhausted && lease.successor == 0 && !is_expired {
+        event.due_at_ms = due_ms;
     }
     queue.record_attempt(sequence, &lease.ticket, event);
-    match removal {
-        Some(removal) => removal::end(step, queue_id, sequence, &ticket, removal),
-        None => put_back(step, queue_id, Position { ready_at_ms: lease.ready_at_ms, sequence }, ticket, mode, delay_ms),
+    if is_exhausted {
+        removal::end(step, queue_id, sequence, &ticket, Removal::Died(DeathReason::DeliveryLimit))
+    } else if lease.successor != 0 {
+        reschedule::yield_to_successor(step, queue_id, sequence, &ticket, lease.successor)
+    } else if is_expired {
+        removal::expire(step, queue_id, sequence, &ticket)
+    } else {
+        // The expiry timer has a copy of the ticket, which has changed.
+        step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
+        put_back(step, queue_id, Position { ready_at_ms: lease.ready_at_ms, sequence }, retry, mode, delay_ms)
     }
+}
+
+/// Counts a failed attempt, and returns whether it was the last one. If the lease [was shared](LeaseRecord::is_shared),
+/// another message may be to blame, so the last attempt is made, or repeated, in isolation.
+fn use_attempt(
+    ticket: &mut Ticket,
+    returns_max: Option<u32>,
+    is_shared: bool,
+    mode: Requeue,
+    kind: HistoryEventKind,
+) -> bool {
+    let attempt = ticket.attempt();
+    let is_last = returns_max.is_some_and(|max| attempt > max);
+    if is_last && is_shared && !ticket.alone {
+        (ticket.alone, ticket.requeued) = (true, ticket.requeued.saturating_add(1));
+        return false;
+    }
+    ticket.delivery_count = attempt;
+    // An AMQP client may wait for a full batch before it acks, so one ordinary restart must not isolate its messages.
+    let may_be_restart = kind == HistoryEventKind::ConsumerLost && attempt == 1;
+    let has_crashed = mode == Requeue::SessionExpired;
+    ticket.alone |= returns_max.is_some_and(|max| has_crashed || attempt == max && is_shared && !may_be_restart);
+    is_last
 }
 
 fn put_back(
@@ -84,20 +110,15 @@ fn put_back(
     mode: Requeue,
     delay_ms: u64,
 ) -> StoreResult<()> {
-    let (now_ms, sequence) = (step.clock.now_ms(), position.sequence);
     if delay_ms > 0 || mode == Requeue::ToBack {
-        position.ready_at_ms = now_ms.saturating_add(delay_ms);
-        step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
+        position.ready_at_ms = step.clock.now_ms().saturating_add(delay_ms);
         message_records::relocate(step.store, queue_id, position, &mut ticket);
     }
     if delay_ms > 0 {
         delay::schedule(step, queue_id, position, ticket);
         return Ok(());
     }
-    let expiry = Timer::expiry(queue_id, sequence, ticket.expires_at_ms);
-    if mode == Requeue::ToBack || expiry.at_ms != 0 && step.timers.fired_before_rewind(step.store, expiry)? {
-        step.timers.arm_expiry(step.store, queue_id, position, ticket);
-    }
+    step.timers.arm_expiry(step.store, queue_id, position, ticket);
     ready::insert(step, queue_id, position, ticket)?;
     // A classic queue applies its length limit before it redelivers, and a quorum queue afterward.
     if step.queues[queue_id].settings().is_quorum() { Ok(()) } else { overflow::trim(step, queue_id) }

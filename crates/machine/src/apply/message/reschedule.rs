@@ -4,14 +4,14 @@ use super::removal::Removal;
 use super::{delay, ready, removal, retention};
 use crate::apply::step::Step;
 use crate::record::{HistoryEvent, HistoryEventKind, Ticket};
-use crate::state::{Located, MessageState, message_records};
+use crate::state::{Located, MessageState, message_records, messages};
 use crate::store::{Position, Store, StoreResult};
 
 /// Takes a message out of the scheduled, ready or retained state. The caller must then reinsert or remove it. For a
 /// leased message, use [`super::lease::revoke`] instead.
 pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located) -> StoreResult<()> {
     match found.state {
-        MessageState::Scheduled => delay::unschedule(step, queue_id, found.position),
+        MessageState::Scheduled => delay::unschedule(step, queue_id, found.position, &found.ticket),
         MessageState::Ready => ready::remove(step, queue_id, found.position, &found.ticket)?,
         MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket),
         MessageState::Leased => {}
@@ -24,9 +24,9 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     let mut ticket = found.ticket;
     let event = || HistoryEvent { due_at_ms: to.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
     step.queues.modify(queue_id).record_event(to.sequence, &ticket, event);
-    if ticket.group != 0 {
-        step.ordering_groups(queue_id).advance(to.sequence, &ticket)?;
-        ticket.turn_offset_ms = 0;
+    // A retry that is brought forward stays first in its group.
+    if ticket.group != 0 && (found.state != MessageState::Scheduled || to > found.position) {
+        step.ordering_groups(queue_id).advance(ticket.group, to.sequence)?;
     }
     step.timers.disarm_expiry(step.store, queue_id, to.sequence, ticket.expires_at_ms)?;
     // Retention clears the expiry time. In any other state, a message without one has no TTL.
@@ -55,4 +55,30 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         step.unblocked.insert(queue_id);
     }
     Ok(())
+}
+
+/// Removes a message whose lease has ended, and lets its successor take the place of the retry.
+pub fn yield_to_successor(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    ticket: &Ticket,
+    successor: u64,
+) -> StoreResult<()> {
+    if let Some(found) = messages::locate(step.store, &step.queues[queue_id], successor)? {
+        let Located { state, position, ticket: mut heir } = found;
+        withdraw(step, queue_id, &found)?;
+        step.timers.disarm_expiry(step.store, queue_id, successor, heir.expires_at_ms)?;
+        heir.lease_lost |= ticket.lease_lost;
+        if ticket.group != 0 && ticket.group == heir.group && position.ready_at_ms <= step.clock.now_ms() {
+            step.ordering_groups(queue_id).hand_over(ticket.group, sequence, successor)?;
+        }
+        if state == MessageState::Scheduled {
+            delay::schedule(step, queue_id, position, heir);
+        } else {
+            step.timers.arm_expiry(step.store, queue_id, position, heir);
+            ready::insert(step, queue_id, position, heir)?;
+        }
+    }
+    removal::end(step, queue_id, sequence, ticket, Removal::Replaced)
 }

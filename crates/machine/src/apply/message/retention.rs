@@ -23,7 +23,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
         delivery_count: 0,
         requeued: 0,
         alone: false,
-        lease_lost: false,
+        debounced_since_ms: 0,
         ..row.ticket
     };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };

@@ -5,8 +5,7 @@
 use crate::apply::step::Step;
 use crate::command::QueueSettings;
 use crate::reply::Effect;
-use crate::state::ordering_groups;
-use crate::store::{Store, StoreResult, Timer};
+use crate::store::{Store, StoreResult, Table, Timer, key};
 
 /// The maximum number of one queue's groups to which a tick applies changed limits.
 const RESCAN_GROUPS_MAX: usize = 500;
@@ -29,19 +28,25 @@ pub fn on_queue_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
 }
 
 pub fn on_group_timer(step: &mut Step<'_, impl Store>, timer: Timer) -> StoreResult<()> {
-    match step.queues.live(timer.queue) {
-        Some(_) => step.ordering_groups(timer.queue).on_timer(timer.sequence),
-        None => ordering_groups::delete(step.store, timer.queue, timer.sequence),
+    if step.queues.live(timer.queue).is_some() {
+        step.ordering_groups(timer.queue).on_timer(timer.sequence)?;
+    } else if step.queues.try_modify(timer.queue).is_some() {
+        step.ordering_groups(timer.queue).delete(timer.sequence)?;
+    } else {
+        // A group without messages can outlive its queue.
+        step.store.delete(Table::Groups, &key::group(timer.queue, timer.sequence));
     }
+    Ok(())
 }
 
 /// Applies a change of a queue's effective settings to its groups and consumers.
 pub fn on_settings_changed(step: &mut Step<'_, impl Store>, queue_id: u64, before: &QueueSettings) {
     let queue = step.queues.modify(queue_id);
     let on_demand = queue.settings().delivers_on_demand();
-    let group_limits = |settings: &QueueSettings| (settings.group_rate_limit, settings.group_concurrency_max);
-    if group_limits(queue.settings()) != group_limits(before) {
-        queue.throttle.rescan_from = 1;
+    let group_settings =
+        |it: &QueueSettings| (it.group_rate_limit, it.group_concurrency_max, it.round_robin, it.aging_ms);
+    if group_settings(queue.settings()) != group_settings(before) {
+        queue.throttle.rescan_from = Some(0);
         step.queues.set_behind(queue_id, true);
     }
     if on_demand == before.delivers_on_demand() {
@@ -59,9 +64,9 @@ pub fn on_settings_changed(step: &mut Step<'_, impl Store>, queue_id: u64, befor
 
 /// Applies changed limits to the next batch of a queue's groups. Returns whether more groups remain.
 pub fn rescan_groups(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<bool> {
-    if step.queues[queue_id].throttle.rescan_from != 0 && !step.budget.is_half_used() {
+    if step.queues[queue_id].throttle.rescan_from.is_some() && !step.budget.is_half_used() {
         let examined = step.ordering_groups(queue_id).rescan(RESCAN_GROUPS_MAX)?;
         step.budget.charge_background(0, examined, 0);
     }
-    Ok(step.queues[queue_id].throttle.rescan_from != 0)
+    Ok(step.queues[queue_id].throttle.rescan_from.is_some())
 }

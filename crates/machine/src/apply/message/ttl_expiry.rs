@@ -12,15 +12,16 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
     }
     let position = Position { ready_at_ms: row.ready_at_ms, sequence: timer.sequence };
     if row.ticket.is_expired(row.ready_at_ms) {
-        delay::unschedule(step, timer.queue, position);
-    } else if row.ticket.routes_due && step.store.get(Table::Due, &key::due(timer.queue, position))?.is_some() {
+        delay::unschedule(step, timer.queue, position, &row.ticket);
+    } else if row.ticket.routes_due
+        && step.store.get(Table::Due, &key::due(timer.queue, delay::key_position(position, &row.ticket)))?.is_some()
+    {
         // The message is due, but its routing waits for disk space. It can expire only in its target queues.
         return Ok(());
     } else {
         // The message must be ready by now, because its due time precedes its expiry time and timers fire in order.
         ready::remove(step, timer.queue, position, &row.ticket)?;
-        // Try to dispatch the queue's remaining messages. The expired message may have been blocking them, if it was
-        // flagged as a suspected poison message after its timer was set.
+        // Dispatch stops after a limited number of expired messages, so it may have more to do.
         step.unblocked.insert(timer.queue);
     }
     removal::expire(step, timer.queue, timer.sequence, &row.ticket)

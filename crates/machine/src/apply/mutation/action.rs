@@ -19,7 +19,7 @@ pub fn mutate(
     found: &Located,
     mutation: Mutation,
 ) -> StoreResult<MutationOutcome> {
-    let (sequence, mut has_successor) = (found.position.sequence, false);
+    let (sequence, mut successor) = (found.position.sequence, 0);
     let is_revocation = found.state == MessageState::Leased;
     if is_revocation {
         let reason = match mutation {
@@ -27,7 +27,7 @@ pub fn mutate(
             Mutation::Reschedule(_) => RevokeReason::Rescheduled,
             Mutation::ExpireNow(_) => RevokeReason::Expired,
         };
-        has_successor = lease::revoke(step, queue_id, sequence, reason)?.successor != 0;
+        successor = lease::revoke(step, queue_id, sequence, reason)?.successor;
         step.queues.modify(queue_id).totals.revoked += u64::from(is_revocation);
         // Revoking the lease frees up the consumer to receive another message.
         step.unblocked.insert(queue_id);
@@ -39,15 +39,18 @@ pub fn mutate(
         step.queues.modify(queue_id).record_attempt(sequence, &found.ticket, HistoryEventKind::Revoked.into());
     }
     let lease_lost = is_revocation || found.ticket.lease_lost;
-    let mut end = |removal| removal::end(step, queue_id, sequence, &found.ticket, removal);
+    let ticket = Ticket { lease_lost, ..found.ticket };
+    let mut end = |removal| removal::end(step, queue_id, sequence, &ticket, removal);
     match mutation {
         Mutation::Recall(_) => end(if lease_lost { Removal::Revoked } else { Removal::Recalled })?,
         Mutation::ExpireNow(_) => end(Removal::Died(DeathReason::Expired))?,
-        Mutation::Reschedule(_) if has_successor => end(Removal::Replaced)?,
+        Mutation::Reschedule(_) if successor != 0 => {
+            reschedule::yield_to_successor(step, queue_id, sequence, &ticket, successor)?
+        }
         Mutation::Reschedule(to) => {
             let now_ms = step.clock.now_ms();
             let to = Position { ready_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
-            let found = Located { ticket: Ticket { lease_lost, ..found.ticket }, ..*found };
+            let found = Located { ticket, ..*found };
             if !version::reinsert(step, queue_id, &found, to)? {
                 return Ok(MutationOutcome::Replaced);
             }

@@ -6,7 +6,7 @@ use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::{MutateMatching, Mutation, RedriveMatching};
 use crate::limits::{BACKGROUND_COST_MAX, MUTATE_BYTES_MAX, MUTATE_STEP_MAX};
-use crate::state::{FilterScan, MessageState, Phase, Plan, messages};
+use crate::state::{FilterScan, Located, MessageState, Phase, Plan, messages};
 use crate::store::{Position, Store, StoreResult, Table, key};
 
 /// Recalls, reschedules or expires the next batch of messages that match the command's filter.
@@ -31,8 +31,7 @@ fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>) -> ApplyResult
                 (Some(found), Plan::Mutate(mutation)) => {
                     action::mutate(step, scan.queue_id, &found, mutation)?;
                     scan.progress.mutated += 1;
-                    scan.progress.unchanged -=
-                        i64::from(will_revisit(step, &scan, found.position.sequence, &page_end)?);
+                    scan.progress.unchanged -= i64::from(will_revisit(step, &scan, &found, &page_end)?);
                 }
             }
             let lookups_cost = step.budget.background - cost_before;
@@ -49,21 +48,26 @@ fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>) -> ApplyResult
 fn will_revisit(
     step: &Step<'_, impl Store>,
     scan: &FilterScan<'_>,
-    sequence: u64,
+    found: &Located,
     page_end: &[u8],
 ) -> StoreResult<bool> {
     let (Phase::Scheduled, Plan::Mutate(Mutation::Reschedule(to))) = (scan.phase(), scan.plan) else {
         return Ok(false);
     };
-    let now_ms = step.clock.now_ms();
+    let (now_ms, sequence) = (step.clock.now_ms(), found.position.sequence);
     let ready_at_ms = to.due_ms(now_ms).max(now_ms);
     if !scan.filter.matches_due_time(ready_at_ms) {
         return Ok(false);
     }
     // Check that the message still exists, because rescheduling may have caused it to expire.
     if ready_at_ms > now_ms {
-        let row_key = key::due(scan.queue_id, Position { ready_at_ms, sequence });
-        return Ok(row_key[..] > *page_end && step.store.get(Table::Due, &row_key)?.is_some());
+        for offset in [found.ticket.rank_offset, 0] {
+            let row_key = key::due(scan.queue_id, Position { ready_at_ms, sequence }.ranked(offset));
+            if row_key[..] > *page_end && step.store.get(Table::Due, &row_key)?.is_some() {
+                return Ok(true);
+            }
+        }
+        return Ok(false);
     }
     Ok(scan.includes(Phase::Ready)
         && messages::locate(step.store, &step.queues[scan.queue_id], sequence)?

@@ -56,6 +56,7 @@ pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyRe
     step.queues.update_settings(id, settings);
     policy::apply_to_queue(step, id);
     throttle::on_settings_changed(step, id, &before);
+    throttle::rescan_groups(step, id)?;
     let queue = step.queues.modify(id);
     queue.touch(step.store, step.timers, step.clock);
     let (old, new) = (before.history.unwrap_or_default(), queue.history_settings());

@@ -1,10 +1,10 @@
 //! Incrementally removes the stored data of deleted queues.
 
-use crate::apply::message::retention;
+use crate::apply::message::{drain, retention};
 use crate::apply::step::Step;
 use crate::command::HistorySettings;
 use crate::record::{MessageRecord, encoded_len};
-use crate::state::{Queue, Timers, messages, ordering_groups, shared_bodies};
+use crate::state::{Queue, Timers, messages, shared_bodies};
 use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, WriteExt, decode, key};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
@@ -50,6 +50,7 @@ fn sweep_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<us
     let deleted = queue.history.trim(step.store, step.timers, step.clock, disabled)?;
     if queue.history.row().bytes == 0 {
         Timers::cancel_window(step.store, queue.throttle_timer())?;
+        drain::stop(step, queue_id)?;
         step.due.cancel_releases(queue_id);
         step.queues.remove(step.store, step.quotas, queue_id);
     }
@@ -80,19 +81,19 @@ fn sweep_message(
     if retained.is_none() {
         step.timers.disarm_expiry(store, queue_id, sequence, expires_at_ms)?;
     }
-    if store.get(Table::Due, &key::due(queue_id, position))?.is_some() {
-        step.due.remove(store, queue_id, position);
-    }
-    if !message.group.is_empty() {
-        let group = key::hash(&message.group);
-        store.delete_if_present(Table::Waiting, &key::waiting(queue_id, group, priority, position))?;
-        ordering_groups::delete(store, queue_id, group)?;
+    let ranked = position.ranked(message.rank_offset);
+    let due = if (1..=ready_at_ms).contains(&expires_at_ms) { position } else { ranked };
+    if store.get(Table::Due, &key::due(queue_id, due))?.is_some() {
+        step.due.remove(store, queue_id, due);
     }
     if !message.content.message_id.is_empty() {
         let hash = key::hash(&message.content.message_id);
         store.delete_if_present(Table::MessageIds, &key::message_id(queue_id, hash, sequence))?;
-        store.delete_if_present(Table::Waiting, &key::waiting(queue_id, key::SUCCESSORS, priority, position))?;
     }
     step.queues[queue_id].dedupe.delete_rows(store, &message.dedupe_id, sequence)?;
-    shared_bodies::release(store, message.shared_body)
+    shared_bodies::release(store, message.shared_body)?;
+    let group = if message.group.is_empty() { 0 } else { key::hash(&message.group) };
+    let is_member = store.delete_if_present(Table::Waiting, &key::ready(queue_id, priority, ranked))?
+        && store.delete_if_present(Table::GroupMembers, &key::member(queue_id, group, priority, ranked))?;
+    if is_member || group != 0 { step.ordering_groups(queue_id).delete(group) } else { Ok(()) }
 }

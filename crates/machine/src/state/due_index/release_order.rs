@@ -51,6 +51,18 @@ impl ReleaseOrder {
         Ok(None)
     }
 
+    /// Returns whether a queue has a release that precedes `until`.
+    pub fn has_before(&mut self, store: &impl StoreRead, queue_id: u64, until: Position) -> StoreResult<bool> {
+        while let Some(head) = self.heads.get(&queue_id).filter(|head| head.lower_bound().is_some_and(|it| it < until))
+        {
+            if head.first().is_some() {
+                return Ok(true);
+            }
+            self.refill(store, queue_id)?;
+        }
+        Ok(false)
+    }
+
     fn refill(&mut self, store: &impl StoreRead, queue_id: u64) -> StoreResult<()> {
         self.update(queue_id, |head| head.refill(store, Table::Due, |position| key::due(queue_id, position)))
     }

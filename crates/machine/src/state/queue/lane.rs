@@ -1,147 +1,193 @@
-//! Priority lanes. Each lane holds a queue's ready messages at one priority level, in delivery order.
+//! Priority lanes. A lane holds a queue's rows of one table at one priority level, in delivery order.
 
-use crate::record::{LaneRecord, Ticket};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::record::LaneRecord;
 use crate::state::index_head::IndexHead;
-use crate::store::{Position, Store, StoreError, StoreRead, StoreResult, Table, decode, key, malformed};
+use crate::store::{Decodable, Position, Store, StoreRead, StoreResult, Table, Value, corrupt, decode, key, malformed};
 
-/// A queue's ready messages at one priority level, in delivery order.
+/// A queue's rows of one table: one non-empty [`Lane`] per priority, highest first.
 #[derive(Debug)]
-pub(crate) struct Lane {
+pub(super) struct Lanes<V> {
+    table: Table,
     queue: u64,
-    priority: u8,
-    count: u64,
-    /// A lower bound on the position of the first message. Only inserts and removals change this value, so it is the
-    /// same on every replica regardless of what is cached.
-    head: Position,
-    cache: IndexHead,
+    by_priority: BTreeMap<Reverse<u8>, Lane<V>>,
 }
 
-impl Lane {
-    /// Creates an empty index for one priority level of a queue. The first message will be inserted at `head`.
-    pub fn new(queue: u64, priority: u8, head: Position) -> Lane {
-        Lane { queue, priority, count: 0, head, cache: IndexHead::default() }
+impl<V: Decodable + Copy + Into<Value>> Lanes<V> {
+    /// Restores the lanes of `table` from those of `records` that belong to it.
+    pub fn restore(table: Table, queue: u64, records: &[LaneRecord]) -> Self {
+        let lanes = records.iter().filter(|record| record.table == table as u32).map(|record| {
+            let head = Position { ready_at_ms: record.head_ready_at_ms, sequence: record.head_sequence };
+            let (priority, cache) = (key::priority(record.priority), IndexHead::starting_at(head));
+            (Reverse(priority), Lane { table, queue, priority, count: record.count, head, cache })
+        });
+        Lanes { table, queue, by_priority: lanes.collect() }
     }
 
-    /// Restores the index for one priority level from its stored record.
-    pub fn restore(queue: u64, record: &LaneRecord) -> Lane {
-        let head = Position { ready_at_ms: record.head_ready_at_ms, sequence: record.head_sequence };
-        Lane {
-            queue,
-            priority: key::priority(record.priority),
-            count: record.count,
-            head,
-            cache: IndexHead::starting_at(head),
+    #[inline]
+    pub fn save(&self, records: &mut Vec<LaneRecord>) {
+        if !self.is_empty() {
+            records.extend(self.iter().map(Lane::record));
         }
     }
 
-    pub fn record(&self) -> LaneRecord {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.by_priority.is_empty()
+    }
+
+    pub fn count(&self) -> u64 {
+        self.iter().map(|lane| lane.count).fold(0, u64::saturating_add)
+    }
+
+    pub fn contains(&self, priority: u8) -> bool {
+        self.by_priority.contains_key(&Reverse(priority))
+    }
+
+    #[inline]
+    pub fn highest_priority(&self) -> Option<u8> {
+        self.by_priority.first_key_value().map(|(priority, _)| priority.0)
+    }
+
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Lane<V>> {
+        self.by_priority.values()
+    }
+
+    #[inline]
+    pub fn insert(&mut self, store: &mut impl Store, priority: u8, position: Position, value: V) {
+        let Lanes { table, queue, .. } = *self;
+        let empty = || Lane { table, queue, priority, count: 0, head: position, cache: IndexHead::default() };
+        let lane = self.by_priority.entry(Reverse(priority)).or_insert_with(empty);
+        store.put(table, &lane.key(position), value);
+        lane.count += 1;
+        lane.head = lane.head.min(position);
+        lane.cache.insert(position, value);
+    }
+
+    /// Returns the first row of a lane.
+    pub fn first(&mut self, store: &impl StoreRead, priority: u8) -> StoreResult<Option<(Position, V)>> {
+        self.by_priority.get_mut(&Reverse(priority)).map(|lane| lane.first(store).copied()).transpose()
+    }
+
+    /// Returns the first row of each lane.
+    pub fn firsts(&mut self, store: &impl StoreRead) -> impl Iterator<Item = StoreResult<(Position, V)>> {
+        self.by_priority.values_mut().map(|lane| lane.first(store).copied())
+    }
+
+    /// Removes and returns the first row of a lane.
+    #[inline]
+    pub fn pop(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, V)>> {
+        let Some(lane) = self.by_priority.get_mut(&Reverse(priority)) else { return Ok(None) };
+        let position = lane.first(store)?.0;
+        let first = lane.cache.pop_first();
+        lane.head = position.successor();
+        if lane.delete(store, position) {
+            self.by_priority.remove(&Reverse(priority));
+        }
+        Ok(first)
+    }
+
+    pub fn remove(&mut self, store: &mut impl Store, priority: u8, position: Position) {
+        let Some(lane) = self.by_priority.get_mut(&Reverse(priority)) else { return };
+        lane.cache.remove(position);
+        if lane.delete(store, position) {
+            self.by_priority.remove(&Reverse(priority));
+        }
+    }
+
+    /// Fills the lanes' caches while `reads`, the remaining budget of store reads, lasts.
+    pub fn fill_caches(&mut self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<()> {
+        for lane in self.by_priority.values_mut().filter(|lane| lane.cache.first().is_none()).take(*reads) {
+            lane.first(store)?;
+            *reads -= 1;
+        }
+        Ok(())
+    }
+}
+
+/// A queue's rows of one table at one priority level.
+#[derive(Debug)]
+pub(super) struct Lane<V> {
+    table: Table,
+    queue: u64,
+    pub priority: u8,
+    count: u64,
+    /// A lower bound on the first position. Only inserts and removals change this value, so it is the same on every
+    /// replica regardless of what is cached.
+    head: Position,
+    cache: IndexHead<V>,
+}
+
+impl<V: Decodable + Copy> Lane<V> {
+    /// Returns a lower bound on the first position. Scans start there to skip tombstones.
+    pub fn lower_bound(&self) -> Position {
+        self.cache.lower_bound().unwrap_or(self.head)
+    }
+
+    #[inline]
+    pub fn key(&self, position: Position) -> [u8; 25] {
+        key::ready(self.queue, self.priority, position)
+    }
+
+    /// Returns the first row, or `None` if it is not cached and `reads`, the budget of store reads, is used up.
+    pub fn peek(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<(Position, V)>> {
+        if self.cache.first().is_some() || *reads == 0 {
+            return Ok(self.cache.first().copied());
+        }
+        *reads -= 1;
+        Ok(self.scan(store, 1)?.pop())
+    }
+
+    /// Reads the first `limit` rows from the store.
+    pub fn scan(&self, store: &impl StoreRead, limit: usize) -> StoreResult<Vec<(Position, V)>> {
+        let mut rows = Vec::new();
+        for (row_key, value) in
+            store.scan(self.table, &self.key(self.lower_bound()), &self.key(Position::MAX), limit)?
+        {
+            let position = key::parse_position(&row_key).ok_or_else(|| malformed(self.table, &row_key))?;
+            rows.push((position, decode(self.table, value)?));
+        }
+        Ok(rows)
+    }
+
+    #[inline]
+    fn first(&mut self, store: &impl StoreRead) -> StoreResult<&(Position, V)> {
+        let Lane { table, queue, priority, count, .. } = *self;
+        if self.cache.first().is_none() {
+            self.cache.refill(store, table, |position| key::ready(queue, priority, position))?;
+        }
+        let missing = || corrupt(table, format!("queue {queue} should have {count} rows of priority {priority}"));
+        self.cache.first().ok_or_else(missing)
+    }
+
+    /// Deletes a row that is not cached. Returns whether the lane is now empty.
+    #[inline]
+    fn delete(&mut self, store: &mut impl Store, position: Position) -> bool {
+        store.delete(self.table, &self.key(position));
+        self.count -= 1;
+        self.count == 0
+    }
+
+    fn record(&self) -> LaneRecord {
         LaneRecord {
+            table: self.table as u32,
             priority: self.priority.into(),
             count: self.count,
             head_ready_at_ms: self.head.ready_at_ms,
             head_sequence: self.head.sequence,
         }
     }
-
-    pub fn count(&self) -> u64 {
-        self.count
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
-    /// Adds a message.
-    pub fn put(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
-        store.put(Table::Ready, &key::ready(self.queue, self.priority, position), ticket);
-        self.count += 1;
-        self.head = self.head.min(position);
-        self.cache.insert(position, ticket);
-    }
-
-    /// Returns the position of the first message, or `None` if the lane is empty.
-    pub fn first(&mut self, store: &impl Store) -> StoreResult<Option<Position>> {
-        self.fill(store)?;
-        Ok(self.cache.first().map(|(position, _)| *position))
-    }
-
-    /// Returns the first message's position without its round-robin offset, or `None` if the lane is empty. Does not
-    /// fill the cache.
-    pub fn peek(&self, store: &impl StoreRead) -> StoreResult<Option<Position>> {
-        if self.is_cached() {
-            return Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)));
-        }
-        Ok(self.scan(store, 1)?.pop().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
-    }
-
-    /// Reads the first `limit` messages from the store. Their positions include the round-robin offset.
-    pub fn scan(&self, store: &impl StoreRead, limit: usize) -> StoreResult<Vec<(Position, Ticket)>> {
-        let [from, until] = [self.head, Position::MAX].map(|position| key::ready(self.queue, self.priority, position));
-        let mut messages = Vec::new();
-        for (row_key, value) in store.scan(Table::Ready, &from, &until, limit)? {
-            let position = key::parse_position(&row_key).ok_or_else(|| malformed(Table::Ready, &row_key))?;
-            messages.push((position, decode(Table::Ready, value)?));
-        }
-        Ok(messages)
-    }
-
-    /// Returns `true` if [`Lane::first`] does not need to read from the store.
-    pub fn is_cached(&self) -> bool {
-        self.count == 0 || self.cache.first().is_some()
-    }
-
-    /// Returns a lower bound on the first message's position, for use as the start of a scan.
-    pub fn head(&self) -> Position {
-        self.head
-    }
-
-    /// Removes and returns the first message, or returns `None` if the lane is empty.
-    pub fn take_first(&mut self, store: &mut impl Store) -> StoreResult<Option<(Position, Ticket)>> {
-        if self.count == 0 {
-            return Ok(None);
-        }
-        self.fill(store)?;
-        let Some((position, ticket)) = self.cache.pop_first() else {
-            return Err(StoreError::Corrupt {
-                table: Table::Ready,
-                reason: format!("queue {} should have {} rows of priority {}", self.queue, self.count, self.priority),
-            });
-        };
-        self.head = position.successor();
-        self.removed(store, position);
-        Ok(Some((position, ticket)))
-    }
-
-    /// Removes the message at `position`.
-    pub fn remove(&mut self, store: &mut impl Store, position: Position) {
-        self.cache.remove(position);
-        self.removed(store, position);
-    }
-
-    fn removed(&mut self, store: &mut impl Store, position: Position) {
-        store.delete(Table::Ready, &key::ready(self.queue, self.priority, position));
-        self.count -= 1;
-        if self.count == 0 {
-            self.cache = IndexHead::default();
-        }
-    }
-
-    pub fn fill(&mut self, store: &impl Store) -> StoreResult<()> {
-        if self.is_cached() {
-            return Ok(());
-        }
-        self.cache.refill(store, Table::Ready, |position| key::ready(self.queue, self.priority, position))
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::prelude::*;
 
     use super::*;
     use crate::MemoryStore;
+    use crate::record::Ticket;
 
     #[derive(Debug, Clone)]
     enum Step {
@@ -167,36 +213,37 @@ mod tests {
         fn a_lane_behaves_like_a_sorted_map(steps in prop::collection::vec(step(), 1..600)) {
             let mut store = MemoryStore::default();
             let mut model = BTreeMap::new();
-            let start = Position { ready_at_ms: 0, sequence: 0 };
-            let mut lane = Lane::new(1, 7, start);
+            let mut lane = Lanes::restore(Table::Ready, 1, &[]);
             for (number, step) in steps.into_iter().enumerate() {
                 match step {
                     Step::Put(ready_at_ms) => {
                         let position = Position { ready_at_ms, sequence: number as u64 };
                         let ticket = Ticket { priority: 7, delivery_count: number as u32, ..Ticket::default() };
-                        lane.put(&mut store, position, ticket);
+                        lane.insert(&mut store, 7, position, ticket);
                         model.insert(position, ticket);
                     }
                     Step::TakeFirst => {
-                        prop_assert_eq!(lane.take_first(&mut store).unwrap(), model.pop_first());
+                        prop_assert_eq!(lane.pop(&mut store, 7).unwrap(), model.pop_first());
                     }
                     Step::Remove(pick) => {
                         if let Some(position) = model.keys().nth(pick % model.len().max(1)).copied() {
                             model.remove(&position);
-                            lane.remove(&mut store, position);
+                            lane.remove(&mut store, 7, position);
                         }
                     }
                     Step::Peek => {
-                        let first = model.first_key_value().map(|(position, _)| *position);
-                        prop_assert_eq!(lane.first(&store).unwrap(), first);
+                        let first = model.first_key_value().map(|(position, ticket)| (*position, *ticket));
+                        prop_assert_eq!(lane.first(&store, 7).unwrap(), first);
                     }
-                    Step::Restart => lane = Lane::restore(1, &lane.record()),
+                    Step::Restart => {
+                        lane = Lanes::restore(Table::Ready, 1, &lane.iter().map(Lane::record).collect::<Vec<_>>());
+                    }
                 }
                 prop_assert_eq!(lane.is_empty(), model.is_empty());
                 prop_assert_eq!(store.rows().count(), model.len());
             }
             while let Some(first) = model.pop_first() {
-                prop_assert_eq!(lane.take_first(&mut store).unwrap(), Some(first));
+                prop_assert_eq!(lane.pop(&mut store, 7).unwrap(), Some(first));
             }
         }
     }

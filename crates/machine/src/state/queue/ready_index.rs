@@ -1,34 +1,80 @@
-//! The ready messages of a queue, in delivery order.
+//! The ready messages of a queue, and the order in which they are delivered.
+//!
+//! Each ready message has one row, ordered by priority and age. It is in [`Table::Ready`] if the message waits for
+//! nothing but a consumer, and otherwise in [`Table::Waiting`]. Eviction and browsing merge the two tables.
+//!
+//! Dispatch never searches `Waiting`. Instead, each group that may run has a *turn*, which names its next message. The
+//! messages in `Ready` compete with these turns like one more group. Turns are ordered by the age of their messages or,
+//! with round-robin delivery, by a *number* that a group draws anew after each delivery.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use super::lane::{Lane, Lanes};
+use crate::command::QueueSettings;
+use crate::record::{LaneRecord, MemberRecord, QueueRecord, RotationRecord, Ticket, TurnRecord};
+use crate::store::{Position, RowKey, Store, StoreRead, StoreResult, Table, Value, key};
 
-use bytes::Bytes;
+/// The treatment of suspects when the next message is selected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suspects {
+    /// No idle consumer can take one.
+    Skipped,
+    InOrder,
+    /// A consumer has been drained for one.
+    First,
+}
 
-use super::lane::Lane;
-use crate::record::{LaneRecord, QueueRecord, Ticket};
-use crate::store::{Position, Store, StoreRead, StoreResult, Table, key};
+/// The source of the next delivery.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Next {
+    /// The first message of this priority in [`Table::Ready`].
+    Ungrouped(u8),
+    Group(TurnRecord),
+}
 
-/// A queue's ready messages: one non-empty [`Lane`] per priority, highest first.
+/// A queue's ready messages and turns.
 #[derive(Debug)]
 pub(crate) struct ReadyIndex {
     queue_id: u64,
-    lanes: BTreeMap<Reverse<u8>, Lane>,
-    /// The number of ready messages, including messages that are blocked by their ordering group.
+    ungrouped: Lanes<Ticket>,
+    waiting: Lanes<Ticket>,
+    turns: Lanes<TurnRecord>,
+    suspect_turns: Lanes<TurnRecord>,
+    rotation: RotationRecord,
+    is_round_robin: bool,
+    /// The number of ready messages.
     count: u64,
     /// The total body size of the ready messages, if the queue tracks it.
     bytes: Option<u64>,
+    /// The round-robin number of a message that is being replaced, for its replacement. It is 0 between commands.
+    pub inherited_number: u64,
 }
 
 impl ReadyIndex {
     pub(super) fn restore(queue_id: u64, row: &QueueRecord) -> ReadyIndex {
-        let lanes = row.lanes.iter().map(|lane| (Reverse(key::priority(lane.priority)), Lane::restore(queue_id, lane)));
-        let bytes = row.settings.tracks_ready_bytes().then_some(row.ready_bytes);
-        ReadyIndex { queue_id, lanes: lanes.collect(), count: row.counts.ready, bytes }
+        ReadyIndex {
+            queue_id,
+            ungrouped: Lanes::restore(Table::Ready, queue_id, &row.lanes),
+            waiting: Lanes::restore(Table::Waiting, queue_id, &row.lanes),
+            turns: Lanes::restore(Table::Turns, queue_id, &row.lanes),
+            suspect_turns: Lanes::restore(Table::SuspectTurns, queue_id, &row.lanes),
+            rotation: row.rotation.as_deref().cloned().unwrap_or_default(),
+            is_round_robin: row.settings.round_robin,
+            count: row.counts.ready,
+            bytes: row.settings.tracks_ready_bytes().then_some(row.ready_bytes),
+            inherited_number: 0,
+        }
     }
 
     pub(super) fn lane_records(&self) -> Vec<LaneRecord> {
-        self.lanes.values().map(Lane::record).collect()
+        let mut records = Vec::new();
+        self.ungrouped.save(&mut records);
+        self.waiting.save(&mut records);
+        self.turns.save(&mut records);
+        self.suspect_turns.save(&mut records);
+        records
+    }
+
+    pub(super) fn rotation_record(&self) -> Option<Box<RotationRecord>> {
+        (self.rotation.startable != 0 || self.rotation.last_number != 0).then(|| Box::new(self.rotation.clone()))
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -39,142 +85,216 @@ impl ReadyIndex {
         self.bytes.unwrap_or(0)
     }
 
-    pub(super) fn track_bytes(&mut self, is_tracked: bool) {
-        self.bytes = is_tracked.then_some(self.bytes());
+    pub(super) fn configure(&mut self, settings: &QueueSettings) {
+        self.bytes = settings.tracks_ready_bytes().then_some(self.bytes());
+        self.is_round_robin = settings.round_robin;
+        if !self.is_round_robin {
+            self.rotation.ungrouped.clear();
+        }
     }
 
+    /// Returns whether an idle consumer could take a message.
+    #[inline]
     pub fn has_deliverable(&self) -> bool {
-        !self.lanes.is_empty()
+        self.has_next(Suspects::InOrder)
     }
 
-    /// Returns the number of ready messages that are not blocked.
-    pub(super) fn deliverable_count(&self) -> u64 {
-        self.lanes.values().map(Lane::count).fold(0, u64::saturating_add)
+    #[inline]
+    pub fn has_next(&self, suspects: Suspects) -> bool {
+        !self.ungrouped.is_empty() || !self.turns.is_empty() || self.has_suspect() && suspects != Suspects::Skipped
     }
 
-    /// Returns the lowest priority among the messages that can be delivered.
-    pub fn lowest_priority(&self) -> Option<u8> {
-        self.lanes.last_key_value().map(|(priority, _)| priority.0)
+    /// Returns whether a suspect waits for nothing but an idle consumer.
+    #[inline]
+    pub fn has_suspect(&self) -> bool {
+        !self.suspect_turns.is_empty()
     }
 
-    /// Returns up to `limit` deliverable messages of at most `priority_max`, lowest priority first. Their positions
-    /// include the round-robin offset.
-    pub fn lowest(
-        &self,
+    /// Returns the number of messages that their groups allow to start together.
+    pub fn startable(&self) -> u64 {
+        self.ungrouped.count().saturating_add(self.rotation.startable)
+    }
+
+    /// Selects the source of the next delivery.
+    #[inline]
+    pub(super) fn next(
+        &mut self,
         store: &impl StoreRead,
-        priority_max: u8,
-        limit: usize,
-    ) -> StoreResult<Vec<(Position, Ticket)>> {
-        let mut messages = Vec::new();
-        for (_, lane) in self.lanes.range(Reverse(priority_max)..).rev() {
-            messages.extend(lane.scan(store, limit - messages.len())?);
-            if messages.len() == limit {
-                break;
+        settings: &QueueSettings,
+        suspects: Suspects,
+    ) -> StoreResult<Option<Next>> {
+        if self.waiting.is_empty() && settings.aging_ms == 0 {
+            return Ok(self.ungrouped.highest_priority().map(Next::Ungrouped));
+        }
+        // Without aging, only the highest priority can win.
+        let lanes_max = if settings.aging_ms == 0 { 1 } else { usize::MAX };
+        let mut fronts = Vec::new();
+        let of_group = |(_, turn): (Position, TurnRecord)| (turn, Next::Group(turn));
+        if suspects != Suspects::Skipped {
+            self.suspect_turns
+                .firsts(store)
+                .take(lanes_max)
+                .try_for_each(|it| it.map(|it| fronts.push(of_group(it))))?;
+        }
+        if suspects != Suspects::First || fronts.is_empty() {
+            self.turns.firsts(store).take(lanes_max).try_for_each(|it| it.map(|it| fronts.push(of_group(it))))?;
+            for first in self.ungrouped.firsts(store).take(lanes_max) {
+                let (position, ticket) = first?;
+                let number = self.rotation.ungrouped.get(&ticket.priority).copied().unwrap_or(0);
+                let turn = TurnRecord { group: 0, next: member(position, &ticket), number };
+                fronts.push((turn, Next::Ungrouped(key::priority(ticket.priority))));
             }
         }
-        Ok(messages)
+        // Turns decide within a priority, and urgency between priorities.
+        fronts.sort_by_key(|(turn, _)| (turn.next.priority, turn_position(turn)));
+        fronts.dedup_by_key(|(turn, _)| turn.next.priority);
+        Ok(fronts.into_iter().min_by_key(|(turn, _)| delivery_order(settings, &turn.next)).map(|(_, next)| next))
     }
 
-    /// Returns the start key for scanning the queue's deliverable messages, or `None` if there are no such messages.
-    pub fn first_key(&self) -> Option<Bytes> {
-        let (priority, lane) = self.lanes.first_key_value()?;
-        Some(Bytes::copy_from_slice(&key::ready(self.queue_id, priority.0, lane.head())))
-    }
-
-    /// Fills the lanes' caches while `reads`, the remaining budget of store reads, lasts.
-    pub fn fill_caches(&mut self, store: &impl Store, reads: &mut usize) -> StoreResult<()> {
-        for lane in self.lanes.values_mut().filter(|lane| !lane.is_cached()).take(*reads) {
-            lane.fill(store)?;
-            *reads -= 1;
-        }
-        Ok(())
-    }
-
-    /// Returns the time at which the oldest deliverable message became ready. `reads` is the remaining budget of store
-    /// reads. If the budget runs out, the result is only a lower bound. With round-robin delivery, it is the ready time
-    /// of the message whose turn is next.
-    pub fn ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
-        let mut times = Vec::new();
-        for lane in self.lanes.values() {
-            let first = if lane.is_cached() || *reads > 0 { lane.peek(store)? } else { Some(lane.head()) };
-            *reads = reads.saturating_sub(usize::from(!lane.is_cached()));
-            times.extend(first.map(|first| first.ready_at_ms));
-        }
-        Ok(times.into_iter().min())
-    }
-
+    /// Adds a message that waits for nothing but a consumer.
+    #[inline]
     pub fn insert(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
-        let (priority, position) = (key::priority(ticket.priority), position.with_offset(ticket.turn_offset_ms));
-        let lane = self.lanes.entry(Reverse(priority)).or_insert_with(|| Lane::new(self.queue_id, priority, position));
-        lane.put(store, position, ticket);
-        self.increment(&ticket);
-    }
-
-    /// Removes and returns the next message to deliver. A message gains one priority level for every `aging_ms` that it
-    /// has waited.
-    pub fn pop(
-        &mut self,
-        store: &mut impl Store,
-        now_ms: u64,
-        aging_ms: u64,
-    ) -> StoreResult<Option<(Position, Ticket)>> {
-        let next = match aging_ms {
-            0 => self.lanes.first_key_value().map(|(priority, _)| *priority),
-            _ => self.first_by_age(store, now_ms, aging_ms)?,
-        };
-        next.map_or(Ok(None), |priority| self.pop_priority(store, priority.0))
-    }
-
-    /// Removes and returns the first message that has the given priority.
-    pub fn pop_priority(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
-        let Some(lane) = self.lanes.get_mut(&Reverse(priority)) else { return Ok(None) };
-        let mut first = lane.take_first(store)?;
-        if lane.is_empty() {
-            self.lanes.remove(&Reverse(priority));
+        if self.is_round_robin && !self.rotation.ungrouped.contains_key(&ticket.priority) {
+            let number = self.draw_number();
+            self.rotation.ungrouped.insert(ticket.priority, number);
         }
-        if let Some((position, ticket)) = &mut first {
-            *position = position.without_offset(ticket.turn_offset_ms);
+        self.increment(&ticket);
+        self.ungrouped.insert(store, key::priority(ticket.priority), position, ticket);
+    }
+
+    /// Removes and returns the message that [`Next::Ungrouped`] refers to.
+    #[inline]
+    pub fn pop(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
+        let first = self.ungrouped.pop(store, priority)?;
+        if let Some((_, ticket)) = &first {
             self.decrement(ticket);
         }
         Ok(first)
     }
 
-    /// Returns the priority level to deliver from next. Levels are compared by the effective priority of their first
-    /// message, which rises in proportion to the time that the message has waited.
-    fn first_by_age(&mut self, store: &impl Store, now_ms: u64, aging_ms: u64) -> StoreResult<Option<Reverse<u8>>> {
-        let mut best = None;
-        for (priority, lane) in &mut self.lanes {
-            let Some(first) = lane.first(store)? else { continue };
-            let gained = now_ms.saturating_sub(first.ready_at_ms) / aging_ms;
-            let effective = u64::from(priority.0).saturating_add(gained).min(u8::MAX.into());
-            best = best.max(Some((effective, Reverse(first), *priority)));
-        }
-        Ok(best.map(|(_, _, priority)| priority))
-    }
-
-    /// Removes the message at `position`, which does not have to be at the front of the queue.
-    pub fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
-        let priority = Reverse(key::priority(ticket.priority));
-        if let Some(lane) = self.lanes.get_mut(&priority) {
-            lane.remove(store, position.with_offset(ticket.turn_offset_ms));
-            if lane.is_empty() {
-                self.lanes.remove(&priority);
+    /// Moves the ungrouped messages of a priority to the back of the round, because one has been delivered.
+    #[inline]
+    pub fn end_ungrouped_turn(&mut self, priority: u8) {
+        if self.is_round_robin {
+            self.rotation.ungrouped.remove(&priority.into());
+            if self.ungrouped.contains(priority) {
+                let number = self.draw_number();
+                self.rotation.ungrouped.insert(priority.into(), number);
             }
-            self.decrement(ticket);
         }
     }
 
-    /// Adds a message that is due but cannot be delivered until `group` releases it.
-    pub fn insert_blocked(&mut self, store: &mut impl Store, group: u64, position: Position, ticket: Ticket) {
-        let row_key = key::waiting(self.queue_id, group, key::priority(ticket.priority), position);
-        store.put(Table::Waiting, &row_key, Ticket { turn_offset_ms: 0, ..ticket });
+    /// Removes a message that was added with [`Self::insert`].
+    pub fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
+        self.ungrouped.remove(store, key::priority(ticket.priority), position);
+        self.decrement(ticket);
+    }
+
+    /// Adds a message that is delivered only if a turn names it.
+    pub fn insert_waiting(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
+        self.waiting.insert(store, key::priority(ticket.priority), position.ranked(ticket.rank_offset), ticket);
         self.increment(&ticket);
     }
 
-    /// Removes a message that was added with [`Self::insert_blocked`].
-    pub fn remove_blocked(&mut self, store: &mut impl Store, group: u64, position: Position, ticket: &Ticket) {
-        store.delete(Table::Waiting, &key::waiting(self.queue_id, group, key::priority(ticket.priority), position));
+    /// Removes a message that was added with [`Self::insert_waiting`].
+    pub fn remove_waiting(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
+        self.waiting.remove(store, key::priority(ticket.priority), position.ranked(ticket.rank_offset));
         self.decrement(ticket);
+    }
+
+    /// Returns a round-robin number behind all existing ones.
+    pub(in crate::state) fn draw_number(&mut self) -> u64 {
+        self.rotation.last_number += 1;
+        self.rotation.last_number
+    }
+
+    pub(in crate::state) fn replace_turn(
+        &mut self,
+        store: &mut impl Store,
+        old: Option<TurnRecord>,
+        new: Option<TurnRecord>,
+    ) {
+        if let Some(old) = old {
+            self.turns_of(&old).remove(store, key::priority(old.next.priority), turn_position(&old));
+        }
+        if let Some(new) = new {
+            self.turns_of(&new).insert(store, key::priority(new.next.priority), turn_position(&new), new);
+        }
+    }
+
+    fn turns_of(&mut self, turn: &TurnRecord) -> &mut Lanes<TurnRecord> {
+        if turn.next.is_suspect { &mut self.suspect_turns } else { &mut self.turns }
+    }
+
+    /// Records that the number of a group's startable messages has changed.
+    pub(in crate::state) fn replace_startable(&mut self, old: u64, new: u64) {
+        self.rotation.startable = self.rotation.startable.saturating_sub(old).saturating_add(new);
+    }
+
+    pub fn highest_priority(&self) -> Option<u8> {
+        self.ungrouped.highest_priority().max(self.waiting.highest_priority())
+    }
+
+    pub fn lowest_priority(&self) -> Option<u8> {
+        [&self.ungrouped, &self.waiting].into_iter().filter_map(|it| Some(it.iter().next_back()?.priority)).min()
+    }
+
+    /// Returns the oldest message of a priority, whether or not it can be delivered.
+    pub fn oldest(&mut self, store: &impl StoreRead, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
+        let firsts = self.ungrouped.first(store, priority)?.into_iter().chain(self.waiting.first(store, priority)?);
+        Ok(firsts.min_by_key(|first| first.0).map(|(position, ticket)| (position.unranked(ticket.rank_offset), ticket)))
+    }
+
+    /// Returns up to `limit` messages of at most `priority_max`, lowest priority and oldest first.
+    pub fn lowest(&self, store: &impl StoreRead, priority_max: u8, limit: usize) -> StoreResult<Vec<Ticket>> {
+        let mut messages = Vec::new();
+        for lanes in [&self.ungrouped, &self.waiting] {
+            let end = messages.len() + limit;
+            for lane in lanes.iter().rev().take_while(|lane| lane.priority <= priority_max) {
+                messages.extend(lane.scan(store, end - messages.len())?);
+                if messages.len() == end {
+                    break;
+                }
+            }
+        }
+        messages.sort_by_key(|(position, ticket)| (ticket.priority, *position));
+        Ok(messages.into_iter().take(limit).map(|(_, ticket)| ticket).collect())
+    }
+
+    /// Reads the rows of up to `limit` messages from the key `from` on, highest priority and oldest first.
+    pub fn scan(&self, store: &impl StoreRead, from: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>> {
+        let (mut rows, end) = (Vec::new(), key::id(self.queue_id.saturating_add(1)));
+        for (table, lanes) in [(Table::Ready, &self.ungrouped), (Table::Waiting, &self.waiting)] {
+            if let Some(lane) = lanes.iter().next() {
+                rows.extend(store.scan(table, from.max(&lane.key(lane.lower_bound())), &end, limit)?);
+            }
+        }
+        rows.sort_by(|one, other| one.0.cmp(&other.0));
+        rows.truncate(limit);
+        Ok(rows)
+    }
+
+    /// Fills the lanes' caches while `reads`, the remaining budget of store reads, lasts.
+    pub fn fill_caches(&mut self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<()> {
+        self.ungrouped.fill_caches(store, reads)?;
+        self.turns.fill_caches(store, reads)?;
+        self.suspect_turns.fill_caches(store, reads)?;
+        self.waiting.fill_caches(store, reads)
+    }
+
+    /// Returns the time at which the oldest deliverable message became ready. `reads` is the remaining budget of store
+    /// reads. If the budget runs out, the result is only a lower bound. With round-robin delivery, only the group whose
+    /// turn is next counts.
+    pub fn ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
+        let mut times = Vec::new();
+        for lane in self.ungrouped.iter() {
+            times.push(lane.peek(store, reads)?.map_or(lane.lower_bound(), |first| first.0).ready_at_ms);
+        }
+        let bound_ms = self.waiting.iter().map(Lane::lower_bound).min().map(|bound| bound.ready_at_ms);
+        for lane in self.turns.iter().chain(self.suspect_turns.iter()) {
+            times.extend(lane.peek(store, reads)?.map(|(_, turn)| turn.next.ready_at_ms).or(bound_ms));
+        }
+        Ok(times.into_iter().min())
     }
 
     /// Adds a message to the count and total size of the ready messages.
@@ -192,5 +312,28 @@ impl ReadyIndex {
     fn decrement(&mut self, ticket: &Ticket) {
         self.count -= 1;
         self.bytes = self.bytes.map(|bytes| bytes.saturating_sub(ticket.bytes));
+    }
+}
+
+pub(in crate::state) fn member(position: Position, ticket: &Ticket) -> MemberRecord {
+    let Position { ready_at_ms, sequence: rank } = position.ranked(ticket.rank_offset);
+    MemberRecord { priority: ticket.priority, ready_at_ms, rank, is_suspect: ticket.alone }
+}
+
+/// Returns the position in a message's index keys.
+pub(in crate::state) fn member_position(member: &MemberRecord) -> Position {
+    Position { ready_at_ms: member.ready_at_ms, sequence: member.rank }
+}
+
+/// Returns a key that sorts messages by priority, aging and age.
+pub(in crate::state) fn delivery_order(settings: &QueueSettings, member: &MemberRecord) -> (i128, Position) {
+    (settings.urgency(member.priority, member.ready_at_ms), member_position(member))
+}
+
+/// Returns the position in a turn's key. Numbered turns follow all others, so switching to round-robin starves nobody.
+fn turn_position(turn: &TurnRecord) -> Position {
+    match turn.number {
+        0 => member_position(&turn.next),
+        number => Position { ready_at_ms: u64::MAX, sequence: number },
     }
 }

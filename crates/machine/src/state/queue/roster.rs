@@ -99,6 +99,11 @@ impl Roster {
         if self.is_single_active { self.available.contains(&self.active_rank()) } else { !self.available.is_empty() }
     }
 
+    /// Returns whether any consumer can accept a suspect.
+    pub fn has_idle(&self) -> bool {
+        if self.is_single_active { self.idle.contains(&self.active_rank()) } else { !self.idle.is_empty() }
+    }
+
     /// Selects a consumer for a message, using round-robin order.
     pub fn pick(&mut self, ticket: &Ticket) -> Option<u64> {
         let candidates = if ticket.alone { &self.idle } else { &self.available };

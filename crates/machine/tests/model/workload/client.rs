@@ -130,6 +130,7 @@ impl Client {
                     immediate,
                     reason,
                     skip_delivery_count: *skip_delivery_count,
+                    abandoned: 0,
                 })
             }
             Op::Extend { leases, lease_timeout_ms } => {

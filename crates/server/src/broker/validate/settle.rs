@@ -38,6 +38,7 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     }
     let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
     Ok(machine::Nack {
+        abandoned: 0,
         queue,
         leases: leases(named)?,
         delay_ms: delay.unwrap_or(0),
