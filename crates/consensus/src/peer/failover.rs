@@ -29,7 +29,7 @@ use prometheus::IntCounter;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::liveness_probe::{Verdict, probe};
+use super::liveness_probe::{Verdict, enough_accept, probe};
 use crate::raft::handle::Raft;
 use crate::raft::recovery_gate::RecoveryGate;
 use crate::raft::timers::{RaftTimers, TimerMode};
@@ -162,9 +162,27 @@ impl Failover {
         }
     }
 
+    /// Returns whether this node can connect to enough voters to win an election without the leader.
+    async fn reaches_majority(&self, suspect: &Suspect) -> bool {
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let addresses = members
+            .voter_ids()
+            .filter(|id| ![self.node, suspect.vote.leader_id.node_id].contains(id))
+            .filter_map(|id| Some(members.get_node(&id)?.peer.clone()))
+            .collect();
+        let needed = members.voter_ids().count() / 2;
+        enough_accept(&*self.transport, addresses, needed).await
+    }
+
     async fn campaign(&self, suspect: Suspect) {
+        let (can_win, ()) = futures::join!(self.reaches_majority(&suspect), sleep(RANK_DELAY * suspect.rank));
+        if !can_win {
+            // A firewall that rejects this node's connections makes a live leader look dead. This election skips the
+            // pre-vote, so losing it would still raise the term and depose that leader.
+            tracing::debug!(?suspect, "skipping the failover election: too few voters accept connections");
+            return;
+        }
         self.dead_leaders.inc();
-        sleep(RANK_DELAY * suspect.rank).await;
         tracing::info!(?suspect, "the leader is dead; starting an election unless another node has already done so");
         // The request carries the dead leader's Raft vote. If there is already a newer candidate or leader, that vote
         // is stale and openraft ignores the request.

@@ -4,6 +4,8 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use dwell_transport::{Connection, Transport};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -50,6 +52,20 @@ pub(super) async fn probe(transport: &dyn Transport, address: &str) -> Verdict {
         tokio::time::sleep(PAUSE).await;
     }
     Verdict::Inconclusive
+}
+
+/// Returns whether at least `needed` of `addresses` accept a connection. Does not wait for the others.
+pub(super) async fn enough_accept(transport: &dyn Transport, addresses: Vec<String>, mut needed: usize) -> bool {
+    let mut attempts = FuturesUnordered::new();
+    for address in addresses {
+        attempts.push(timeout(CONNECT_TIMEOUT, transport.connect(address)));
+    }
+    while needed > 0
+        && let Some(attempt) = attempts.next().await
+    {
+        needed -= usize::from(matches!(attempt, Ok(Ok(_))));
+    }
+    needed == 0
 }
 
 enum Attempt {
@@ -113,6 +129,16 @@ mod tests {
         let (listener, address) = listener().await;
         drop(listener);
         assert_dead(&address).await;
+    }
+
+    #[tokio::test]
+    async fn only_accepted_connections_count_toward_a_majority() {
+        let (_listener, open) = listener().await;
+        let (transport, addresses) = (Tcp::default(), vec![open, "127.0.0.1:0".to_owned()]);
+        assert!(!enough_accept(&transport, addresses.clone(), 2).await);
+        // A connection can time out on a busy host.
+        let accepted = async { while !enough_accept(&transport, addresses.clone(), 1).await {} };
+        timeout(Duration::from_secs(30), accepted).await.expect("the open address should count");
     }
 
     #[tokio::test]
