@@ -14,6 +14,7 @@ BODIES = {
     "nack": {"leases": ["1-1"]},
     "extend": {"leases": ["1-1"]},
     "recall": {"id": "a"},
+    "retry": {"id": "a"},
     "expire": {"id": "a"},
     "reschedule": {"id": "a", "delay": "1s"},
     "bulk/recall": {"all": True, "dry_run": True},

@@ -41,7 +41,7 @@ SCHEDULE = {"cron": "0 9 * * *", "message": {"queue": NAME}}
 # A valid body for each operation that rejects an empty one.
 BODIES = {
     **{name: {"leases": ["1-1"]} for name in ["ack", "nack", "extend"]},
-    **{name: {"id": NAME} for name in ["recall", "expire"]},
+    **{name: {"id": NAME} for name in ["recall", "expire", "retry"]},
     **{name: {"all": True} for name in ["bulk_recall", "redrive"]},
     **{name: {"queue": NAME} for name in ["bind", "unbind"]},
     **dict.fromkeys(["declare_schedule", "preview_schedule"], SCHEDULE),

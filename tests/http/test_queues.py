@@ -41,7 +41,18 @@ def settings_of(api, queue):
 
 
 def test_all_settings_can_be_declared(api):
-    assert settings_of(api, api.new_queue(**MUTABLE, **IMMUTABLE)) == MUTABLE | IMMUTABLE
+    assert settings_of(api, api.new_queue(**MUTABLE, **IMMUTABLE)) == MUTABLE | IMMUTABLE | {"failed": None}
+
+
+def test_failed_messages_are_kept_for_a_retry(api):
+    failed = {"discard": False, "retention": "1d", "bytes_max": 2**20}
+    queue = api.new_queue(failed=failed)
+    assert settings_of(api, queue)["failed"] == failed
+    api.publish_all(queue, [{"body": "x", "id": "a"}])
+    api.post(f"/queues/{queue}/nack", {"leases": [api.receive(queue)[0]["lease"]], "reject": True})
+    assert api.get(f"/queues/{queue}")["counts"]["failed"] == 1
+    for outcome in ["done", "unknown"]:
+        assert api.post(f"/queues/{queue}/retry", {"id": "a"})["results"][0]["outcome"] == outcome
 
 
 @pytest.mark.parametrize("method", ["PUT", "PATCH"])

@@ -7,6 +7,7 @@ pub mod consumer_budget;
 mod consumers;
 pub mod exclusive_queues;
 mod unacked;
+mod unsettled_count;
 mod settlements;
 pub mod transaction;
 mod state;

@@ -92,6 +92,8 @@ struct Session {
     socket: mpsc::Sender<Bytes>,
     heartbeat_s: Arc<AtomicU16>,
     written_bytes: Arc<AtomicUsize>,
+    /// The number of unsettled deliveries on all channels.
+    unsettled: Arc<AtomicUsize>,
     login: Option<Login>,
     channels: HashMap<u16, mpsc::Sender<ChannelInput>>,
     /// The channels for which the server has received `channel.close` but has not yet sent `channel.close-ok`.
@@ -171,6 +173,7 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
         socket: sender,
         heartbeat_s,
         written_bytes,
+        unsettled: Arc::default(),
         login: None,
         channels: HashMap::new(),
         closing_channels: HashSet::new(),
@@ -518,6 +521,7 @@ impl Session {
             account: login.account.clone(),
             terms: self.connection.terms().clone(),
             exclusive: login.exclusive.clone(),
+            unsettled: self.unsettled.clone(),
             memory: self.shared.memory.clone(),
             consumer_budget: self.shared.consumer_budget.clone(),
             transaction_memory: self.shared.transaction_memory.clone(),

@@ -82,6 +82,10 @@ pub enum Command {
     /// Expire messages immediately
     #[command(after_help = mutate::EXIT_STATUS)]
     Expire(mutate::SelectorArguments),
+    /// Deliver failed messages again, with all their attempts
+    ///
+    /// To retry a message later, or by its sequence number, use `dwell reschedule`.
+    Retry(mutate::RetryArguments),
     /// Move dead letters back to their original queue, or to another queue
     Redrive(mutate::RedriveArguments),
     /// Show a message with its state and history, without consuming it
@@ -156,6 +160,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Recall(arguments) => Box::pin(mutate::recall(global, arguments)),
         Command::Reschedule(arguments) => Box::pin(mutate::reschedule(global, arguments)),
         Command::Expire(arguments) => Box::pin(mutate::expire(global, arguments)),
+        Command::Retry(arguments) => Box::pin(mutate::retry(global, arguments)),
         Command::Redrive(arguments) => Box::pin(mutate::redrive(global, arguments)),
         Command::Get(arguments) => Box::pin(get::run(global, arguments)),
         Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),

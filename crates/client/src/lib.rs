@@ -101,8 +101,8 @@ pub use dwell_proto::v1::{
     User, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_proto::v1::{
-    ConflictAction, ConflictOutcome, ConflictResult, GetHistoryResponse as History, HistoryEvent, HistoryEventKind,
-    HistorySettings, RateLimit as DeclaredRateLimit,
+    ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,
+    HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,
 };
 pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
 pub use dwell_proto::v1::{GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};

@@ -8,7 +8,7 @@ mod error;
 mod budget;
 mod lease_handler;
 mod step;
-mod overlap;
+pub(crate) mod overlap;
 pub(crate) mod message;
 pub(crate) mod topology;
 mod consume;

@@ -46,20 +46,23 @@ pub use machine::browse::{Browse, Page};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
 pub use machine::forecast::{DueCount, Forecast};
+pub use machine::growth::Growth;
 pub use machine::history::{HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
 pub use machine::status::{TimeZonesView, Usage};
 pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};
 pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
+pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
-    AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, FiringOutcome, FiringRecord,
-    HistoryEvent, HistoryEventKind, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord, Totals, UserRecord,
+    AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
+    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord,
+    Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
-pub use recurrence::preview;
 pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};
+pub use recurrence::{meets_transition, preview};
 pub use reply::{
     Applied, CloseReason, Delivery, Effect, NotRedriven, OriginalState, PublishResult, Refusal, Released, Reply,
     RevokeReason, RoutedCopy, TimeSet,

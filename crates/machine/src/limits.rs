@@ -249,9 +249,21 @@ pub const NAMESPACE_PERMISSIONS_MAX: usize = 10_000;
 /// Maximum number of messages with one ID that a publish with `on_conflict` examines, oldest first.
 pub const CONFLICTS_MAX: usize = 32;
 
+/// Default retention period of a queue's failed messages: 7 days.
+pub const FAILED_RETENTION_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
+/// Default size limit of a queue's failed messages.
+pub const FAILED_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
+/// The bytes that a failed message counts toward that limit in addition to its body, headers and failure reason.
+pub const FAILED_OVERHEAD_BYTES: u64 = 256;
+
 /// Default retention period of a queue's message history: 7 days.
 pub const HISTORY_RETENTION_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
 /// Default size limit of a queue's message history.
 pub const HISTORY_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
 /// Maximum number of history events in one response.
 pub const HISTORY_EVENTS_MAX: usize = 1000;
+
+/// The maximum number of held messages that a count or a lookup by ID routes. A count estimates the rest.
+pub const HELD_SCAN_MAX: usize = 5000;
+/// The maximum number of delayed exchanges whose messages are counted for one queue.
+pub const HOLDING_QUEUES_MAX: usize = 100;

@@ -8,9 +8,11 @@ pub(crate) mod browse;
 
 pub(crate) mod history;
 mod dry_run;
-mod growth;
+pub(crate) mod growth;
 pub(crate) mod authorization;
+mod held_count;
 pub(crate) mod forecast;
+pub(crate) mod workload;
 pub(crate) mod timeline;
 pub(crate) mod diagnostics;
 pub(crate) mod restore;

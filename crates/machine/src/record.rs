@@ -28,5 +28,6 @@ pub(crate) use encoding::*;
 pub(crate) use group::*;
 pub use schedule::*;
 pub use time_zones::*;
+pub(crate) use token_bucket::TokenBucket;
 pub(crate) use topology::*;
 pub use user::*;

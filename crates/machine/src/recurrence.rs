@@ -10,8 +10,8 @@ mod calendar;
 mod calendar_interval;
 pub(crate) mod description;
 
-use crate::command::{Pattern, Recurrence, ScheduleDefinition};
-use crate::cron::RecurrenceError;
+use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition};
+use crate::cron::{RecurrenceError, parse_times};
 use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
 use crate::reply::Refusal;
 use calendar::Calendar;
@@ -108,6 +108,12 @@ fn ascending(dates: &[u64]) -> Result<&[u64], RecurrenceError> {
 pub fn next_due(definition: &ScheduleDefinition, timetable: &Timetable, after_ms: u64) -> Option<u64> {
     let due_ms = timetable.next_after(after_ms.max(definition.start_at_ms.saturating_sub(1)))?;
     (definition.end_at_ms == 0 || due_ms < definition.end_at_ms).then_some(due_ms)
+}
+
+/// Returns whether an expression selects an hour that its time zone skips or repeats in the two years after `now_ms`.
+pub fn meets_transition(cron: &Cron, zones: &TimeZoneDatabase, now_ms: u64) -> bool {
+    let affected = zones.zone(&cron.time_zone).map_or(0, |zone| zone.transition_hours((now_ms / 1000).cast_signed()));
+    parse_times(cron.grammar, &cron.expression).is_ok_and(|times| times.hours & affected != 0)
 }
 
 /// Returns the jitter to add to the due time `due_ms`. The result is deterministic and ranges from 0 to `jitter_ms`.

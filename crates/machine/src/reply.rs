@@ -181,6 +181,8 @@ pub struct NotRedriven {
     pub queue_missing: u64,
     /// Messages that the target queue rejected because it is full.
     pub queue_full: u64,
+    /// Messages that were dropped, because the target queue has seen a newer message with their ID.
+    pub superseded: u64,
 }
 
 /// The result of setting cluster time.
@@ -313,6 +315,19 @@ pub enum Refusal {
         .limit / (1024 * 1024)
     )]
     TooMuchCopying { bytes: usize, limit: usize },
+    /// A mutation names too many large messages that delayed exchanges hold.
+    #[error(
+        "the handles refer to at least {bytes} bytes of messages in delayed exchanges (limit {} MiB); pass fewer \
+         handles, or use a filter",
+        .limit / (1024 * 1024)
+    )]
+    TooMuchHeld { bytes: u64, limit: usize },
+    #[error(
+        "delayed exchanges hold too many messages with this ID to search them for queue `{queue}` (limit {} messages); \
+         use a handle or a filter",
+        crate::limits::HELD_SCAN_MAX
+    )]
+    TooManyHeldWithId { queue: String },
     #[error("the namespace's bindings and schedules would exceed their memory limit of {} MiB", .limit / (1024 * 1024))]
     DefinitionsTooLarge { limit: usize },
     #[error(
@@ -322,6 +337,8 @@ pub enum Refusal {
     TooMuchRouting { limit: usize },
     #[error("queue `{queue}` is full")]
     QueueFull { queue: String },
+    #[error("queue `{queue}` is too full to retry failed messages; wait for its consumers, or raise its limits")]
+    NoRoomToRetry { queue: String },
     #[error("the lease on message {sequence} in queue `{queue}` is no longer held")]
     LeaseLost { queue: String, sequence: u64 },
     #[error("empty or unsupported command; a newer version of Dwell may be required")]
@@ -460,6 +477,8 @@ pub enum Effect {
     QueueChanged { queue: u64 },
     /// Warn that an `x-delay` header had no effect. Emitted once per queue.
     DelayIgnored { queue: String },
+    /// Warn that a due message could not be routed, and is retained in its exchange's holding queue.
+    Unroutable { exchange: String, routing_key: String },
     /// Report that a schedule reached a due time or was triggered manually.
     Fired { outcome: FiringOutcome },
     /// The users or their permissions changed. Every node handles this effect, not only the leader.

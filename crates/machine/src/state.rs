@@ -30,6 +30,9 @@ pub(crate) mod catalog;
 mod users;
 mod write_grants;
 mod recall_patterns;
+pub(crate) mod versions;
+pub(crate) mod exclusions;
+pub(crate) mod held;
 mod filter_scan;
 
 use std::sync::Arc;
@@ -44,6 +47,7 @@ pub(crate) use consumer::Consumer;
 pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
 pub(crate) use filter_scan::{FilterScan, Phase, Plan, matches_filter, scan_index};
+pub(crate) use held::{Held, Upstream};
 pub(crate) use id_index::IdIndex;
 pub(crate) use leases::{Leases, NO_CONSUMER};
 pub(crate) use messages::{Located, MessageState};
@@ -137,6 +141,10 @@ impl State {
             tzdb,
             schedules,
         })
+    }
+
+    pub fn upstream(&self, queue_id: u64) -> Upstream<'_> {
+        Upstream { queue_id, queues: &self.queues, topology: &self.topology, meta: &self.meta }
     }
 
     /// Writes buffered changes to the store. Called after each log entry has been applied.

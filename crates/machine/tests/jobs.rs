@@ -2,9 +2,12 @@
 
 mod debounce;
 mod demand;
+mod failed;
 mod fixture;
 mod groups;
 mod group_order;
+mod growth;
+mod held;
 mod history;
 mod isolation;
 mod queue_limits;
@@ -12,3 +15,4 @@ mod recall_permission;
 mod replace;
 mod revocation;
 mod versions;
+mod workload;

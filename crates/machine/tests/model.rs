@@ -128,7 +128,14 @@ fn a_queue_retains_only_recent_final_outcomes() -> Result<(), TestCaseError> {
         // Recall every message published so far. The outcomes of the oldest messages may already have been evicted.
         let sequences = (1..=50 * round).rev().collect();
         let mutation = Some(Mutation::Recall(Recall {}));
-        let recall = Mutate { queue: QUEUES[0].into(), sequences, revoke: false, mutation, producer: None };
+        let recall = Mutate {
+            queue: QUEUES[0].into(),
+            sequences,
+            revoke: false,
+            mutation,
+            producer: None,
+            recall_pattern: None,
+        };
         pair.entry(vec![Command::Mutate(recall.clone()), Command::Mutate(recall)])?;
     }
     pair.drain()

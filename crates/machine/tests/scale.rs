@@ -237,7 +237,7 @@ fn a_large_recall_runs_in_bounded_steps_between_other_commands() {
     loop {
         let filter = Filter { scheduled: true, priority_min: 1, ..Filter::default() };
         let mutation = Some(Mutation::Recall(Recall {}));
-        let step = MutateMatching { queue: "q".into(), filter, revoke: false, cursor, mutation };
+        let step = MutateMatching { queue: "q".into(), filter, revoke: false, cursor, mutation, recall_pattern: None };
         let Reply::MutatedMatching { examined, mutated: now, next, .. } =
             node.apply(START_MS, Command::MutateMatching(step))
         else {

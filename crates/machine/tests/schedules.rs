@@ -278,3 +278,41 @@ fn a_carried_over_firing_does_not_revive_a_past_date_after_the_clock_is_set_back
     assert_eq!(node.advance(1), [Stored]);
     assert_eq!(node.view().next_due_ms, 0);
 }
+
+#[test]
+fn only_hours_that_the_time_zone_skips_or_repeats_meet_a_transition() {
+    let node = Node::new(&every(1000));
+    for (zone, expected) in [
+        ("UTC", &[][..]),
+        ("Asia/Tokyo", &[]),
+        ("America/Sao_Paulo", &[]),
+        ("Europe/London", &[1]),
+        ("America/New_York", &[1, 2]),
+        ("America/Santiago", &[0, 23]),
+        ("Australia/Lord_Howe", &[1, 2]),
+    ] {
+        let daily = |hour: u32| Cron::new(&format!("11 {hour} * * *"), zone).unwrap();
+        let hours = (0..24).filter(|hour| meets_transition(&daily(*hour), node.machine.zones(), 1_700_000_000_000));
+        assert_eq!(hours.collect::<Vec<_>>(), expected, "{zone}");
+    }
+}
+
+#[test]
+fn a_declaration_can_pause_a_schedule_but_never_resumes_it() {
+    let paused = |every_ms, replace| {
+        let Command::DeclareSchedule(declare) = declare(&every(every_ms)) else { panic!("wrong command") };
+        Command::DeclareSchedule(Box::new(DeclareSchedule { paused: true, replace, ..*declare }))
+    };
+    let mut node = Node::new(&every(1000));
+    node.apply(Command::DeleteSchedule(DeleteSchedule { schedule: "s".into() }));
+    for command in [paused(1000, false), paused(1000, true), paused(500, true)] {
+        node.apply(command);
+        assert_eq!(node.advance(1000), []);
+        node.apply(declare(&every(1000)));
+        assert_eq!(node.advance(1000), []);
+
+        node.control(ScheduleControl::Resume);
+        node.apply(paused(1000, false));
+        assert_eq!(node.advance(1000), [FiringOutcome::Stored], "only `replace` changes an existing schedule");
+    }
+}

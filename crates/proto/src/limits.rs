@@ -16,3 +16,8 @@ pub const HISTORY_RETENTION_MS_MIN: u64 = 1000;
 pub const HISTORY_BYTES_MIN: u64 = 4 * 1024;
 /// Maximum size limit of a queue's message history.
 pub const HISTORY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
+/// Minimum retention period of a queue's failed messages.
+pub const FAILED_RETENTION_MS_MIN: u64 = 1000;
+/// Minimum size limit of a queue's failed messages.
+pub const FAILED_BYTES_MIN: u64 = 4 * 1024;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{
-    Backoff, BrowseOptions, BulkMutation, Client, ConflictAction, ConsumeOptions, Filter, Handle, HistorySettings,
-    MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
+    Backoff, BrowseOptions, BulkMutation, Client, ConflictAction, ConsumeOptions, FailedSettings, Filter, Handle,
+    HistorySettings, MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
 };
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
@@ -57,6 +57,11 @@ pub async fn queue(
             return Ok((responses::delivery(&delivery), Some(Variable::Message(Arc::new(delivery)))));
         }
         "recall" | "reschedule" | "expire" => mutate(client, method, queue, located, arguments).await?,
+        "retry" => {
+            let id: String = arguments.take("id")?;
+            arguments.end()?;
+            responses::mutation(&client.retry(queue, id).await?)
+        }
         "recall_matching" | "redrive" => {
             let selection = selection(queue, &mut arguments)?;
             arguments.end()?;
@@ -80,7 +85,13 @@ pub async fn queue(
             let options = BrowseOptions::default().with_bodies(arguments.flag("with_bodies")?);
             arguments.end()?;
             let mut found = Vec::new();
-            for state in [MessageState::Scheduled, MessageState::Ready, MessageState::Leased, MessageState::Retained] {
+            for state in [
+                MessageState::Scheduled,
+                MessageState::Ready,
+                MessageState::Leased,
+                MessageState::Retained,
+                MessageState::Failed,
+            ] {
                 found.extend(client.browse(&queue, state, options.clone()).try_collect::<Vec<_>>().await?);
             }
             found.iter().map(responses::standing).collect()
@@ -127,7 +138,7 @@ async fn administer(client: &Client, method: &str, queue: String, mut arguments:
             arguments.end()?;
             let described = client.describe_queue(queue).await?;
             let counts = described.counts.unwrap_or_default();
-            json!({ "scheduled": counts.scheduled, "ready": counts.ready, "leased": counts.leased })
+            json!({ "scheduled": counts.scheduled, "ready": counts.ready, "leased": counts.leased, "failed": counts.failed })
         }
         _ => anyhow::bail!("unsupported operation: queue.{method}"),
     };
@@ -249,6 +260,9 @@ fn settings(arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {
     }
     if let Some(enabled) = arguments.find::<bool>("history")? {
         settings = settings.history(HistorySettings { disabled: !enabled, ..Default::default() });
+    }
+    if let Some(keeps) = arguments.find::<bool>("failed")? {
+        settings = settings.failed(FailedSettings { discard: !keeps, ..Default::default() });
     }
     limits(settings, arguments)
 }

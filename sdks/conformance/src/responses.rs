@@ -75,7 +75,8 @@ pub fn standing(stored: &StoredMessage) -> Value {
 pub fn history(history: &History) -> Value {
     let event = |event: &HistoryEvent| {
         let kind = word(event.kind().as_str_name(), "HISTORY_EVENT_KIND_");
-        json!({ "kind": kind, "attempt": event.attempt, "reason": event.reason })
+        let disposition = word(event.disposition().as_str_name(), "DISPOSITION_");
+        json!({ "kind": kind, "attempt": event.attempt, "reason": event.reason, "disposition": disposition })
     };
     let events: Vec<Value> = history.events.iter().map(event).collect();
     json!({ "events": events, "enabled": history.enabled, "complete": history.complete })

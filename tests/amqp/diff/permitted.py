@@ -73,6 +73,12 @@ def queue_arguments(state, operation, moves):
     return "x-delivery-limit" in arguments or "x-dead-letter-strategy" in arguments
 
 
+def poison_isolation(state, operation, moves):
+    requeued = [state.queues[move.target] for move in moves if move.cause == "requeue"]
+    is_shared = operation["op"] in ("close", "recover") and len(requeued) > 1
+    return is_shared and any("x-delivery-limit" in queue.arguments for queue in requeued)
+
+
 def is_rejected(state, move):
     return move.overflows and state.queues[move.target].rejects
 
@@ -87,6 +93,7 @@ EXEMPTIONS = {
     "at-least-once": at_least_once,
     "republished-history": republished_history,
     "queue-arguments": queue_arguments,
+    "poison-isolation": poison_isolation,
 }
 
 

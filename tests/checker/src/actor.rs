@@ -275,6 +275,7 @@ fn to_mutated(outcome: dwell_client::MutationOutcome) -> Mutated {
         dwell_client::MutationOutcome::Revoked => Mutated::DoneOrGone,
         dwell_client::MutationOutcome::Gone
         | dwell_client::MutationOutcome::Replaced
+        | dwell_client::MutationOutcome::Routed
         | dwell_client::MutationOutcome::Recalled
         | dwell_client::MutationOutcome::Acknowledged
         | dwell_client::MutationOutcome::Expired

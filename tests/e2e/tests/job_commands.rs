@@ -52,6 +52,20 @@ async fn get_shows_errors_snoozes_and_endings_of_a_reused_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_job_is_retried_by_id_or_in_bulk() {
+    let (_cluster, shell) = start("--attempts-max 1").await;
+    shell.run_ok("queue declare jobs --attempts-max 1 --failed keep --failed-retention 7d").await;
+    shell.run_ok("publish jobs --body x --message-id a").await;
+    shell.run_failing("retry jobs --message-id a", "no failed message").await;
+    for line in ["retry jobs --message-id a", "retry jobs --all", "redrive jobs --state failed"] {
+        shell.run_ok("receive jobs --wait 30s --nack").await;
+        assert_eq!(shell.query("browse jobs").await[0]["state"], "failed");
+        shell.run_ok(line).await;
+        assert_eq!(shell.query("browse jobs").await[0]["state"], "ready", "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoking_a_lease_has_its_own_exit_status() {
     let (_cluster, shell) = start("--lease-timeout 1h").await;
     for line in ["recall jobs --message-id a --revoke", "queue purge jobs --revoke"] {

@@ -6,8 +6,8 @@ use dwell_machine::*;
 use crate::decoding::Bound;
 
 /// The message states that a browse request can select.
-pub const STATES: [MessageState; 4] =
-    [MessageState::Scheduled, MessageState::Ready, MessageState::Leased, MessageState::Retained];
+pub const STATES: [MessageState; 5] =
+    [MessageState::Scheduled, MessageState::Ready, MessageState::Leased, MessageState::Retained, MessageState::Failed];
 
 /// Returns the memory limit for decoding a log entry. The worst case is an entry full of published messages. They share
 /// strings in the encoded entry, but each decoded message gets its own copy.

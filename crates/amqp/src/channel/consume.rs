@@ -219,6 +219,7 @@ impl Channel {
 
     pub(super) async fn update_credit(&mut self) {
         let uncommitted = self.transaction.as_ref().map_or(0, |transaction| transaction.settled.len());
+        self.unsettled.set(self.unacked.count() + uncommitted);
         self.unacked_memory.resize(self.unacked.count() + uncommitted);
         self.consumers.update_credit(self.limit, self.is_prefetch_full(), self.unacked_memory.is_exhausted()).await;
     }
@@ -253,7 +254,8 @@ impl Channel {
     pub(super) async fn recover(&mut self) -> Result<(), Failure> {
         self.finish_transfer().await?;
         let unacked = self.unacked.take_all();
-        self.settle_deliveries(unacked, Settlement::Retry(RequeueCause::Recover));
+        let settlement = Settlement::Abandon { cause: RequeueCause::Recover, unsettled: unacked.len() };
+        self.settle_deliveries(unacked, settlement);
         self.update_credit().await;
         self.settlements.finish().await;
         Ok(())

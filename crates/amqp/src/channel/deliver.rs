@@ -94,7 +94,9 @@ impl Channel {
             // Do not return an error, because the channel must still process the commands that arrived before the
             // connection was lost.
             Err(TransferError::Closed) => {
-                self.settle_deliveries(vec![sending.held], Settlement::Retry(RequeueCause::ChannelClose));
+                self.unsettled.add_interrupted();
+                let (cause, unsettled) = (RequeueCause::ChannelClose, self.unsettled.total());
+                self.settle_deliveries(vec![sending.held], Settlement::Abandon { cause, unsettled });
             }
             Err(error) => {
                 self.outbox.discard();

@@ -50,7 +50,7 @@ impl Channel {
         // ignore the result.
         self.outbox.abort_transfer();
         let _ = Box::pin(self.finish_transfer()).await;
-        let mut outbox = Box::pin(self.leave()).await;
+        let mut outbox = Box::pin(self.leave(end.ends_connection())).await;
         let failure = match end {
             CloseReason::Failed(failure) => Some(failure),
             CloseReason::ByClient => {
@@ -160,10 +160,11 @@ impl Channel {
 
     /// Requeues all unacknowledged messages and closes the consumers. A failed delivery attempt is counted only for
     /// messages that were sent to the client.
-    async fn leave(self: Box<Self>) -> Outbox {
-        let Channel { mut unacked, transaction, mut consumers, mut settlements, outbox, .. } = *self;
+    async fn leave(self: Box<Self>, ends_connection: bool) -> Outbox {
+        let Channel { mut unacked, mut unsettled, transaction, mut consumers, mut settlements, outbox, .. } = *self;
         let undone = transaction.unwrap_or_default().settled.into_iter().map(|(held, _)| held);
         let held: Vec<_> = undone.chain(unacked.take_all()).collect();
+        unsettled.set(if ends_connection { held.len() } else { 0 });
         if !held.is_empty() {
             // Prevent the cluster from redelivering the requeued messages to this channel.
             consumers.pause().await;
@@ -171,7 +172,8 @@ impl Channel {
         // Wait for pending acks, nacks and rejects first. Otherwise, closing a consumer would requeue those messages as
         // if they had never been delivered.
         settlements.finish().await;
-        settlements.settle(held, Settlement::Retry(RequeueCause::ChannelClose));
+        let unsettled = if ends_connection { unsettled.total() } else { held.len() };
+        settlements.settle(held, Settlement::Abandon { cause: RequeueCause::ChannelClose, unsettled });
         settlements.finish().await;
         consumers.into_all().for_each(|consumer| settlements.close(consumer));
         settlements.finish().await;

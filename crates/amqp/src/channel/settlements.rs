@@ -23,6 +23,8 @@ pub enum Settlement {
     Requeue,
     /// Requeues the message and counts a delivery attempt.
     Retry(RequeueCause),
+    /// Like `Retry`, for one of `unsettled` deliveries that the client left behind and may still be processing.
+    Abandon { cause: RequeueCause, unsettled: usize },
     /// Rejects the message without requeuing it.
     Reject,
 }
@@ -35,6 +37,7 @@ impl Settlement {
             Settlement::Ack => Delivery::ack_all(&deliveries).await,
             Settlement::Requeue => Delivery::requeue_all(&deliveries, retry_delay).await,
             Settlement::Retry(_) => Delivery::nack_all(&deliveries, retry_delay).await,
+            Settlement::Abandon { unsettled, .. } => Delivery::abandon_all(&deliveries, retry_delay, unsettled).await,
             Settlement::Reject => Delivery::reject_all(&deliveries).await,
         };
         match settled {
@@ -74,7 +77,9 @@ impl Settlements {
                 (Settlement::Retry(RequeueCause::Nack), Some(delay)) => {
                     snoozed.entry(delay).or_default().push(held.delivery);
                 }
-                (Settlement::Retry(cause), _) if held.source.retry.restores_position(cause) => {
+                (Settlement::Retry(cause) | Settlement::Abandon { cause, .. }, _)
+                    if held.source.retry.restores_position(cause) =>
+                {
                     in_place.push(held.delivery);
                 }
                 _ => others.push(held.delivery),

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use dwell_pools::{DeliveryMemory, Flow};
 use tokio_util::sync::CancellationToken;
@@ -13,6 +14,7 @@ use super::exclusive_queues::ExclusiveQueues;
 use super::settlements::Settlements;
 use super::transaction::{Transaction, TransactionMemory};
 use super::unacked::{Unacked, UnackedDelivery};
+use super::unsettled_count::UnsettledCount;
 use crate::auth::account::Account;
 use crate::codec::Reply;
 use crate::connection::Negotiated;
@@ -32,6 +34,8 @@ pub struct ChannelContext {
     pub terms: Negotiated,
     /// The connection's exclusive queues.
     pub exclusive: ExclusiveQueues,
+    /// The number of unsettled deliveries on the connection.
+    pub unsettled: Arc<AtomicUsize>,
     /// The memory pool for outgoing deliveries.
     pub memory: DeliveryMemory,
     /// The memory pool for messages in uncommitted transactions.
@@ -66,6 +70,7 @@ pub struct Channel {
     pub(super) exchanges: HashSet<String>,
     pub(super) consumers: Consumers,
     pub(super) unacked: Unacked,
+    pub(super) unsettled: UnsettledCount,
     pub(super) unacked_memory: UnackedMemory,
     /// The prefetch count for new consumers, or 0 for unlimited.
     pub(super) prefetch: u16,
@@ -101,6 +106,16 @@ pub(super) enum CloseReason {
     Lost,
 }
 
+impl CloseReason {
+    pub(super) fn ends_connection(&self) -> bool {
+        match self {
+            CloseReason::Failed(failure) => failure.code.closes_connection(),
+            CloseReason::ByClient => false,
+            CloseReason::Lost => true,
+        }
+    }
+}
+
 impl From<Disconnected> for CloseReason {
     fn from(_: Disconnected) -> CloseReason {
         CloseReason::Lost
@@ -118,6 +133,7 @@ impl Channel {
             unacked_memory: context
                 .consumer_budget
                 .unacked_memory(context.account.client.namespace(), &context.account.user),
+            unsettled: UnsettledCount::new(context.unsettled.clone()),
             sending: None,
             context,
             outbox,

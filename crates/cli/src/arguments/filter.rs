@@ -61,6 +61,8 @@ pub enum StateArgument {
     Leased,
     /// A dead letter that is kept in its queue until it can be routed
     Retained,
+    /// Rejected or out of attempts, and kept for `dwell retry`
+    Failed,
 }
 
 impl From<StateArgument> for MessageState {
@@ -70,6 +72,7 @@ impl From<StateArgument> for MessageState {
             StateArgument::Ready => MessageState::Ready,
             StateArgument::Leased => MessageState::Leased,
             StateArgument::Retained => MessageState::Retained,
+            StateArgument::Failed => MessageState::Failed,
         }
     }
 }

@@ -42,7 +42,13 @@ pub struct BrowseArguments {
 pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> anyhow::Result<()> {
     let client = arguments.read.client(global)?;
     let states = match &arguments.states[..] {
-        [] => &[StateArgument::Leased, StateArgument::Ready, StateArgument::Scheduled, StateArgument::Retained],
+        [] => &[
+            StateArgument::Leased,
+            StateArgument::Ready,
+            StateArgument::Scheduled,
+            StateArgument::Retained,
+            StateArgument::Failed,
+        ],
         states => states,
     };
     let page = u32::try_from(arguments.limit.clamp(1, PAGE_MAX))?;
@@ -154,7 +160,7 @@ mod tests {
             Due { horizon_ms: 60_000, messages: 5, exact: true, firings: 2 },
             Due { horizon_ms: 3_600_000, messages: 100_000, exact: false, firings: 0 },
         ];
-        let counts = QueueCounts { scheduled: 200_000, ready: 1, leased: 2, retained: 0, bytes: 3 };
+        let counts = QueueCounts { scheduled: 200_000, ready: 1, leased: 2, bytes: 3, ..Default::default() };
         let forecast = Forecast { counts: Some(counts), due, now_ms: 7 };
         let rows = forecast_rows(&forecast);
         assert_eq!(rows[3], ("due within 1m".to_owned(), "5, plus 2 from schedules".to_owned()));

@@ -63,6 +63,12 @@ async fn show(
     for event in &history.events {
         recorded.entry(event.sequence).or_default().push(event);
     }
+    if global.output == OutputFormat::Table
+        && let Some(summary) = render::summarize_replaced(&mut recorded, history.truncated)
+    {
+        output::line(summary)?;
+        output::line("")?;
+    }
     let sequence_of = |stored: &StoredMessage| stored.handle.as_ref().map_or(0, |handle| handle.sequence);
     loop {
         let oldest = next.iter().map(sequence_of).chain(recorded.keys().next().copied()).min();

@@ -1,4 +1,4 @@
-//! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `redrive` and `queue purge`.
+//! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `retry`, `redrive` and `queue purge`.
 
 mod progress;
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use dwell_client::{
-    BulkMutation, Client, Error, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
+    BulkMutation, Client, Error, MessageState, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
 };
 
 use self::progress::{REDRIVEN, report};
@@ -75,7 +75,7 @@ struct FilterArguments {
     all: bool,
     /// Select messages in this state (repeatable)
     ///
-    /// Without this option, only `dwell recall` includes retained dead letters.
+    /// Without this option, only `dwell recall` includes retained and failed messages.
     #[arg(long = "state", value_enum)]
     states: Vec<StateArgument>,
     #[command(flatten)]
@@ -88,6 +88,23 @@ pub struct RescheduleArguments {
     selector: SelectorArguments,
     #[command(flatten)]
     time: TimeArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct RetryArguments {
+    /// Queue name
+    queue: String,
+    /// Select the failed messages with this message ID
+    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "conditions", "dry_run"])]
+    message_id: Option<String>,
+    /// Select all failed messages in the queue
+    #[arg(long, conflicts_with = "conditions")]
+    all: bool,
+    #[command(flatten)]
+    conditions: ConditionArguments,
+    /// Count the matching messages without retrying them
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -170,6 +187,7 @@ impl FilterArguments {
 enum Change {
     Recall,
     Reschedule(NewTime),
+    Retry,
     Expire,
 }
 
@@ -178,6 +196,7 @@ impl Change {
         match self {
             Change::Recall => client.recall(target).await,
             Change::Reschedule(time) => client.reschedule(target, time).await,
+            Change::Retry => client.reschedule(target, NewTime::after(Duration::ZERO)).await,
             Change::Expire => client.expire_now(target).await,
         }
     }
@@ -186,6 +205,7 @@ impl Change {
         match self {
             Change::Recall => client.recall_matching(selection).await,
             Change::Reschedule(time) => client.reschedule_matching(selection, time).await,
+            Change::Retry => client.reschedule_matching(selection, NewTime::after(Duration::ZERO)).await,
             Change::Expire => client.expire_matching(selection).await,
         }
     }
@@ -194,6 +214,7 @@ impl Change {
         match self {
             Change::Recall => "recalled",
             Change::Reschedule(_) => "rescheduled",
+            Change::Retry => "retried",
             Change::Expire => "expired",
         }
     }
@@ -209,6 +230,24 @@ pub async fn expire(global: &GlobalArguments, arguments: SelectorArguments) -> a
 
 pub async fn reschedule(global: &GlobalArguments, arguments: RescheduleArguments) -> anyhow::Result<()> {
     run(global, &arguments.selector, Change::Reschedule(arguments.time.time())).await
+}
+
+pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyhow::Result<()> {
+    let RetryArguments { queue, message_id, all, conditions, dry_run } = arguments;
+    if let Some(id) = message_id {
+        let target = Target::message_id(&queue, &id).only_failed();
+        let outcomes = mutate_named(global.output, &global.client()?, target, Change::Retry).await?;
+        ensure!(!outcomes.is_empty(), "no failed message has this ID; run `dwell get {queue} --message-id {id}`");
+        // An older failure that gives way to a newer one with the same ID is not an error.
+        let is_retried = outcomes.contains(&MutationOutcome::Done);
+        return if is_retried { Ok(()) } else { conclude(&outcomes, Change::Retry, true) };
+    }
+    if !all && !conditions.are_given() {
+        bail!("no messages selected; pass --message-id, --all, or a filter such as --header KEY=VALUE");
+    }
+    let selection = Selection::matching(queue, conditions.filter().state(MessageState::Failed));
+    let selection = if dry_run { selection.count_only() } else { selection };
+    mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await
 }
 
 pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
@@ -310,6 +349,7 @@ fn describe(outcome: MutationOutcome, change: Change) -> (&'static str, &'static
         MutationOutcome::Done => ("done", change.done()),
         MutationOutcome::Revoked => ("revoked", "revoked: a consumer may have started to process it"),
         MutationOutcome::Replaced => ("replaced", "already replaced by a newer message with the same ID"),
+        MutationOutcome::Routed => ("routed", "already routed (use --message-id in the queue that received it)"),
         MutationOutcome::Leased => ("leased", "skipped: leased to a consumer (use --revoke to include it)"),
         MutationOutcome::Gone => ("gone", "no longer in the queue (reason unknown)"),
         MutationOutcome::Unknown => ("unknown", "not found in the queue or its recent history"),
@@ -336,7 +376,7 @@ fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyh
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use dwell_client::{Filter, MessageState};
+    use dwell_client::Filter;
 
     use super::*;
 

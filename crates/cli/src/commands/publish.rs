@@ -50,7 +50,7 @@ pub struct PublishArguments {
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
     deliver_at: Option<i64>,
-    /// Expire the message at this time
+    /// Expire the message at this time, which must be after its due time
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     expire_at: Option<i64>,
     /// Action to take if a message with the same --message-id is scheduled, ready or awaiting a retry

@@ -1,5 +1,6 @@
 //! `dwell queue`: manages queues.
 
+mod failed;
 mod history;
 mod limits;
 mod render;

@@ -85,6 +85,9 @@ pub struct DeclareArguments {
     /// Replace the definition if the schedule already exists
     #[arg(long)]
     replace: bool,
+    /// Create the schedule paused; with --replace, also pause an existing one
+    #[arg(long)]
+    paused: bool,
 }
 
 pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::Result<()> {
@@ -125,14 +128,16 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
     let client = global.client()?;
     let body = arguments.body.read()?.unwrap_or_default();
     let message = arguments.message.message(arguments.queue.as_deref(), body);
-    let definition = arguments.definition.definition()?.message(message);
+    let definition = arguments.definition.definition()?.message(message).paused(arguments.paused);
     let schedule = &arguments.schedule;
     let declared = match arguments.replace {
         true => client.replace_schedule(schedule, definition).await?,
         false => client.declare_schedule(schedule, definition).await?,
     };
     let state = match (declared.created, arguments.replace) {
+        (true, _) if arguments.paused => "created, paused",
         (true, _) => "created",
+        (false, true) if arguments.paused => "updated, paused",
         (false, true) => "updated",
         (false, false) => "already exists with the same definition",
     };

@@ -48,6 +48,9 @@ fn print_histogram(timeline: &Timeline) -> anyhow::Result<()> {
     let total: u64 = timeline.buckets.iter().map(|bucket| bucket.messages).sum();
     let width = format_duration_ms(timeline.bucket_ms);
     output::line(format!("\n{} in buckets of {width}", output::plural(total, "message")))?;
+    if timeline.messages_estimated {
+        output::notice(OutputFormat::Table, "the messages that delayed exchanges hold are estimated");
+    }
     if timeline.firings_estimated {
         output::notice(OutputFormat::Table, "the firings of frequent schedules are estimated");
     }

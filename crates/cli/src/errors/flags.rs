@@ -15,6 +15,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("delay_ms", "--nack"),
     ("delay_ms", "--snooze"),
     ("end_at_ms", "--end"),
+    ("failed.bytes_max", "--failed-bytes-max"),
+    ("failed.retention_ms", "--failed-retention"),
     ("group_rate_limit.burst", "--group-rate-burst"),
     ("headers", "--header"),
     ("history.bytes_max", "--history-bytes-max"),

@@ -74,6 +74,8 @@ pub const EXAMPLES: &[Example] = &[
     ("Deliver a message one hour from now", "dwell reschedule orders --message-id order-42 --delay 1h"),
     ("Deliver all scheduled messages now", "dwell reschedule orders --state scheduled --delay 0"),
     ("Expire two messages by sequence number", "dwell expire orders 7 8"),
+    ("Retry a failed message", "dwell retry orders --message-id order-42"),
+    ("Retry all failed messages", "dwell retry orders --all"),
     ("Return all dead letters to their original queues", "dwell redrive failed --all"),
     ("Move matching dead letters to another queue", "dwell redrive failed --header customer=17 --to review"),
     ("Move dead letters that could not be routed", "dwell redrive payments --state retained --to review"),

@@ -17,6 +17,7 @@ pub fn state_name(state: MessageState) -> &'static str {
         MessageState::Ready => "ready",
         MessageState::Leased => "leased",
         MessageState::Retained => "retained",
+        MessageState::Failed => "failed",
         MessageState::Unspecified => "unknown",
     }
 }

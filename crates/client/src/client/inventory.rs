@@ -139,7 +139,7 @@ impl Client {
 
     /// Returns one page of the messages in a queue that are in `state` and match [`BrowseOptions::filter`].
     ///
-    /// Scheduled messages are sorted by due time, ready messages by delivery order, and leased messages by sequence
+    /// Scheduled messages are sorted by due time, ready messages by priority and age, and leased messages by sequence
     /// number. Pass an empty `page_token` for the first page, then the token from the previous response.
     ///
     /// # Errors

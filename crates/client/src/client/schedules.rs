@@ -25,6 +25,7 @@ use crate::types::message::{PublishMessage, milliseconds, since_epoch_ms};
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScheduleDefinition {
     proto: v1::ScheduleDefinition,
+    paused: bool,
     /// The error to report because an option was set that does not apply to the recurrence.
     misuse: Option<&'static str>,
 }
@@ -181,9 +182,16 @@ impl ScheduleDefinition {
         self
     }
 
+    /// Sets whether a new schedule starts paused. [`Client::replace_schedule`] then also pauses an existing one. A
+    /// declaration never resumes a schedule.
+    pub fn paused(mut self, paused: bool) -> ScheduleDefinition {
+        self.paused = paused;
+        self
+    }
+
     fn new(recurrence: Recurrence) -> ScheduleDefinition {
         let proto = v1::ScheduleDefinition { recurrence: Some(recurrence), ..Default::default() };
-        ScheduleDefinition { proto, misuse: None }
+        ScheduleDefinition { proto, paused: false, misuse: None }
     }
 
     fn into_proto(self) -> Result<v1::ScheduleDefinition, Error> {
@@ -223,8 +231,8 @@ impl Client {
         definition: ScheduleDefinition,
         replace: bool,
     ) -> Result<v1::DeclareScheduleResponse, Error> {
-        let definition = Some(definition.into_proto()?);
-        let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None };
+        let (paused, definition) = (definition.paused, Some(definition.into_proto()?));
+        let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused };
         self.core.call(Policy::DECLARE, message).await.result
     }
 

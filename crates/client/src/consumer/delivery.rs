@@ -247,7 +247,7 @@ impl Delivery {
         self.settle(Settlement::Requeue { delay_ms: Some(milliseconds(delay)) }).await
     }
 
-    /// Rejects the message. It is dead-lettered, or discarded if the queue has no dead-letter destination.
+    /// Rejects the message. It is dead-lettered, or else handled as [`crate::QueueSettings::failed`] specifies.
     ///
     /// # Errors
     ///
@@ -297,6 +297,22 @@ impl Delivery {
     /// Returns the same errors as [`Delivery::ack_all`].
     pub async fn nack_all(deliveries: &[impl Borrow<Delivery>], delay: Option<Duration>) -> Result<(), Error> {
         Delivery::settle_all(deliveries, Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
+    }
+
+    /// Like [`Delivery::nack_all`], but on behalf of handlers that may still be running, so that a later recall reports
+    /// `revoked`. `unsettled` is the number of deliveries that were lost together, including these. If there are
+    /// several, each message makes its last attempt in isolation.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Delivery::ack_all`].
+    pub async fn abandon_all(
+        deliveries: &[impl Borrow<Delivery>],
+        delay: Option<Duration>,
+        unsettled: usize,
+    ) -> Result<(), Error> {
+        let count = u32::try_from(unsettled.max(deliveries.len())).unwrap_or(u32::MAX);
+        Delivery::settle_all(deliveries, Settlement::Abandon { delay_ms: delay.map(milliseconds), count }).await
     }
 
     /// Like [`Delivery::requeue`], but for multiple deliveries. If `delay` is given, the messages become ready after

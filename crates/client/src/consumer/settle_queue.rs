@@ -161,6 +161,9 @@ fn request(request_id: u64, settles: &[Settle]) -> Option<Request> {
             let reason = reason.as_deref().unwrap_or_default().to_owned();
             Request::Nack(v1::SettleNack { request_id, leases, delay_ms: *delay_ms, reason, ..Default::default() })
         }
+        &Settlement::Abandon { delay_ms, count } => {
+            Request::Nack(v1::SettleNack { request_id, leases, delay_ms, abandoned: count, ..Default::default() })
+        }
         Settlement::Requeue { delay_ms } => Request::Nack(v1::SettleNack {
             request_id,
             leases,

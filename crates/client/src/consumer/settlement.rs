@@ -17,6 +17,11 @@ pub(crate) enum Settlement {
         delay_ms: Option<i64>,
         reason: Option<Arc<str>>,
     },
+    /// Like `Nack`, but the handler may still be running, and left `count` deliveries unsettled.
+    Abandon {
+        delay_ms: Option<i64>,
+        count: u32,
+    },
     /// Requeues the message without counting a delivery attempt. If no delay is given, the message keeps its position
     /// in the queue.
     Requeue {
@@ -36,7 +41,11 @@ impl Settlement {
     /// an earlier attempt may have succeeded and released the lease.
     pub(crate) fn lost(&self, repeated: bool) -> Error {
         match self {
-            Settlement::Ack | Settlement::Nack { .. } | Settlement::Requeue { .. } | Settlement::Reject { .. }
+            Settlement::Ack
+            | Settlement::Nack { .. }
+            | Settlement::Abandon { .. }
+            | Settlement::Requeue { .. }
+            | Settlement::Reject { .. }
                 if repeated =>
             {
                 Error::Unknown(
@@ -100,6 +109,9 @@ impl UnarySettler {
             Settlement::Nack { delay_ms, reason } => {
                 let reason = reason.as_deref().unwrap_or_default().to_owned();
                 self.nack(v1::NackRequest { leases, delay_ms: *delay_ms, reason, ..Default::default() }).await
+            }
+            &Settlement::Abandon { delay_ms, count } => {
+                self.nack(v1::NackRequest { leases, delay_ms, abandoned: count, ..Default::default() }).await
             }
             Settlement::Requeue { delay_ms } => {
                 self.nack(v1::NackRequest {

@@ -39,7 +39,8 @@ impl QueueSettings {
         self.set("lease_timeout_ms", |values| values.lease_timeout_ms = milliseconds(timeout))
     }
 
-    /// Sets the maximum number of delivery attempts, including the first, before a message is dead-lettered.
+    /// Sets the maximum number of delivery attempts, including the first, before a message is dead-lettered or kept as
+    /// [failed](QueueSettings::failed).
     ///
     /// The default, 0, means unlimited. A graceful requeue does not count as an attempt.
     pub fn attempts_max(self, attempts: u32) -> QueueSettings {
@@ -99,7 +100,7 @@ impl QueueSettings {
         self.dead_letter(v1::DeadLetter { exchange: exchange.into(), routing_key: Some(routing_key.into()) })
     }
 
-    /// Discards dead letters. This is the default.
+    /// Removes the dead-letter target, so that [`QueueSettings::failed`] applies.
     pub fn without_dead_letters(self) -> QueueSettings {
         self.set("dead_letter", |values| values.dead_letter = None)
     }
@@ -143,8 +144,7 @@ impl QueueSettings {
         self.set("backoff", |values| values.backoff = None)
     }
 
-    /// Sets the aging interval. A ready message's effective priority increases by one for each interval that the
-    /// message spends waiting.
+    /// Sets the aging interval. One priority level is worth this much waiting, also within a group.
     ///
     /// The interval must be at least 100 ms. The default, zero, disables aging.
     pub fn aging(self, aging: Duration) -> QueueSettings {
@@ -196,6 +196,12 @@ impl QueueSettings {
     /// Sets whether groups of the same priority take turns. By default, the oldest message is delivered first.
     pub fn round_robin(self, round_robin: bool) -> QueueSettings {
         self.set("round_robin", |values| values.round_robin = round_robin)
+    }
+
+    /// Sets the handling of messages that are rejected or run out of attempts. With `None`, the default, they are kept
+    /// for a [retry](crate::Client::retry) for 7 days, up to 256 MiB. Cannot be combined with a dead-letter target.
+    pub fn failed(self, failed: impl Into<Option<v1::FailedSettings>>) -> QueueSettings {
+        self.set("failed", |values| values.failed = failed.into())
     }
 
     /// Replaces all settings of the queue's [history](crate::Client::history). By default, the events of messages that

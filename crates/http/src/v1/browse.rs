@@ -48,7 +48,7 @@ struct MessagePage {
 
 /// Browse or search messages
 ///
-/// Scheduled messages are ordered by due time, and ready messages are in delivery order. A page ends after 2 MiB, or
+/// Scheduled messages are ordered by due time, and ready messages by priority and age. A page ends after 2 MiB, or
 /// after 2,000 messages have been examined.
 #[utoipa::path(
     get, path = "/queues/{queue}/messages", tag = "Messages", params(Search, Paging),
@@ -138,8 +138,14 @@ proto_enum! {
     /// The kind of an event in a message's history.
     HistoryEventKind {
         Published, Rescheduled, Delivered, Failed, TimedOut, ConsumerLost, Snoozed, Returned, Acknowledged, Recalled,
-        Revoked, Replaced, Expired, Rejected, Exhausted, Evicted, Redriven, Routed,
+        Revoked, Replaced, Expired, Rejected, Exhausted, Evicted, Redriven, Routed, Unroutable, Dropped,
     }
+}
+
+proto_enum! {
+    /// What became of a message. After `retained` or `failed`, it is still in the queue. `lost` means that it was
+    /// dropped, because no destination queue existed or accepted it.
+    Disposition { DeadLettered, Retained, Lost, Failed }
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -177,7 +183,7 @@ struct HistoryEvent {
     due_at: Option<Timestamp>,
     /// The error that the consumer reported.
     reason: Option<String>,
-    dead_lettered: bool,
+    disposition: Option<Disposition>,
 }
 
 /// Get a message's history
@@ -201,7 +207,7 @@ async fn get_history(
         attempt: present(event.attempt),
         due_at: Timestamp::nonzero(event.due_at_ms),
         reason: present(event.reason),
-        dead_lettered: event.dead_lettered,
+        disposition: Disposition::from_proto(event.disposition),
     });
     Ok(Json(History { events: events.collect(), truncated, enabled, complete, since: Timestamp::nonzero(since_at_ms) }))
 }

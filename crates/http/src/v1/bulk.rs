@@ -30,7 +30,7 @@ pub fn routes() -> OpenApiRouter<AppState> {
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Filter {
-    /// By default, a redrive selects ready messages, a reschedule all but retained ones, and a recall all.
+    /// By default, a redrive selects ready messages, a reschedule all but retained and failed ones, and a recall all.
     #[serde(default)]
     pub states: Vec<MessageState>,
     #[serde(default)]
@@ -182,6 +182,8 @@ struct Progress {
     queue_missing: u64,
     /// The messages that were not redriven because the destination is full.
     queue_full: u64,
+    /// The messages that are dropped in favor of a newer message with their ID.
+    superseded: u64,
     /// The error that ended a streamed operation. One more batch may have been applied than the counts show.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Problem>,
@@ -206,6 +208,7 @@ impl Progress {
                 without_origin: update.without_origin,
                 queue_missing: update.queue_missing,
                 queue_full: update.queue_full,
+                superseded: update.superseded,
                 error: None,
             },
             Ok(None) => Progress { error: Some(Problem::outcome_unknown("the operation was interrupted")), ..self },

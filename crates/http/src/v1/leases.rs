@@ -140,7 +140,7 @@ struct Nack {
     leases: Vec<Lease>,
     /// The time until redelivery. Defaults to the queue's backoff.
     delay: Option<Duration>,
-    /// If true, the messages are dead-lettered instead of retried.
+    /// If true, the messages are dead-lettered or kept as failed instead of retried.
     #[serde(default)]
     reject: bool,
     /// If true, the delivery does not count as an attempt.
@@ -159,7 +159,7 @@ struct Nack {
 async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>) -> Result<Json<Settled>> {
     let Nack { leases, delay, reject, skip_delivery_count, reason } = body;
     let (leases, delay_ms) = (convert_all(leases), delay.map(Duration::ms));
-    let request = v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_delivery_count };
+    let request = v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_delivery_count, abandoned: 0 };
     Ok(settled(caller.write(request).await?.lost))
 }
 

@@ -12,8 +12,9 @@ use crate::json::{Headers, ProtoEnum as _, Timestamp, present, proto_enum};
 use crate::problem::{Problem, Result};
 
 proto_enum! {
-    /// The state of a message. A retained message is a dead letter that has no route to its destination.
-    MessageState { Scheduled, Ready, Leased, Retained }
+    /// The state of a message. A retained message is a dead letter that has no route to its destination. A failed
+    /// message was rejected or ran out of attempts.
+    MessageState { Scheduled, Ready, Leased, Retained, Failed }
 }
 
 proto_enum! {

@@ -1,4 +1,4 @@
-//! Recalling, rescheduling and expiring messages by ID or sequence number.
+//! Recalling, rescheduling, retrying and expiring messages by ID or sequence number.
 
 use dwell_proto::v1;
 use dwell_proto::v1::new_time::Visible;
@@ -16,7 +16,11 @@ use crate::problem::{Problem, Result};
 use crate::state::AppState;
 
 pub fn routes() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(recall)).routes(routes!(reschedule)).routes(routes!(expire))
+    OpenApiRouter::default()
+        .routes(routes!(recall))
+        .routes(routes!(reschedule))
+        .routes(routes!(retry))
+        .routes(routes!(expire))
 }
 
 /// Messages, selected by either `id` or `sequences`.
@@ -42,7 +46,7 @@ impl Target {
             (None, Some(sequences)) => By::Sequences(v1::Sequences { sequences }),
             _ => return Err(Problem::invalid("set either `id` or `sequences`")),
         };
-        Ok(v1::Target { queue, by: Some(by), revoke: self.revoke, after: self.after })
+        Ok(v1::Target { queue, by: Some(by), revoke: self.revoke, after: self.after, only_failed: false })
     }
 }
 
@@ -73,7 +77,9 @@ pub fn new_time(delay: Option<Duration>, due_at: Option<Timestamp>) -> Result<v1
 proto_enum! {
     /// The outcome for one message. `done` means success, and `revoked` means success although a consumer may have
     /// started to process the message. The other values tell why the message was not changed.
-    MutationOutcome { Done, Leased, Gone, Unknown, Recalled, Acknowledged, Expired, Discarded, Revoked, Replaced }
+    MutationOutcome {
+        Done, Leased, Gone, Unknown, Recalled, Acknowledged, Expired, Discarded, Revoked, Replaced, Routed
+    }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -135,6 +141,37 @@ async fn reschedule(
         (Some(Target { id, sequences, revoke, after }.in_queue(queue)?), Some(new_time(delay, due_at)?));
     let request = |producer| v1::RescheduleRequest { target, time, producer };
     key.write(&caller, request, |_| false).await.map(mutated)
+}
+
+/// The failed messages with one ID.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Retry {
+    /// The message ID. One request affects at most 1,000 messages.
+    id: String,
+    /// The last sequence number in the previous response, if it had `has_more`.
+    #[serde(default)]
+    after: u64,
+}
+
+/// Retry failed messages
+///
+/// Makes them ready again, with all their attempts. The outcome `unknown` means that no failed message has the ID. To
+/// retry by sequence number or by filter, reschedule the messages.
+#[utoipa::path(
+    post, path = "/queues/{queue}/retry", tag = "Messages", params(IdempotencyKey), request_body = Retry,
+    responses((status = 200, body = Mutated))
+)]
+async fn retry(
+    caller: Caller,
+    Path(queue): Path<String>,
+    key: IdempotencyKey,
+    Json(body): Json<Retry>,
+) -> Result<Json<Mutated>> {
+    let by = Some(By::MessageId(body.id));
+    let target = Some(v1::Target { queue, by, revoke: false, after: body.after, only_failed: true });
+    let time = Some(v1::NewTime { visible: Some(Visible::DelayMs(0)) });
+    key.write(&caller, |producer| v1::RescheduleRequest { target, time, producer }, |_| false).await.map(mutated)
 }
 
 /// Expire messages

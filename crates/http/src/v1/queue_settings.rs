@@ -44,13 +44,14 @@ pub struct QueueSettings {
     idle_ttl: Option<Duration>,
     /// How long a `dedupe_id` is remembered. Defaults to 5 minutes.
     dedupe_window: Option<Duration>,
-    /// The interval at which a waiting message's priority increases by 1.
+    /// The waiting time that is worth one priority level.
     aging: Option<Duration>,
-    /// The number of deliveries after which a message is dead-lettered.
+    /// The number of deliveries after which a message is dead-lettered or kept as failed.
     attempts_max: Option<u32>,
     backoff: Option<Backoff>,
     dead_letter: Option<DeadLetter>,
     dead_letter_strategy: Option<DeadLetterStrategy>,
+    failed: Option<FailedSettings>,
     /// The maximum number of messages.
     messages_max: Option<u64>,
     /// The maximum total size of bodies and headers.
@@ -111,6 +112,7 @@ impl From<QueueSettings> for v1::QueueSettings {
             auto_delete: json.auto_delete.unwrap_or_default(),
             idle_discards: json.idle_discards.unwrap_or_default(),
             history: json.history.map(Into::into),
+            failed: json.failed.map(Into::into),
             amqp: None,
         }
     }
@@ -146,6 +148,7 @@ impl From<v1::QueueSettings> for QueueSettings {
             auto_delete: Some(proto.auto_delete),
             idle_discards: Some(proto.idle_discards),
             history: proto.history.map(Into::into),
+            failed: proto.failed.map(Into::into),
         }
     }
 }
@@ -185,7 +188,7 @@ impl From<v1::Backoff> for Backoff {
     }
 }
 
-/// The destination of dead letters. Without one, they are dropped.
+/// The destination of dead letters. Without one, `failed` applies, and expired or evicted messages are dropped.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeadLetter {
@@ -204,6 +207,39 @@ impl From<DeadLetter> for v1::DeadLetter {
 impl From<v1::DeadLetter> for DeadLetter {
     fn from(proto: v1::DeadLetter) -> Self {
         Self { exchange: present(proto.exchange), routing_key: proto.routing_key }
+    }
+}
+
+/// The handling of messages that are rejected or run out of attempts. Cannot be combined with `dead_letter`. By
+/// default, they are kept as failed, unless the queue was declared over AMQP.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FailedSettings {
+    /// If true, the messages are dropped instead of kept.
+    discard: Option<bool>,
+    /// How long a failed message is kept. Defaults to 7 days.
+    retention: Option<Duration>,
+    /// The total size above which the oldest failed messages are dropped. Defaults to 256 MiB.
+    bytes_max: Option<u64>,
+}
+
+impl From<FailedSettings> for v1::FailedSettings {
+    fn from(json: FailedSettings) -> Self {
+        Self {
+            discard: json.discard.unwrap_or_default(),
+            retention_ms: json.retention.map_or(0, Duration::ms),
+            bytes_max: json.bytes_max.unwrap_or_default(),
+        }
+    }
+}
+
+impl From<v1::FailedSettings> for FailedSettings {
+    fn from(proto: v1::FailedSettings) -> Self {
+        Self {
+            discard: Some(proto.discard),
+            retention: Duration::nonzero(proto.retention_ms),
+            bytes_max: present(proto.bytes_max),
+        }
     }
 }
 

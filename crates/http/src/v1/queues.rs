@@ -41,6 +41,8 @@ pub struct Queue {
     oldest_ready_at: Option<Timestamp>,
     /// The number of streaming consumers.
     consumers: u32,
+    /// True if a message that may have crashed a consumer waits for an idle consumer.
+    has_suspect: bool,
     settings: QueueSettings,
     /// The policy that contributes to `settings`.
     policy: Option<String>,
@@ -68,6 +70,7 @@ impl From<v1::Queue> for Queue {
             totals: queue.totals.unwrap_or_default().into(),
             oldest_ready_at: Timestamp::nonzero(queue.oldest_ready_at_ms),
             consumers: queue.consumers,
+            has_suspect: queue.has_suspect,
             settings: queue.settings.unwrap_or_default().into(),
             policy: present(queue.policy),
             operator_policy: present(queue.operator_policy),
@@ -85,14 +88,15 @@ pub struct QueueCounts {
     ready: u64,
     leased: u64,
     retained: u64,
+    failed: u64,
     /// The total size of bodies and headers.
     bytes: u64,
 }
 
 impl From<Option<v1::QueueCounts>> for QueueCounts {
     fn from(counts: Option<v1::QueueCounts>) -> QueueCounts {
-        let v1::QueueCounts { scheduled, ready, leased, retained, bytes } = counts.unwrap_or_default();
-        QueueCounts { scheduled, ready, leased, retained, bytes }
+        let v1::QueueCounts { scheduled, ready, leased, retained, failed, bytes } = counts.unwrap_or_default();
+        QueueCounts { scheduled, ready, leased, retained, failed, bytes }
     }
 }
 
@@ -117,6 +121,8 @@ struct QueueTotals {
     refused: u64,
     /// The number of dead letters that were dropped because they had no destination.
     dead_letters_lost: u64,
+    /// The number of failed messages that were dropped because of their age or size limit.
+    failed_dropped: u64,
     /// The number of messages of a delayed exchange that matched no queue when they became due.
     unroutable: u64,
 }
@@ -136,6 +142,7 @@ impl From<v1::QueueTotals> for QueueTotals {
             overflowed: totals.overflowed,
             refused: totals.refused,
             dead_letters_lost: totals.dead_letters_lost,
+            failed_dropped: totals.failed_dropped,
             unroutable: totals.unroutable,
         }
     }

@@ -203,28 +203,31 @@ async fn get_schedule(
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(default)]
 #[into_params(parameter_in = Query)]
-struct Replace {
+struct DeclareOptions {
     /// If true, an existing schedule is updated. Otherwise, a different definition fails with `already_exists`.
     replace: bool,
     /// The `revision` that the update is based on. If the schedule has changed since, the update fails with
     /// `failed_precondition`.
     #[param(value_type = Option<String>, pattern = "^[0-9a-f]{16}$")]
     if_revision: Option<Revision>,
+    /// If true, a new schedule starts paused. With `replace`, an existing one is paused too. A declaration never resumes
+    /// a schedule.
+    paused: bool,
 }
 
 /// Create or update a schedule
 #[utoipa::path(
-    put, path = "/schedules/{schedule}", tag = "Schedules", params(Replace), request_body = ScheduleDefinition,
+    put, path = "/schedules/{schedule}", tag = "Schedules", params(DeclareOptions), request_body = ScheduleDefinition,
     responses((status = 201, body = Declared), (status = 200, body = Declared))
 )]
 async fn declare_schedule(
     caller: Caller,
     Path(schedule): Path<String>,
-    Query(Replace { replace, if_revision }): Query<Replace>,
+    Query(DeclareOptions { replace, if_revision, paused }): Query<DeclareOptions>,
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Declared> {
     let (definition, if_revision) = (Some(body.try_into()?), if_revision.map(|revision| revision.0));
-    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision };
+    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, paused };
     let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
     Ok(Declared { created, warnings })
 }

@@ -54,6 +54,8 @@ pub struct Timeline {
     counts: QueueCounts,
     /// True if the firings of a schedule were extrapolated, because it is due more than 1,500 times.
     firings_estimated: bool,
+    /// True if the number of messages that delayed exchanges hold for the selected queue was estimated.
+    messages_estimated: bool,
     /// True if some queues or schedules were omitted to limit the cost. Select one queue or a shorter range.
     truncated: bool,
 }
@@ -72,6 +74,7 @@ impl From<v1::GetTimelineResponse> for Timeline {
                 .map(|it| TimelineQueue { name: it.name, messages: it.messages })
                 .collect(),
             counts: timeline.counts.into(),
+            messages_estimated: timeline.messages_estimated,
             firings_estimated: timeline.firings_estimated,
             truncated: timeline.truncated,
         }

@@ -19,6 +19,8 @@ pub(crate) struct Budget {
     pub firings: usize,
     /// The number of ready messages that were dequeued and leased to consumers.
     pub dispatched: usize,
+    /// The number of group members that dispatch has found expired.
+    pub expired: usize,
     /// The number of messages that were dead-lettered from full queues to make room for incoming dead letters.
     pub displaced: usize,
     /// The number of messages trimmed from AMQP queues, beyond one for each message that became ready.

@@ -6,6 +6,7 @@
 //! - A ready message has a row in the ready index.
 //! - A leased message has a lease.
 //! - A dead letter that cannot be routed yet has a row in the `Retained` table.
+//! - A failed message has a row in the `Failed` table.
 //! - A message that is waiting to be routed to other queues has a timer that resumes the routing.
 //!
 //! A message that can expire also has an expiry timer. If that timer fires while the message is leased, it has no
@@ -20,6 +21,7 @@ pub(crate) mod drain;
 
 pub(crate) mod removal;
 pub(crate) mod retention;
+pub(crate) mod failed;
 pub(crate) mod overflow;
 pub(crate) mod dispatch;
 pub(crate) mod delay;

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::step::{Departure, Step};
+use super::step::Step;
 use crate::command::HOLDING_QUEUE_SUFFIX;
 use crate::limits::CONFLICTS_MAX;
-use crate::record::{MessageRecord, RunMessageRecord};
+use crate::record::{MessageRecord, RunMessageRecord, Ticket};
 use crate::reply::PublishResult;
-use crate::state::{MessageState, Queue, message_records, messages};
+use crate::state::{Queue, message_records, messages};
 use crate::store::{Store, StoreRead, StoreResult, key};
 
 /// The header that carries the name of the schedule that published a message.
@@ -35,9 +35,10 @@ pub fn is_running(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<bool>
     Ok(false)
 }
 
-fn is_unfinished(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<bool> {
+/// Returns whether a message of a run is waiting, leased or being routed.
+pub fn is_unfinished(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<bool> {
     Ok(match messages::locate(store, queue, sequence)? {
-        Some(found) => found.state != MessageState::Retained,
+        Some(found) => !found.state.is_parked(),
         // A message that has left a holding queue has no state, but its record remains until it has been routed.
         None => {
             queue.name.ends_with(HOLDING_QUEUE_SUFFIX) && message_records::find(store, queue.id, sequence)?.is_some()
@@ -75,8 +76,14 @@ pub struct HeldRun {
 
 impl HeldRun {
     /// Returns the runs that a departing message belongs to or has replaced. Call this before the copies are stored.
-    pub fn find(step: &mut Step<'_, impl Store>, departure: &Departure, message: &MessageRecord) -> Vec<HeldRun> {
-        let (message_id, can_replace) = (departure.row.ticket.message_id, message.conflict_action.is_some());
+    pub fn find(
+        step: &mut Step<'_, impl Store>,
+        holding: u64,
+        sequence: u64,
+        ticket: &Ticket,
+        message: &MessageRecord,
+    ) -> Vec<HeldRun> {
+        let (message_id, can_replace) = (ticket.message_id, message.conflict_action.is_some());
         // Any publisher can set the header, so it does not prove that the message is part of the run.
         let named = message.content.headers.get(SCHEDULE_HEADER).and_then(|name| step.schedules.names().get(name));
         let mut schedules: BTreeSet<u64> = named.copied().into_iter().collect();
@@ -87,12 +94,22 @@ impl HeldRun {
         let is_in_run = |id: &u64| {
             let row = step.schedules[*id].row();
             let replaces = can_replace && row.definition.message.routing_key == message.routing_key;
-            let mut held = row.last_run.iter().filter(|it| it.queue == departure.queue_id);
-            held.any(|it| it.sequence == departure.sequence || replaces && it.message_id == message_id)
+            let mut held = row.last_run.iter().filter(|it| it.queue == holding);
+            held.any(|it| it.sequence == sequence || replaces && it.message_id == message_id)
         };
         let first_sequence = step.meta.row().last_sequence + 1;
         let run = |schedule| HeldRun { schedule, message_id, first_sequence };
         schedules.into_iter().filter(is_in_run).take(CONFLICTS_MAX).map(run).collect()
+    }
+
+    /// Adds a copy that is routed before it is due to the run.
+    pub fn track_copy(self, step: &mut Step<'_, impl Store>, queue: u64, sequence: u64) {
+        step.schedules.modify(self.schedule).extend_run(vec![RunMessageRecord {
+            queue,
+            sequence,
+            message_id: self.message_id,
+        }]);
+        step.schedules[self.schedule].write(step.store);
     }
 
     /// Adds the copies that have just been routed to `queues` to the run.

@@ -23,6 +23,9 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
             if row.owner != command.owner {
                 step.schedule_handler().set_owner(id, command.owner);
             }
+            if command.paused && command.replace {
+                set_paused(step, id, true);
+            }
             return Ok(Reply::ScheduleDeclared { created: false });
         }
         if !command.replace {
@@ -42,7 +45,11 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
     parse_timetable(&command.definition, step.tzdb.database())?;
     step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, command.definition.memory_bytes())?;
     let id = existing.unwrap_or_else(|| step.meta.next(Counter::Schedule));
+    let paused = command.paused;
     step.schedule_handler().put(id, command);
+    if paused {
+        set_paused(step, id, true);
+    }
     Ok(Reply::ScheduleDeclared { created: existing.is_none() })
 }
 
@@ -55,7 +62,7 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: &DeleteSchedule) -> Appl
 
 /// Pauses, resumes or triggers a schedule.
 pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> ApplyResult {
-    let (id, now_ms) = (step.schedules.resolve(&command.schedule)?, step.clock.now_ms());
+    let id = step.schedules.resolve(&command.schedule)?;
     match command.control() {
         ScheduleControl::Trigger => {
             let firing = firing::fire(step, id, 0)?;
@@ -63,10 +70,13 @@ pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> Ap
             return Ok(Reply::Triggered { firing });
         }
         ScheduleControl::Resume if !step.schedules[id].row().paused => {}
-        control => {
-            step.schedules.modify(id).set_paused(control == ScheduleControl::Pause);
-            step.schedule_handler().plan(id, now_ms);
-        }
+        control => set_paused(step, id, control == ScheduleControl::Pause),
     }
     Ok(Reply::Done)
+}
+
+fn set_paused(step: &mut Step<'_, impl Store>, id: u64, paused: bool) {
+    let now_ms = step.clock.now_ms();
+    step.schedules.modify(id).set_paused(paused);
+    step.schedule_handler().plan(id, now_ms);
 }

@@ -10,7 +10,7 @@ use crate::reply::{Applied, Effect};
 use crate::state::{
     ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, IdIndex, Leases, Meta, OrderingGroups,
     OutcomeCache, Policies, Producers, Queues, RecallPatterns, ScheduleHandler, Schedules, State, Timers, Topology,
-    UserQuotas, Users, WriteGrants,
+    Upstream, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -38,8 +38,8 @@ pub(crate) struct Step<'a, S> {
     pub applied: Applied,
     pub budget: Budget,
     pub outcomes: OutcomeCache,
-    /// The large messages that conflict resolution has read, without their content and keyed by sequence number.
-    pub large_messages: BTreeMap<u64, Arc<MessageRecord>>,
+    /// The large messages that conflict resolution has read, without their content, by queue and sequence number.
+    pub large_messages: BTreeMap<(u64, u64), Arc<MessageRecord>>,
     /// The queues for which this log entry has already emitted an [`Effect::Wake`].
     pub woken: BTreeSet<u64>,
     /// The queues that may have messages to deliver once the current command finishes.
@@ -90,6 +90,10 @@ impl<'a, S> Step<'a, S> {
             suspended: BTreeSet::new(),
             departures: VecDeque::new(),
         }
+    }
+
+    pub fn upstream(&self, queue_id: u64) -> Upstream<'_> {
+        Upstream { queue_id, queues: self.queues, topology: self.topology, meta: self.meta }
     }
 
     pub fn emit(&mut self, effect: Effect) {

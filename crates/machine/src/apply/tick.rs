@@ -4,7 +4,7 @@
 use super::admin::cluster_time;
 use super::consume::{lease_expiry, session};
 use super::error::ApplyResult;
-use super::message::{delay, dispatch, drain, follow_up, retention, throttle, ttl_expiry};
+use super::message::{delay, dispatch, drain, failed, follow_up, retention, throttle, ttl_expiry, version};
 use super::schedule::firing;
 use super::step::Step;
 use super::storage_limits;
@@ -94,7 +94,9 @@ fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, li
         && let Some((timer, ticket)) = step.due.next_release(step.store, until)?
     {
         if step.queues.live(timer.queue).is_some_and(|queue| !storage_limits::blocks_release(step.meta, queue)) {
-            if delay::release(step, timer, ticket)? {
+            if ticket.is_early_copy {
+                version::resolve_early_copy(step, timer, ticket)?;
+            } else if delay::release(step, timer, ticket)? {
                 // Route the message immediately. If routing were deferred because the work budget ran out, messages
                 // with later due times could overtake this message.
                 follow_up::run(step)?;
@@ -124,6 +126,7 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
         TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue),
         TimerKind::Throttle => throttle::on_queue_timer(step, timer.queue),
         TimerKind::Group => throttle::on_group_timer(step, timer)?,
+        TimerKind::Failed => failed::trim(step, timer.queue)?,
         TimerKind::Drain => drain::on_timer(step, timer.queue)?,
         TimerKind::History => {
             if let Some(queue) = step.queues.try_modify(timer.queue) {

@@ -31,12 +31,12 @@ impl Command {
             }
             Command::Mutate(mutate) if mutate.producer.is_some() => {
                 let mut mutate = mutate.clone();
-                mutate.producer = None;
+                (mutate.producer, mutate.recall_pattern) = (None, None);
                 hash_encoded(3, &mutate.encode_to_vec())
             }
             Command::MutateById(mutate) if mutate.producer.is_some() => {
                 let mut mutate = mutate.clone();
-                mutate.producer = None;
+                (mutate.producer, mutate.recall_pattern) = (None, None);
                 hash_encoded(4, &mutate.encode_to_vec())
             }
             _ => return self,
@@ -180,7 +180,14 @@ mod tests {
         let recall = |sequence| {
             let producer = Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
             let mutation = Some(Mutation::Recall(Recall {}));
-            digest(Command::Mutate(Mutate { queue: "q".into(), sequences: vec![1], producer, mutation, revoke: false }))
+            digest(Command::Mutate(Mutate {
+                queue: "q".into(),
+                sequences: vec![1],
+                producer,
+                mutation,
+                revoke: false,
+                recall_pattern: None,
+            }))
         };
         assert_ne!(recall(1), 0);
         assert_eq!(recall(1), recall(2));

@@ -57,6 +57,10 @@ pub struct Mutate {
     /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "20")]
     pub producer: Option<ProducerSequence>,
+    /// The holding queues from which a message may be removed once no queue waits for it, as a
+    /// [recall pattern](crate::PublishMessage::recall_pattern).
+    #[prost(string, optional, tag = "21")]
+    pub recall_pattern: Option<String>,
 }
 
 /// A command that recalls, reschedules or expires all messages in a queue that have a given message ID.
@@ -74,12 +78,19 @@ pub struct MutateById {
     /// The sequence number to start after. Used to continue when the previous reply had `has_more` set.
     #[prost(uint64, tag = "4")]
     pub after: u64,
+    /// Whether to select only failed messages. Otherwise, a reschedule selects them only if the ID has no others.
+    #[prost(bool, tag = "5")]
+    pub only_failed: bool,
     /// The mutation to apply.
     #[prost(oneof = "Mutation", tags = "10, 11, 12")]
     pub mutation: Option<Mutation>,
     /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "20")]
     pub producer: Option<ProducerSequence>,
+    /// The holding queues from which a message may be removed once no queue waits for it, as a
+    /// [recall pattern](crate::PublishMessage::recall_pattern).
+    #[prost(string, optional, tag = "21")]
+    pub recall_pattern: Option<String>,
 }
 
 /// A command that recalls, reschedules or expires one batch of messages that match a filter. The reply contains the
@@ -101,6 +112,10 @@ pub struct MutateMatching {
     /// The mutation to apply.
     #[prost(oneof = "Mutation", tags = "10, 11, 12")]
     pub mutation: Option<Mutation>,
+    /// The holding queues from which a message may be removed once no queue waits for it, as a
+    /// [recall pattern](crate::PublishMessage::recall_pattern).
+    #[prost(string, optional, tag = "21")]
+    pub recall_pattern: Option<String>,
 }
 
 /// A command that moves one batch of matching messages to other queues. The reply contains the cursor for the next
@@ -138,6 +153,9 @@ pub struct Filter {
     /// Whether to match retained dead letters. A recall also matches them if no state is selected.
     #[prost(bool, tag = "9")]
     pub retained: bool,
+    /// Whether to match failed messages. A recall also matches them if no state is selected.
+    #[prost(bool, tag = "11")]
+    pub failed: bool,
     /// The headers that a message must have. Their values must match exactly.
     #[prost(btree_map = "string, string", tag = "4")]
     pub headers: BTreeMap<String, String>,
@@ -177,6 +195,10 @@ impl Filter {
     pub(crate) fn matches_headers(&self, headers: &BTreeMap<String, String>) -> bool {
         self.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
             && !self.absent_headers.iter().any(|name| headers.contains_key(name))
+    }
+
+    pub(crate) fn matches_priority(&self, priority: u32) -> bool {
+        (self.priority_min..=self.priority_max.unwrap_or(u8::MAX.into())).contains(&priority)
     }
 
     /// Returns whether `ready_at_ms` is within the filter's range of due times.

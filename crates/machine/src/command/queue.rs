@@ -1,7 +1,9 @@
 //! Commands for queues.
 
 use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
-use crate::limits::{HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT};
+use crate::limits::{
+    FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT,
+};
 
 /// A command that creates a queue. If the queue already exists, the command checks that its settings match.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -51,7 +53,7 @@ pub struct QueueSettings {
     /// The policy that applies when the queue is full.
     #[prost(enumeration = "Overflow", tag = "8")]
     pub overflow: i32,
-    /// The dead-letter target, or `None` to discard dead letters.
+    /// The dead-letter target. Without one, see `failed`.
     #[prost(message, optional, tag = "9")]
     pub dead_letter: Option<DeadLetter>,
     /// The maximum message priority. Higher priorities are clamped to this value. Defaults to 255.
@@ -115,6 +117,9 @@ pub struct QueueSettings {
     /// The settings of the message history, or `None` for the defaults.
     #[prost(message, optional, tag = "28")]
     pub history: Option<HistorySettings>,
+    /// The handling of failed messages. If `None`, an AMQP queue discards them, and any other queue keeps them.
+    #[prost(message, optional, tag = "29")]
+    pub failed: Option<FailedSettings>,
 }
 
 impl QueueSettings {
@@ -147,6 +152,11 @@ impl QueueSettings {
             || self.throttles()
             || self.group_rate_limit.is_some()
             || self.group_concurrency_max > 1
+    }
+
+    /// Returns whether a message that is rejected or out of attempts stays in the queue as failed.
+    pub fn keeps_failed(&self) -> bool {
+        self.dead_letter.is_none() && self.failed.map_or(self.amqp.is_none(), |failed| !failed.discard)
     }
 
     /// Returns whether unroutable dead letters stay in the queue.
@@ -235,6 +245,32 @@ pub struct RateLimit {
     /// The number of messages that can be delivered at once after a pause. 0 means 1.
     #[prost(uint32, tag = "3")]
     pub burst: u32,
+}
+
+/// The handling of messages that are rejected or run out of attempts in a queue without a dead-letter target.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct FailedSettings {
+    /// Whether to drop such messages instead of keeping them. Messages that have already failed are unaffected.
+    #[prost(bool, tag = "1")]
+    pub discard: bool,
+    /// The time after its failure at which a message is dropped, or 0 for the default.
+    #[prost(uint64, tag = "2")]
+    pub retention_ms: u64,
+    /// The total size above which the oldest failed messages are dropped, or 0 for the default.
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+}
+
+impl FailedSettings {
+    /// Returns the retention period, with the default filled in.
+    pub fn effective_retention_ms(&self) -> u64 {
+        if self.retention_ms == 0 { FAILED_RETENTION_MS_DEFAULT } else { self.retention_ms }
+    }
+
+    /// Returns the size limit, with the default filled in.
+    pub fn effective_bytes_max(&self) -> u64 {
+        if self.bytes_max == 0 { FAILED_BYTES_DEFAULT } else { self.bytes_max }
+    }
 }
 
 /// The scope and retention of a queue's message history.
@@ -393,5 +429,5 @@ settings_by_name! {
     lease_timeout_ms, delivery_limit, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
     dead_letter, priority_max, dedupe_window_ms, single_active_consumer, paused, backoff, aging_ms, work_timeout_ms,
     auto_delete, idle_discards, limits_ready, ready_bytes_max, rate_limit, concurrency_max, group_rate_limit,
-    group_concurrency_max, round_robin, history
+    group_concurrency_max, round_robin, history, failed
 }

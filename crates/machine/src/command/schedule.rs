@@ -23,6 +23,9 @@ pub struct DeclareSchedule {
     /// missing schedule is not created.
     #[prost(fixed64, optional, tag = "6")]
     pub if_revision: Option<u64>,
+    /// Whether to pause a new schedule or, with `replace`, an existing one. A declaration never resumes a schedule.
+    #[prost(bool, tag = "7")]
+    pub paused: bool,
 }
 
 /// The definition of a schedule: a message and the times at which to publish it.

@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn the_description_says_how_the_day_fields_combine() {
         assert_eq!(describe_cron("0 9 1-7 * MON").unwrap(), "at 09:00, on days 1 to 7 of the month or on Monday");
-        let both = describe_cron("0 9 */100,1-7 * MON").unwrap();
+        let both = describe_cron("0 9 1-7 * +MON").unwrap();
         assert_eq!(both, "at 09:00, on days 1 to 7 of the month and only on Monday");
     }
 

@@ -40,4 +40,7 @@ pub struct CronTranslation {
     pub time_zone: Option<String>,
     /// Messages for the author about firings that they may not expect.
     pub warnings: Vec<String>,
+    /// How the dialect's daylight saving rules differ from Dwell's. It is relevant only to a schedule that
+    /// [meets a transition](crate::meets_transition).
+    pub transition_warning: Option<String>,
 }

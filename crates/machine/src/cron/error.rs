@@ -102,17 +102,6 @@ pub enum CronError {
         /// The text of the year field.
         item: String,
     },
-    /// Both day fields must match, and Dwell's syntax cannot express the combination.
-    #[error(
-        "requiring both day of month `{dates}` and day of week `{weekdays}` has no equivalent in Dwell's syntax: list \
-         the times instead (`--at`)"
-    )]
-    BothDays {
-        /// The text of the day-of-month field.
-        dates: String,
-        /// The text of the day-of-week field.
-        weekdays: String,
-    },
     /// The expression is too long to translate.
     #[error("the expression must be at most {bytes_max} bytes (got {bytes}): replace lists with ranges")]
     Long {

@@ -46,6 +46,8 @@ pub struct Expression {
     /// The items of each field, starting with the seconds field.
     fields: [Vec<Item>; 6],
     has_seconds: bool,
+    /// Whether the day-of-week field starts with `+`, which requires both day fields to match.
+    has_plus: bool,
 }
 
 impl Expression {
@@ -68,7 +70,10 @@ impl Expression {
             7 => return Err(CronError::Year { item: shown(words[6]) }),
             fields => return Err(CronError::Fields { fields }),
         };
-        let texts: Vec<&str> = if has_seconds { words } else { std::iter::once("0").chain(words).collect() };
+        let mut texts: Vec<&str> = if has_seconds { words } else { std::iter::once("0").chain(words).collect() };
+        let weekdays = &mut texts[Field::DayOfWeek as usize];
+        let after_plus = weekdays.strip_prefix('+').filter(|rest| !rest.is_empty());
+        *weekdays = after_plus.unwrap_or(*weekdays);
         let mut fields: [Vec<Item>; 6] = Default::default();
         for ((field, text), items) in FIELDS.into_iter().zip(texts).zip(&mut fields) {
             let list: Vec<&str> = text.split(',').collect();
@@ -76,16 +81,19 @@ impl Expression {
                 items.push(Item::parse(field, &list, index).map_err(|error| hinted(error, has_seconds))?);
             }
         }
-        Ok(Expression { fields, has_seconds })
+        Ok(Expression { fields, has_seconds, has_plus: after_plus.is_some() })
     }
 
-    /// Returns the expression in canonical form: names instead of numbers where possible, one space between fields, and
-    /// no ranges that wrap around.
+    /// Returns the expression in canonical form: names instead of numbers where possible, one space between fields,
+    /// no ranges that wrap around, and no redundant `+`.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for (field, items) in FIELDS.into_iter().zip(&self.fields).skip(usize::from(!self.has_seconds)) {
             if !text.is_empty() {
                 text.push(' ');
+            }
+            if field == Field::DayOfWeek && self.has_plus && !self.has_day_star() {
+                text.push('+');
             }
             for (index, item) in items.iter().enumerate() {
                 let comma = if index == 0 { "" } else { "," };
@@ -111,16 +119,20 @@ impl Expression {
         &self.fields[field as usize]
     }
 
-    /// Returns whether a day must match both day fields, rather than either. As in Vixie cron, it must if one of the
-    /// fields starts with `*`.
+    /// Returns whether a day must match both day fields, rather than either. It must with `+` or, as in Vixie cron, if
+    /// one of the fields starts with `*`.
     pub fn needs_both_days(&self) -> bool {
+        self.has_plus || self.has_day_star()
+    }
+
+    fn has_day_star(&self) -> bool {
         let begins_with_star = |field| matches!(self.items(field).first(), Some(Item::Every { .. }));
         begins_with_star(Field::DayOfMonth) || begins_with_star(Field::DayOfWeek)
     }
 }
 
 /// Returns the days that match both day fields or either of them, in the layout of [`Times::days`].
-pub fn matching_days(dates: &[Item], weekdays: &[Item], needs_both: bool) -> [[u64; 7]; 4] {
+fn matching_days(dates: &[Item], weekdays: &[Item], needs_both: bool) -> [[u64; 7]; 4] {
     let mut days = [[0; 7]; 4];
     for (row, length) in days.iter_mut().zip(28..) {
         for (matching, first_weekday) in row.iter_mut().zip(0..) {

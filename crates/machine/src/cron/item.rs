@@ -36,8 +36,12 @@ impl Item {
         if text.is_empty() {
             return Err(CronError::item(field, &list.join(","), "contains an empty item: remove the extra comma"));
         }
-        if text.starts_with('+') || text.contains(['%', '&']) {
-            return Err(refused("has a modifier (`+`, `&` or `%`) that has no equivalent in Dwell's syntax".into()));
+        if text.starts_with('+') || text.contains('&') {
+            let remedy = "to require both day fields, start the day-of-week field with `+`, as in `0 9 13 * +FRI`";
+            return Err(refused(format!("has a misplaced `+` or `&`: {remedy}")));
+        }
+        if text.contains('%') {
+            return Err(refused("has a modifier (`%`) that has no equivalent in Dwell's syntax".into()));
         }
         if is_star(field, text) {
             if list.len() > 1 {

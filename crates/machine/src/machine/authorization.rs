@@ -40,7 +40,9 @@ impl Machine {
             }
             _ => return None,
         };
-        let holding = topology.upstream(source).filter_map(|it| queues.holding_queue(&it.record.declaration.exchange));
+        let holding = topology
+            .upstream(Destination::Exchange(source))
+            .filter_map(|it| queues.holding_queue(&it.record.declaration.exchange));
         let name = |id: u64| &*queues[id].name;
         Some(RemovedRoute {
             holding_queues: holding.filter(|id| queues[*id].message_count() > 0).map(name).collect(),

@@ -7,8 +7,8 @@ use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
 use crate::command::Filter;
 use crate::limits::{BROWSE_PAGE_MAX, BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::reply::Refusal;
-use crate::state::{Located, MessageState, Queue, matches_filter, messages, scan_index};
-use crate::store::{StoreRead, StoreResult, Table, key};
+use crate::state::{Located, MessageState, Queue, held, matches_filter, messages, scan_index};
+use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key};
 
 /// The number of index rows to read per batch when a filter is set.
 const ROWS: usize = 250;
@@ -40,9 +40,15 @@ pub struct Page {
     pub next: Option<Bytes>,
 }
 
-/// A pagination cursor (table tag and index key), paired with the message at that position. The message is `None` if it
-/// no longer exists.
-type Row = (Bytes, Option<Located>);
+/// A pagination cursor (table tag and index key), paired with the message at that position.
+type Row = (Bytes, Entry);
+
+enum Entry {
+    /// A message of the queue, or `None` if it no longer exists.
+    Own(Option<Located>),
+    /// An index row of a holding queue. Its message may be meant for other queues.
+    Held((RowKey, Value)),
+}
 
 /// A budget that limits the size of a result page and the work spent building it.
 #[derive(Default)]
@@ -64,25 +70,24 @@ impl Machine {
             return Ok(Err(Refusal::BadCursor));
         }
         let limit = browse.limit.clamp(1, BROWSE_PAGE_MAX);
-        let batch = if browse.is_unfiltered() { limit } else { ROWS };
+        let mut sources = vec![queue.id];
+        if browse.state == MessageState::Scheduled {
+            sources.extend(self.state.upstream(queue.id).holding_queues());
+        }
+        let batch = if browse.is_unfiltered() && sources.len() == 1 { limit } else { ROWS };
         let mut page = Page { messages: Vec::new(), next: None };
         let mut spent = PageBudget::default();
         loop {
             // Read one extra row to find out whether more rows follow.
-            let mut rows = rows(store, queue, browse, &from, batch + 1)?;
+            let mut rows = rows(store, queue, &sources, browse, &from, batch + 1)?;
             let next = if rows.len() > batch { rows.pop().map(|(cursor, _)| cursor) } else { None };
-            for (cursor, found) in rows {
+            for (cursor, entry) in rows {
                 if page.messages.len() == limit || spent.is_exhausted() {
                     page.next = Some(cursor);
                     return Ok(Ok(page));
                 }
                 spent.examined += 1;
-                let Some(found) = found else { continue };
-                if !matches_filter(store, queue.id, &browse.filter, &found, &mut spent.bytes_read)? {
-                    continue;
-                }
-                spent.bytes_read = spent.bytes_read.saturating_add(found.ticket.size());
-                let view = self.message_view(store, queue, found, browse.with_bodies)?;
+                let view = self.matching_view(store, queue, browse, entry, &mut spent.bytes_read)?;
                 spent.bytes += view.as_ref().map_or(0, |view| view.record.content.size());
                 page.messages.extend(view);
             }
@@ -93,6 +98,29 @@ impl Machine {
                     return Ok(Ok(page));
                 }
             }
+        }
+    }
+
+    fn matching_view(
+        &self,
+        store: &impl StoreRead,
+        queue: &Queue,
+        browse: &Browse,
+        entry: Entry,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Option<MessageView>> {
+        match entry {
+            Entry::Own(Some(found)) if matches_filter(store, queue.id, &browse.filter, &found, bytes_read)? => {
+                *bytes_read = bytes_read.saturating_add(found.ticket.size());
+                self.message_view(store, queue, found, browse.with_bodies)
+            }
+            Entry::Own(_) => Ok(None),
+            Entry::Held(row) => match self.state.upstream(queue.id).at_row(store, row, bytes_read)? {
+                Some(held) if held.matches(queue, &browse.filter) => {
+                    self.held_view(store, queue, held, browse.with_bodies)
+                }
+                _ => Ok(None),
+            },
         }
     }
 }
@@ -113,22 +141,41 @@ impl PageBudget {
 }
 
 /// Reads up to `limit` index entries for messages in the requested state, starting at the cursor `from`.
-fn rows(store: &impl StoreRead, queue: &Queue, browse: &Browse, from: &[u8], limit: usize) -> StoreResult<Vec<Row>> {
+fn rows(
+    store: &impl StoreRead,
+    queue: &Queue,
+    sources: &[u64],
+    browse: &Browse,
+    from: &[u8],
+    limit: usize,
+) -> StoreResult<Vec<Row>> {
     let cursor = |table: Table, row_key: &[u8]| Bytes::from([&[table as u8], row_key].concat());
     let table = match browse.state {
         MessageState::Scheduled => Table::Due,
         MessageState::Ready => Table::Ready,
         MessageState::Retained => Table::Retained,
+        MessageState::Failed => Table::Failed,
         MessageState::Leased => {
             let first = from.get(1..).and_then(key::parse_message).map_or(0, |(_, sequence)| sequence);
-            let row = |it| (cursor(Table::Leases, &key::message(queue.id, it)), messages::locate_leased(queue, it));
+            let row = |it| {
+                (cursor(Table::Leases, &key::message(queue.id, it)), Entry::Own(messages::locate_leased(queue, it)))
+            };
             return Ok(queue.leases.sequences_from(first).take(limit).map(row).collect());
         }
     };
     let mut rows = Vec::new();
     let from = from.strip_prefix(&[table as u8]).unwrap_or_default();
-    for (row_key, value) in scan_index(store, queue, table, &browse.filter, from, limit)? {
-        rows.push((cursor(table, &row_key), messages::locate_by_index(store, queue, table, &row_key, value)?));
+    let scanned = match sources {
+        [_] => scan_index(store, queue, table, &browse.filter, from, limit)?,
+        _ => held::scan(store, sources, &browse.filter, from, limit)?,
+    };
+    for (row_key, value) in scanned {
+        let cursor = cursor(table, &held::with_queue(queue.id, &row_key));
+        let entry = match row_key.starts_with(&key::id(queue.id)) {
+            true => Entry::Own(messages::locate_by_index(store, queue, table, &row_key, value)?),
+            false => Entry::Held((row_key, value)),
+        };
+        rows.push((cursor, entry));
     }
     Ok(rows)
 }

@@ -48,7 +48,7 @@ pub enum Problem {
         "the overflow policy is dead-letter-head, but no dead-letter target is set: messages that overflow will be lost"
     )]
     NoDeadLetters,
-    /// A queue limits delivery attempts, but has no dead-letter target.
+    /// An AMQP queue limits delivery attempts, but has no dead-letter target.
     #[error(
         "delivery attempts are limited, but no dead-letter target is set: messages that fail their last attempt will \
          be lost"
@@ -96,7 +96,10 @@ impl Inspector<'_> {
     /// Checks a queue's dead-letter configuration and returns any problems found.
     pub fn queue(&mut self, queue: &QueueView) -> Vec<Problem> {
         let retained = (queue.counts.retained > 0).then_some(Problem::Retained(queue.counts.retained));
-        let drops_exhausted = queue.settings.delivery_limit != 0 && queue.settings.dead_letter.is_none();
+        // Only AMQP queues discard failures without being asked to.
+        let settings = &queue.settings;
+        let discards = settings.amqp.is_some() && settings.failed.is_none() && settings.dead_letter.is_none();
+        let drops_exhausted = settings.delivery_limit != 0 && discards;
         let exhausted = drops_exhausted.then_some(Problem::ExhaustedLost);
         self.dead_letter_route(queue).into_iter().chain(exhausted).chain(retained).collect()
     }
@@ -294,10 +297,12 @@ mod tests {
             let limited = QueueSettings { delivery_limit, ..QueueSettings::default() };
             let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
             namespace.declare("dead", QueueSettings::default());
-            namespace.declare("dropping", limited.clone());
+            namespace.declare("native", limited.clone());
+            namespace.declare("dropping", QueueSettings { amqp: Some(Default::default()), ..limited.clone() });
             namespace.declare("keeping", QueueSettings { dead_letter, ..limited });
             assert_eq!(namespace.of_queue("dropping"), [Problem::ExhaustedLost]);
             assert_eq!(namespace.of_queue("keeping"), []);
+            assert_eq!(namespace.of_queue("native"), []);
             assert_eq!(namespace.of_queue("dead"), []);
         }
     }

@@ -5,6 +5,7 @@
 //! milliseconds, a forecast examines a limited number of schedules and due times, and extrapolates later firings.
 
 use super::core::Machine;
+use super::held_count::HeldCount;
 use crate::command::{Due, PublishMessage};
 use crate::limits::{FIRINGS_FORECAST_MAX, ROUTING_COST_MAX, SCHEDULES_FORECAST_MAX};
 use crate::record::Counts;
@@ -25,13 +26,14 @@ pub struct Forecast {
 pub struct DueCount {
     /// The length of the look-ahead period, measured from the time of the forecast.
     pub horizon_ms: u64,
-    /// The number of scheduled messages that are due within the look-ahead period.
+    /// The number of scheduled messages that are due within the look-ahead period, including those that delayed
+    /// exchanges hold for the queue.
     pub messages: u64,
     /// The number of messages that the queue will receive from schedules within the look-ahead period, assuming that
     /// the bindings do not change and that no firing is skipped because of an overlap.
     pub firings: u64,
     /// Whether `messages` and `firings` are exact counts. This is `false` if firings were estimated, or if too many
-    /// messages are due near the end of the look-ahead period to count them individually.
+    /// messages are held, or are due near the end of the look-ahead period, to count them individually.
     pub exact: bool,
 }
 
@@ -55,10 +57,14 @@ impl Machine {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
         let (schedules, is_complete) = schedules_reaching(&self.state, queue);
         let mut due = Vec::with_capacity(horizons_ms.len());
+        let last_ms = now_ms.saturating_add(horizons_ms.iter().copied().max().unwrap_or(0));
+        let held = HeldCount::new(store, self.state.upstream(queue.id), 0..last_ms.saturating_add(1))?;
         for &horizon_ms in horizons_ms {
             let count = DueCount { horizon_ms, messages: 0, firings: 0, exact: true };
             let (messages, exact) = due_before(store, queue.id, count.until_ms(now_ms))?;
-            due.push(DueCount { messages, exact: exact && is_complete, ..count });
+            let (upstream, is_counted) = held.due_before(store, count.until_ms(now_ms))?;
+            let messages = messages.saturating_add(upstream);
+            due.push(DueCount { messages, exact: exact && is_counted && is_complete, ..count });
         }
         for schedule in &schedules {
             let left = schedule.firings_left().map_or(u64::MAX, u64::from);
@@ -89,7 +95,7 @@ pub(super) fn schedules_reaching<'a>(state: &'a State, queue: &'a Queue) -> (Vec
 
 /// Adds a schedule's upcoming firings to `counts`. A firing is counted in each forecast period within which its message
 /// becomes ready. Computes up to `steps` due times exactly and estimates the rest.
-fn count_firings(
+pub(super) fn count_firings(
     schedule: &Schedule,
     queue: &Queue,
     clock: &Clock,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::core::Machine;
-use crate::record::{DeathRecord, MessageRecord};
-use crate::state::{Located, MessageState, Queue, message_records, messages};
-use crate::store::{ReadExt, StoreRead, StoreResult, Table, key};
+use crate::record::MessageRecord;
+use crate::state::held::IdPage;
+use crate::state::{Held, Located, MessageState, Queue, message_records, messages};
+use crate::store::{StoreRead, StoreResult};
 
 /// The size limit for a page of results, counting message bodies and headers. Many clients reject responses larger than
 /// 4 MiB.
@@ -50,8 +51,12 @@ impl Machine {
     /// Returns a message, including its body. Returns `None` if the message or the queue does not exist.
     pub fn message(&self, store: &impl StoreRead, queue: &str, sequence: u64) -> StoreResult<Option<MessageView>> {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
-        let Some(found) = messages::locate(store, queue, sequence)? else { return Ok(None) };
-        self.message_view(store, queue, found, true)
+        if let Some(found) = messages::locate(store, queue, sequence)? {
+            return self.message_view(store, queue, found, true);
+        }
+        let upstream = self.state.upstream(queue.id);
+        let held = upstream.find(store, &upstream.holding_queues(), sequence, &mut 0)?;
+        held.map_or(Ok(None), |held| self.held_view(store, queue, held, true))
     }
 
     /// Returns the messages that have the given message ID, including their bodies, oldest first. Returns `None` if the
@@ -67,19 +72,39 @@ impl Machine {
         after: u64,
     ) -> StoreResult<Option<Found>> {
         let Ok(queue_id) = self.state.queues.resolve(queue) else { return Ok(None) };
-        let (sequences, has_more) =
-            messages::find_by_id(store, &self.state.queues[queue_id], key::hash(message_id), after)?;
+        let IdPage { sequences, mut held, has_more, .. } =
+            self.state.upstream(queue_id).find_by_id(store, message_id, after)?;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for sequence in sequences {
             if bytes > PAGE_BYTES_MAX {
                 return Ok(Some(Found { messages, has_more: true }));
             }
-            let view = self.message(store, queue, sequence)?;
+            let view = match held.remove(&sequence) {
+                Some(held) => self.held_view(store, &self.state.queues[queue_id], held, true)?,
+                None => self.message(store, queue, sequence)?,
+            };
             let Some(view) = view.filter(|view| view.record.content.message_id == message_id) else { continue };
             bytes += view.record.content.size();
             messages.push(view);
         }
         Ok(Some(Found { messages, has_more }))
+    }
+
+    /// Returns the view of a held message as the scheduled copy that `queue` will receive.
+    pub(super) fn held_view(
+        &self,
+        store: &impl StoreRead,
+        queue: &Queue,
+        held: Held,
+        with_body: bool,
+    ) -> StoreResult<Option<MessageView>> {
+        let found = held.seen_from(queue);
+        let priority = found.ticket.priority;
+        let mut view = self.message_view(store, &self.state.queues[held.holding], found, with_body)?;
+        if let Some(MessageView { record, .. }) = &mut view {
+            (record.priority, record.content.headers) = (priority, held.row.content.headers);
+        }
+        Ok(view)
     }
 
     pub(super) fn message_view(
@@ -99,10 +124,9 @@ impl Machine {
         if !with_body {
             (record.content.body, record.shared_body) = (Bytes::new(), 0);
         }
-        // The stored history of a retained dead letter does not include its latest death yet.
-        if state == MessageState::Retained
-            && let Some(row) =
-                store.get_record::<DeathRecord>(Table::Retained, &key::message(queue.id, position.sequence))?
+        // The stored history of a retained or failed message does not include its latest death yet.
+        if state.is_parked()
+            && let Some(row) = messages::read_parked(store, queue, position.sequence)?
             && !row.is_routed
         {
             record.deaths.insert(0, row.history_entry(&queue.name, &record, position.ready_at_ms));

@@ -16,7 +16,7 @@ use crate::state::Catalog;
 pub struct Usage {
     /// The number of queues.
     pub queues: u64,
-    /// The total number of scheduled, ready and leased messages.
+    /// The total number of messages in all states.
     pub messages: u64,
     /// The total size of message bodies and headers, in bytes. A message counts once for each queue that holds it.
     pub bytes: u64,

@@ -1,12 +1,15 @@
 //! Builds a histogram of the scheduled messages and schedule firings in a time range.
 //!
 //! Bucket boundaries coincide with those of the stored counts, so message counts are exact and no message or index row
-//! is read. The work is split into steps, because a read blocks the state machine.
+//! is read, except to find what delayed exchanges hold for a single queue.
+//!
+//! The work is split into steps, because a read blocks the state machine.
 
 use std::ops::{Bound, Range};
 
 use super::core::Machine;
 use super::forecast::schedules_reaching;
+use super::held_count::HeldCount;
 use crate::record::Counts;
 use crate::state::{Clock, Queue, Resolution, Schedule};
 use crate::store::{StoreRead, StoreResult};
@@ -40,6 +43,8 @@ pub struct Timeline {
     pub queues: Vec<(String, u64)>,
     /// The current counts of the selected queues, regardless of the range.
     pub counts: Counts,
+    /// Whether the messages that delayed exchanges hold for the selected queue were estimated.
+    pub messages_estimated: bool,
     /// Whether some firings were extrapolated.
     pub firings_estimated: bool,
     /// Whether some queues or schedules were omitted to limit the cost.
@@ -148,9 +153,34 @@ impl TimelineScan {
     fn add_only_queue(&mut self, machine: &Machine, store: &impl StoreRead, name: &str) -> StoreResult<Cursor> {
         let Some(queue) = machine.state.queues.find(name) else { return Ok(Cursor::Done) };
         self.add_queue(machine, store, queue)?;
+        self.add_held(machine, store, queue)?;
         let (schedules, is_complete) = schedules_reaching(&machine.state, queue);
-        self.timeline.truncated = !is_complete;
+        self.timeline.truncated |= !is_complete;
         Ok(Cursor::ItsSchedules(schedules.iter().map(|schedule| schedule.row().name.clone()).collect()))
+    }
+
+    /// Adds what delayed exchanges hold for the only selected queue.
+    fn add_held(&mut self, machine: &Machine, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
+        let (range_ms, bucket_ms) = (self.timeline.range_ms(), self.timeline.bucket_ms);
+        let held = HeldCount::new(store, machine.state.upstream(queue.id), range_ms.clone())?;
+        let histogram = |queue_ids: &[u64]| -> StoreResult<Vec<u64>> {
+            let mut counts = vec![0; self.timeline.buckets.len()];
+            for id in queue_ids {
+                let add = |at_ms: u64, count| counts[((at_ms - range_ms.start) / bucket_ms) as usize] += count;
+                self.resolution.for_each(store, *id, range_ms.clone(), add)?;
+            }
+            Ok(counts)
+        };
+        let totals = histogram(&held.whole)?.into_iter().zip(histogram(&held.sampled)?);
+        let timeline = &mut self.timeline;
+        for ((index, bucket), (whole, sampled)) in (0..).zip(&mut timeline.buckets).zip(totals) {
+            let start_ms = range_ms.start + index * bucket_ms;
+            bucket.messages += whole + held.share(start_ms..start_ms + bucket_ms, sampled);
+        }
+        let total: u64 = timeline.buckets.iter().map(|bucket| bucket.messages).sum();
+        timeline.queues = Vec::from_iter((total > 0).then(|| (queue.name.clone(), total)));
+        (timeline.messages_estimated, timeline.truncated) = (!held.covers(range_ms.end), held.is_truncated);
+        Ok(())
     }
 
     fn add_last_schedule(&mut self, machine: &Machine, mut names: Vec<String>) -> Cursor {
@@ -209,6 +239,7 @@ impl TimelineScan {
         timeline.counts.ready += counts.ready;
         timeline.counts.leased += counts.leased;
         timeline.counts.retained += counts.retained;
+        timeline.counts.failed += counts.failed;
         timeline.counts.bytes += counts.bytes;
         if counts.scheduled == 0 {
             return Ok(());

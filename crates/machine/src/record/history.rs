@@ -27,9 +27,25 @@ pub struct HistoryEvent {
     /// The consumer's explanation of a failure. May be empty.
     #[prost(string, tag = "7")]
     pub reason: String,
-    /// Whether the message was passed to the queue's dead-letter target.
-    #[prost(bool, tag = "8")]
-    pub dead_lettered: bool,
+    /// What became of a message that expired, was rejected, ran out of attempts, was evicted or was routed.
+    #[prost(enumeration = "Disposition", tag = "8")]
+    pub disposition: i32,
+}
+
+/// What became of a message after a [`HistoryEvent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Disposition {
+    /// The kind of the event says it all.
+    None = 0,
+    /// The message was passed to the queue's dead-letter target.
+    DeadLettered = 1,
+    /// The message could not be routed, and stays in the queue. Another event follows when it leaves.
+    Retained = 2,
+    /// The message was dropped, because no target queue existed or accepted it.
+    Lost = 3,
+    /// The message stays in the queue as failed. Another event follows when it leaves.
+    Failed = 4,
 }
 
 impl From<HistoryEventKind> for HistoryEvent {
@@ -38,7 +54,8 @@ impl From<HistoryEventKind> for HistoryEvent {
     }
 }
 
-/// The type of a [`HistoryEvent`]. From `Acknowledged` on, the event removes the message from its queue.
+/// The type of a [`HistoryEvent`]. From `Acknowledged` on, the event removes the message from its queue, unless
+/// its [`Disposition`] says otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum HistoryEventKind {
@@ -79,6 +96,10 @@ pub enum HistoryEventKind {
     Redriven = 16,
     /// The message became due in a delayed exchange and was routed.
     Routed = 17,
+    /// The message became due in a delayed exchange and matched no queue.
+    Unroutable = 18,
+    /// The failed message exceeded the queue's age or size limit for failed messages.
+    Dropped = 19,
 }
 
 /// The extent of a queue's history, stored in the queue's record.

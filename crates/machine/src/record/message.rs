@@ -1,5 +1,7 @@
 //! Records for messages and their state.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
 
@@ -76,7 +78,7 @@ pub struct MessageRecord {
     #[prost(enumeration = "ConflictAction", optional, tag = "27")]
     pub conflict_action: Option<i32>,
     /// The sequence number that a message with an ID received when it was published. It is 0 until the message moves to
-    /// another queue.
+    /// another queue. A delayed exchange also sets it for a message without an ID.
     #[prost(uint64, tag = "28")]
     pub version: u64,
     /// The ID of the only queue in which `conflict_action` applies, or 0 until the message is dead-lettered or redriven.
@@ -89,6 +91,13 @@ pub struct MessageRecord {
     /// the message has taken the rank of a message that it replaced in its group.
     #[prost(uint64, tag = "31")]
     pub rank_offset: u64,
+    /// Whether the message has an ID and may yet arrive in a queue that has finished a newer version: it is held by a
+    /// delayed exchange, or has been dead-lettered or redriven.
+    #[prost(bool, tag = "32")]
+    pub is_tracked: bool,
+    /// The TTL that the publisher requested, or 0 for none. A dead letter has none.
+    #[prost(uint64, tag = "33")]
+    pub published_ttl_ms: u64,
 }
 
 /// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
@@ -199,6 +208,13 @@ pub(crate) struct Ticket {
     /// The time of the first publish that has changed the due time since the last delivery, or 0 if there is none.
     #[prost(uint64, tag = "30")]
     pub debounced_since_ms: u64,
+    /// Whether the message has an ID and left its delayed exchange ahead of time. Its conflicts are resolved when it is
+    /// due, as if it had stayed there.
+    #[prost(bool, tag = "32")]
+    pub is_early_copy: bool,
+    /// See [`MessageRecord::is_tracked`].
+    #[prost(bool, tag = "31")]
+    pub is_tracked: bool,
     /// Whether a handler may still be running because a lease ended without an ack or nack. Later deliveries
     /// do not clear this flag.
     #[prost(bool, tag = "28")]
@@ -210,6 +226,7 @@ pub(crate) struct Ticket {
 
 impl Ticket {
     /// Returns whether the message has a row in [`crate::Table::Places`].
+    #[inline]
     pub fn has_place(&self) -> bool {
         self.moved || self.key_due_ms != 0
     }
@@ -220,12 +237,24 @@ impl Ticket {
         self.group != 0 || self.alone
     }
 
+    /// Returns the ticket of a message that starts again with its first attempt.
+    pub fn with_all_attempts(self) -> Ticket {
+        Ticket { delivery_count: 0, requeued: 0, alone: false, debounced_since_ms: 0, ..self }
+    }
+
+    /// Returns whether a message that is due at `due_ms` may be unable to start then, because of its group or expiry.
+    #[inline]
+    pub fn is_conditional(&self, due_ms: u64) -> bool {
+        self.group != 0 || self.is_expired(due_ms)
+    }
+
     /// Returns whether the message has been leased before.
     pub fn was_delivered(&self) -> bool {
         self.delivery_count > 0 || self.requeued > 0
     }
 
     /// Returns whether the message has expired at `now_ms`.
+    #[inline]
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
     }
@@ -236,11 +265,13 @@ impl Ticket {
     }
 
     /// Returns the approximate size of the message in a delivery.
+    #[inline]
     pub fn delivered_bytes(&self) -> u64 {
         self.bytes.saturating_add(self.metadata_bytes)
     }
 
     /// Returns the number of bytes that the message adds to its queue's size.
+    #[inline]
     pub fn size(&self) -> u64 {
         self.bytes.saturating_add(self.headers_bytes)
     }
@@ -273,6 +304,7 @@ pub(crate) enum EndingKind {
     Discarded = 3,
     Revoked = 4,
     Replaced = 5,
+    Routed = 6,
 }
 
 /// A record of why a message was removed from its queue.
@@ -285,9 +317,9 @@ pub(crate) struct EndingRecord {
     /// The hash of the message ID, or 0 if the message had no ID.
     #[prost(fixed64, tag = "3")]
     pub message_id: u64,
-    /// The [version](MessageRecord::version) of a replacing message that a consumer finished, or else 0.
-    #[prost(uint64, tag = "4")]
-    pub version: u64,
+    /// Whether a handler may still have been running the message. See [`Ticket::lease_lost`].
+    #[prost(bool, tag = "5")]
+    pub lease_lost: bool,
 }
 
 /// A row of [`crate::Table::Endings`]. It lists the outcomes of messages recently removed from a queue, oldest first.
@@ -321,8 +353,8 @@ pub(crate) struct ExpiryRecord {
     pub ready_at_ms: u64,
 }
 
-/// A removed message that has yet to be dead-lettered or routed: a row of [`crate::Table::Timers`] or
-/// [`crate::Table::Retained`].
+/// A removed message that has yet to be dead-lettered or routed, or has failed: a row of [`crate::Table::Timers`],
+/// [`crate::Table::Retained`] or [`crate::Table::Failed`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct DeathRecord {
     #[prost(message, required, tag = "1")]
@@ -340,9 +372,12 @@ pub(crate) struct DeathRecord {
     /// next target queue.
     #[prost(uint64, tag = "4")]
     pub reached: u64,
-    /// The cluster time at which the dead letter was retained, or 0 if it was not.
+    /// The cluster time at which the message was retained or failed, and otherwise 0.
     #[prost(uint64, tag = "6")]
     pub retained_at_ms: u64,
+    /// The time at which the message failed, on the monotonic clock, or `None` if it is to be routed.
+    #[prost(uint64, optional, tag = "7")]
+    pub failed_at_ms: Option<u64>,
 }
 
 impl DeathRecord {
@@ -361,6 +396,24 @@ impl DeathRecord {
             ..Death::default()
         }
     }
+}
+
+/// A row of [`crate::Table::Versions`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct VersionsRecord {
+    /// The number of reasons to keep this row.
+    #[prost(uint64, tag = "1")]
+    pub references: u64,
+    /// For each queue ID, the version below which a message must not arrive there.
+    #[prost(btree_map = "uint64, uint64", tag = "2")]
+    pub finished: BTreeMap<u64, u64>,
+}
+
+/// A row of [`crate::Table::Exclusions`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ExclusionsRecord {
+    #[prost(uint64, repeated, tag = "1")]
+    pub queues: Vec<u64>,
 }
 
 /// A message body that is shared by several queues, stored in [`crate::Table::Bodies`].
@@ -398,6 +451,13 @@ impl MessageRecord {
     /// Returns the message's version, given its current sequence number.
     pub(crate) fn version_or(&self, sequence: u64) -> u64 {
         if self.version == 0 { sequence } else { self.version }
+    }
+
+    /// Records the version of a message that is about to get a new sequence number.
+    pub(crate) fn preserve_version(&mut self, sequence: u64) {
+        if !self.content.message_id.is_empty() {
+            self.version = self.version_or(sequence);
+        }
     }
 
     /// Returns the conflict handling that applies to the stored message in a queue.

@@ -77,6 +77,12 @@ pub(crate) struct MetaRecord {
     /// The bytes that routing has copied on a critically low disk since the limits were last set.
     #[prost(uint64, tag = "41")]
     pub critical_copy_bytes: u64,
+    /// The number of rows in [`crate::Table::Versions`].
+    #[prost(uint64, tag = "42")]
+    pub tracked_ids: u64,
+    /// The number of rows in [`crate::Table::Exclusions`].
+    #[prost(uint64, tag = "43")]
+    pub exclusions: u64,
 }
 
 impl MetaRecord {
@@ -212,6 +218,33 @@ pub(crate) struct QueueRecord {
     pub history: HistoryRecord,
     #[prost(message, optional, boxed, tag = "53")]
     pub rotation: Option<Box<RotationRecord>>,
+    #[prost(message, optional, tag = "54")]
+    pub failed: Option<FailedRecord>,
+    /// The value of `endings` after the last message with an ID that died after a lost lease, or 0.
+    #[prost(uint64, tag = "55")]
+    pub last_lost_ending: u64,
+    /// The number of scheduled messages that have a group or expire before they are due.
+    #[prost(uint64, tag = "62")]
+    pub conditional: u64,
+}
+
+/// The extent of a queue's failed messages.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct FailedRecord {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    /// The size of their bodies and headers, which is part of the queue's size.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The size that counts toward [`crate::FailedSettings::bytes_max`].
+    #[prost(uint64, tag = "3")]
+    pub stored_bytes: u64,
+    /// A lower bound on the times in [`crate::Table::FailedOrder`]. Scans start here to skip tombstones.
+    #[prost(uint64, tag = "4")]
+    pub oldest_ms: u64,
+    /// The deadline of the retention timer on the monotonic clock, or 0 if it is not set.
+    #[prost(uint64, tag = "5")]
+    pub timer_ms: u64,
 }
 
 /// The state of what holds back a queue's deliveries.
@@ -275,6 +308,9 @@ pub struct Counts {
     /// Dead letters that cannot be routed yet.
     #[prost(uint64, tag = "5")]
     pub retained: u64,
+    /// Messages that were rejected or ran out of attempts, and are kept.
+    #[prost(uint64, tag = "6")]
+    pub failed: u64,
     /// The total size of all message bodies and headers.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
@@ -349,6 +385,9 @@ pub struct Totals {
     /// The number of deliveries that were postponed without using an attempt. These are also counted in `requeued`.
     #[prost(uint64, tag = "28")]
     pub snoozed: u64,
+    /// The number of failed messages that were dropped because of the age or size limit for failed messages.
+    #[prost(uint64, tag = "29")]
+    pub failed_dropped: u64,
 }
 
 /// Bookkeeping for a queue's ready messages or turns at one priority level.

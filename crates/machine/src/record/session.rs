@@ -217,6 +217,9 @@ pub(crate) enum RefusalKind {
     TooMuchCopying = 8,
     ExchangeIsInternal = 9,
     RecallDenied = 10,
+    TooMuchHeld = 11,
+    TooManyHeldWithId = 12,
+    NoRoomToRetry = 13,
 }
 
 /// A row of [`crate::Table::Leases`].
@@ -308,4 +311,6 @@ pub enum MutationOutcome {
     Revoked = 8,
     /// The message was replaced by a newer message with the same ID.
     Replaced = 9,
+    /// The message has left its delayed exchange. Its copies can be found by message ID in their queues.
+    Routed = 10,
 }

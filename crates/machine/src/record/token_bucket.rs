@@ -65,6 +65,13 @@ impl TokenBucket {
         saturate((shape.capacity - self.used_at(&shape, now_ms)) / TOKEN)
     }
 
+    /// Returns the number of tokens that can be taken from now until `span_ms` later.
+    pub fn available_within(self, limit: RateLimit, now_ms: u64, span_ms: u64) -> u64 {
+        let shape = Shape::from(limit);
+        let refilled = u128::from(span_ms).saturating_mul(shape.refill) / shape.period_ms;
+        saturate(refilled.saturating_add(shape.capacity - self.used_at(&shape, now_ms)) / TOKEN)
+    }
+
     /// Takes a token. The caller must have checked that one is available.
     pub fn take(&mut self, limit: RateLimit, now_ms: u64) {
         *self = TokenBucket { used: saturate(self.used_at(&limit.into(), now_ms) + TOKEN), at_ms: now_ms };

@@ -18,6 +18,9 @@ const CHANGE_S_MAX: i64 = 25 * 3600;
 const CHECKED_FROM_S: i64 = -5 * 24 * 3600;
 const CHECKED_UNTIL_S: i64 = 4_133_980_800;
 
+/// The period in which to look for upcoming transitions.
+const LOOKAHEAD_S: i64 = 2 * 366 * 24 * 3600;
+
 /// The size of each of the two headers in a TZif file.
 const HEADER_BYTES: usize = 44;
 /// The offset of the count fields in a TZif header.
@@ -113,6 +116,20 @@ impl Zone {
                 Occurrence::Skipped { end: self.change_between(at(after), at(before)) }
             }
         })
+    }
+
+    /// Returns the local hours that are partly skipped or repeated in the two years after `from`, as a bit set.
+    pub fn transition_hours(&self, from: i64) -> u64 {
+        let mut hours = 0;
+        for start in (from..from + LOOKAHEAD_S).step_by(CHANGES_APART_S as usize) {
+            let (before, after) = (self.offset_at(start), self.offset_at(start + CHANGES_APART_S));
+            if before != after {
+                let at = self.change_between(start, start + CHANGES_APART_S);
+                let (first, last) = (at + before.min(after), at + before.max(after) - 1);
+                hours = (first / 3600..=last / 3600).fold(hours, |hours, hour| hours | 1 << hour.rem_euclid(24));
+            }
+        }
+        hours
     }
 
     /// Returns the instant between `before` and `after` at which the UTC offset changes. The offsets at these two times

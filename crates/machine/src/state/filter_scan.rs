@@ -8,14 +8,17 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::held::{self, Held, Upstream};
 use super::message_records;
 use super::messages;
 use super::messages::{Located, MessageState};
 use super::meta::Meta;
 use super::queue::Queue;
 use super::queues::Queues;
+use super::recall_patterns::RecallPatterns;
+use super::versions::Arrival;
 use crate::command::{Filter, MutateMatching, Mutation, RedriveMatching, Reschedule};
-use crate::record::MessageRecord;
+use crate::record::{MessageRecord, MutationOutcome};
 use crate::reply::{NotRedriven, Refusal, Reply};
 use crate::store::{Position, RowKey, StoreRead, StoreResult, Table, Value, corrupt, key};
 
@@ -26,19 +29,32 @@ const PAGE: usize = 250;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Phase {
+    /// The messages that delayed exchanges hold for the queue. They come first, because they move to the other phases.
+    Held = 2,
+    /// The held messages that were unroutable when they became due, and now have a route to the queue.
+    Rerouted = 7,
     Scheduled = 1,
     Ready = 3,
     Leased = 4,
     Retained = 5,
+    Failed = 6,
 }
 
 impl Phase {
+    /// Returns whether the messages are in holding queues.
+    pub fn is_upstream(self) -> bool {
+        matches!(self, Phase::Held | Phase::Rerouted)
+    }
+
     fn next(self) -> Option<Phase> {
         match self {
+            Phase::Held => Some(Phase::Rerouted),
+            Phase::Rerouted => Some(Phase::Scheduled),
             Phase::Scheduled => Some(Phase::Ready),
             Phase::Ready => Some(Phase::Leased),
             Phase::Leased => Some(Phase::Retained),
-            Phase::Retained => None,
+            Phase::Retained => Some(Phase::Failed),
+            Phase::Failed => None,
         }
     }
 }
@@ -58,9 +74,13 @@ impl Plan {
     fn skips(self, located: &Located, now_ms: u64) -> bool {
         match self {
             Plan::Mutate(Mutation::Reschedule(to)) => match located.state {
+                // A due message of a group can remain scheduled until the overdue ones before it are released.
+                MessageState::Scheduled if located.ticket.group != 0 && located.position.ready_at_ms <= now_ms => {
+                    to.deliver_at_ms <= now_ms
+                }
                 MessageState::Scheduled => located.position.ready_at_ms == to.deliver_at_ms,
                 MessageState::Ready | MessageState::Leased => to.deliver_at_ms <= now_ms,
-                MessageState::Retained => false,
+                MessageState::Retained | MessageState::Failed => false,
             },
             Plan::Mutate(Mutation::Recall(_) | Mutation::ExpireNow(_)) => false,
             Plan::Redrive(_) => located.ticket.is_expired(now_ms),
@@ -77,6 +97,8 @@ struct Cursor {
     /// The highest sequence number when the scan started. Newer messages are skipped, which guarantees that the scan
     /// terminates.
     last_sequence: u64,
+    /// The highest sequence number that a held message can have received by being routed before the scan reached it.
+    last_routed: u64,
     /// The key at which the current phase resumes. Empty at the start of a phase.
     from: Bytes,
 }
@@ -85,18 +107,28 @@ impl Cursor {
     /// Decodes the cursor given in a command. An empty cursor starts a new scan, with `started_ms` as its start time.
     fn resume(given: &Bytes, queue_id: u64, started_ms: u64, last_sequence: u64) -> Result<Cursor, Refusal> {
         if given.is_empty() {
-            return Ok(Cursor { phase: Phase::Scheduled, started_ms, last_sequence, from: Bytes::new() });
+            return Ok(Cursor {
+                phase: Phase::Held,
+                started_ms,
+                last_sequence,
+                last_routed: last_sequence,
+                from: Bytes::new(),
+            });
         }
-        let cursor = Cursor::decode(given).ok_or(Refusal::BadCursor)?;
+        let mut cursor = Cursor::decode(given).ok_or(Refusal::BadCursor)?;
+        if cursor.phase.is_upstream() {
+            cursor.last_routed = last_sequence;
+        }
         let is_ours = cursor.from.is_empty() || cursor.from.starts_with(&queue_id.to_be_bytes());
         if is_ours { Ok(cursor) } else { Err(Refusal::BadCursor) }
     }
 
     fn encode(&self) -> Bytes {
-        let mut buffer = BytesMut::with_capacity(17 + self.from.len());
+        let mut buffer = BytesMut::with_capacity(25 + self.from.len());
         buffer.put_u8(self.phase as u8);
         buffer.put_u64(self.started_ms);
         buffer.put_u64(self.last_sequence);
+        buffer.put_u64(self.last_routed);
         buffer.put_slice(&self.from);
         buffer.freeze()
     }
@@ -104,13 +136,17 @@ impl Cursor {
     fn decode(text: &Bytes) -> Option<Cursor> {
         let phase = match text.first()? {
             1 => Phase::Scheduled,
+            2 => Phase::Held,
             3 => Phase::Ready,
             4 => Phase::Leased,
             5 => Phase::Retained,
+            6 => Phase::Failed,
+            7 => Phase::Rerouted,
             _ => return None,
         };
         let (started_ms, last_sequence) = key::parse_message(text.get(1..17)?)?;
-        Some(Cursor { phase, started_ms, last_sequence, from: text.slice(17..) })
+        let last_routed = u64::from_be_bytes(text.get(17..25)?.try_into().ok()?);
+        Some(Cursor { phase, started_ms, last_sequence, last_routed, from: text.slice(25..) })
     }
 }
 
@@ -128,6 +164,13 @@ pub(crate) struct Progress {
     pub bytes_read: u64,
 }
 
+impl Progress {
+    /// Counts a message that was changed, or that was dropped in favor of another one with its ID.
+    pub fn count(&mut self, outcome: MutationOutcome) {
+        *if outcome == MutationOutcome::Replaced { &mut self.not_redriven.superseded } else { &mut self.mutated } += 1;
+    }
+}
+
 /// A resumable scan that searches a queue for messages matching a filter. Each instance processes one batch.
 pub(crate) struct FilterScan<'a> {
     pub queue_id: u64,
@@ -141,7 +184,7 @@ pub(crate) struct FilterScan<'a> {
 impl<'a> FilterScan<'a> {
     /// Starts or resumes a bulk mutation.
     pub fn mutation(queues: &Queues, meta: &Meta, now_ms: u64, command: &'a MutateMatching) -> Result<Self, Refusal> {
-        let MutateMatching { queue, filter, revoke, cursor, mutation } = command;
+        let MutateMatching { queue, filter, revoke, cursor, mutation, .. } = command;
         let (queue_id, mut mutation) = (queues.resolve(queue)?, mutation.ok_or(Refusal::NothingToDo)?);
         let cursor = Cursor::resume(cursor, queue_id, now_ms, meta.row().last_sequence)?;
         if let Mutation::Reschedule(to) = &mut mutation {
@@ -167,22 +210,29 @@ impl<'a> FilterScan<'a> {
 
     /// Returns whether the filter requires scanning `phase`.
     pub fn includes(&self, phase: Phase) -> bool {
-        let Filter { scheduled, ready, leased, retained, .. } = *self.filter;
-        let is_any = !(scheduled || ready || leased || retained);
+        let Filter { scheduled, ready, leased, retained, failed, .. } = *self.filter;
+        let is_any = !(scheduled || ready || leased || retained || failed);
+        let is_purge = is_any && matches!(self.plan, Plan::Mutate(Mutation::Recall(_)));
         match phase {
+            Phase::Held | Phase::Rerouted => (is_any || scheduled) && matches!(self.plan, Plan::Mutate(_)),
             Phase::Scheduled => is_any || scheduled,
             Phase::Ready => is_any || ready,
             Phase::Leased => is_any || leased,
             // Rescheduling or redriving a whole queue must not deliver its dead letters again.
-            Phase::Retained => retained || is_any && matches!(self.plan, Plan::Mutate(Mutation::Recall(_))),
+            Phase::Retained => retained || is_purge,
+            Phase::Failed => failed || is_purge,
         }
     }
 
     /// Returns the next page of index entries, advancing to the next scan phase when the current one is exhausted.
     /// Returns `None` at the end of the scan.
-    pub fn next_page(&mut self, store: &impl StoreRead, queues: &Queues) -> StoreResult<Option<Vec<(RowKey, Value)>>> {
+    pub fn next_page(
+        &mut self,
+        store: &impl StoreRead,
+        upstream: Upstream<'_>,
+    ) -> StoreResult<Option<Vec<(RowKey, Value)>>> {
         loop {
-            let rows = if self.includes(self.phase()) { self.rows(store, &queues[self.queue_id])? } else { Vec::new() };
+            let rows = if self.includes(self.phase()) { self.rows(store, upstream)? } else { Vec::new() };
             if !rows.is_empty() {
                 return Ok(Some(rows));
             }
@@ -193,14 +243,22 @@ impl<'a> FilterScan<'a> {
 
     fn table(&self) -> Table {
         match self.phase() {
-            Phase::Scheduled => Table::Due,
+            Phase::Held | Phase::Scheduled => Table::Due,
             Phase::Ready => Table::Ready,
             Phase::Leased => Table::Leases,
-            Phase::Retained => Table::Retained,
+            Phase::Rerouted | Phase::Retained => Table::Retained,
+            Phase::Failed => Table::Failed,
         }
     }
 
-    fn rows(&self, store: &impl StoreRead, queue: &Queue) -> StoreResult<Vec<(RowKey, Value)>> {
+    fn rows(&self, store: &impl StoreRead, upstream: Upstream<'_>) -> StoreResult<Vec<(RowKey, Value)>> {
+        if self.phase() == Phase::Held {
+            return held::scan(store, &upstream.holding_queues(), self.filter, &self.cursor.from, PAGE);
+        }
+        if self.phase() == Phase::Rerouted {
+            return upstream.scan_retained(store, &self.cursor.from, PAGE);
+        }
+        let queue = &upstream.queues[self.queue_id];
         if self.phase() != Phase::Leased {
             return scan_index(store, queue, self.table(), self.filter, &self.cursor.from, PAGE);
         }
@@ -235,8 +293,10 @@ impl<'a> FilterScan<'a> {
             },
             table => messages::locate_by_index(store, queue, table, &row_key, value)?,
         };
-        let Some(found) = found.filter(|it| it.position.sequence <= self.cursor.last_sequence) else { return Ok(None) };
-        if !matches_filter(store, self.queue_id, self.filter, &found, &mut self.progress.bytes_read)? {
+        let Some(found) = found else { return Ok(None) };
+        if !self.existed_at_start(store, &found)?
+            || !matches_filter(store, self.queue_id, self.filter, &found, &mut self.progress.bytes_read)?
+        {
             return Ok(None);
         }
         match found.state {
@@ -255,6 +315,38 @@ impl<'a> FilterScan<'a> {
         Ok(None)
     }
 
+    /// Like [`Self::visit`], for the [upstream](Phase::is_upstream) phases.
+    pub fn visit_held(
+        &mut self,
+        store: &impl StoreRead,
+        upstream: Upstream<'_>,
+        now_ms: u64,
+        row: (RowKey, Value),
+    ) -> StoreResult<Option<Held>> {
+        self.progress.examined += 1;
+        self.cursor.from = key::successor(&held::with_queue(self.queue_id, &row.0));
+        let mut held = upstream.at_row(store, row, &mut self.progress.bytes_read)?.filter(|it| {
+            it.found.position.sequence <= self.cursor.last_sequence
+                && it.matches(&upstream.queues[self.queue_id], self.filter)
+        });
+        self.progress.unchanged += i64::from(held.take_if(|it| self.plan.skips(&it.found, now_ms)).is_some());
+        Ok(held)
+    }
+
+    /// Returns whether a message existed when the scan started, possibly in a holding queue.
+    fn existed_at_start(&mut self, store: &impl StoreRead, found: &Located) -> StoreResult<bool> {
+        let (Cursor { last_sequence, last_routed, .. }, sequence) = (&self.cursor, found.position.sequence);
+        if sequence <= *last_sequence || sequence > *last_routed {
+            return Ok(sequence <= *last_sequence);
+        }
+        self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.size());
+        let row = message_records::read(store, self.queue_id, sequence, &found.ticket)?;
+        // A dead letter that this scan has produced may have returned to the queue.
+        let is_new_letter =
+            |row: &MessageRecord| row.deaths.first().is_some_and(|it| it.last_at_ms >= self.cursor.started_ms);
+        Ok(row.is_some_and(|row| row.version_or(sequence) <= *last_sequence && !is_new_letter(&row)))
+    }
+
     /// Reads a message to redrive and finds its target queue. If there is no valid target, records the reason in
     /// `progress` and returns `None`.
     ///
@@ -266,13 +358,16 @@ impl<'a> FilterScan<'a> {
         queues: &Queues,
         found: &Located,
         to: Option<u64>,
-    ) -> StoreResult<Option<(u64, Arc<MessageRecord>)>> {
+    ) -> StoreResult<Option<(u64, MessageRecord)>> {
         let (queue_id, sequence) = (self.queue_id, found.position.sequence);
         self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.bytes);
         let Some(message) = message_records::read(store, queue_id, sequence, &found.ticket)? else {
             return Err(corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing")));
         };
-        if found.state == MessageState::Retained && !found.ticket.routes_due {
+        let mut message = Arc::unwrap_or_clone(message);
+        message.preserve_version(sequence);
+        message.confine_action(queue_id);
+        if found.state.is_parked() && !found.ticket.routes_due {
             return Ok(Some((to.unwrap_or(queue_id), message)));
         }
         match to.map(Ok).or_else(|| message.deaths.first().map(|death| queues.resolve(&death.queue))) {
@@ -281,6 +376,24 @@ impl<'a> FilterScan<'a> {
             _ => self.progress.not_redriven.without_origin += 1,
         }
         Ok(None)
+    }
+
+    /// Returns whether a redriven message is superseded in its target queue, and counts it if so.
+    pub fn is_superseded(
+        &mut self,
+        store: &impl StoreRead,
+        patterns: &mut RecallPatterns,
+        arrival: &Arrival<'_>,
+    ) -> StoreResult<bool> {
+        let is_superseded = arrival.is_superseded(store, patterns, &mut self.progress.bytes_read)?;
+        self.progress.not_redriven.superseded += u64::from(is_superseded);
+        Ok(is_superseded)
+    }
+
+    /// Makes the next batch start with a failed message that this one has visited.
+    pub fn revisit_failed(&mut self, sequence: u64) {
+        self.cursor.from = Bytes::copy_from_slice(&key::message(self.queue_id, sequence));
+        self.progress.examined -= 1;
     }
 
     /// Finishes this batch of the scan and returns the reply.
@@ -321,9 +434,8 @@ pub fn matches_filter(
     found: &Located,
     bytes_read: &mut u64,
 ) -> StoreResult<bool> {
-    let priorities = filter.priority_min..=filter.priority_max.unwrap_or(u8::MAX.into());
     let is_in_range =
-        filter.matches_due_time(found.position.ready_at_ms) && priorities.contains(&found.ticket.priority);
+        filter.matches_due_time(found.position.ready_at_ms) && filter.matches_priority(found.ticket.priority);
     if !filter.has_header_condition() {
         return Ok(is_in_range);
     }

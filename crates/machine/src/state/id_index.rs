@@ -46,17 +46,17 @@ impl IdIndex {
         }
     }
 
-    /// Updates the index for a message that enters or leaves the retained state. Retained dead letters are indexed
+    /// Updates the index for a message that enters or leaves the retained or failed state. Such messages are indexed
     /// under the inverted hash, so that no number of them can hide the other messages with their ID.
-    pub fn set_retained(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64, is_retained: bool) {
+    pub fn set_parked(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64, is_parked: bool) {
         if hash != 0 {
-            let old = if is_retained { hash } else { !hash };
+            let old = if is_parked { hash } else { !hash };
             self.remove(store, queue_id, old, sequence);
             self.insert(store, queue_id, !old, sequence);
         }
     }
 
-    /// Returns the sequence numbers of the oldest [`CONFLICTS_MAX`] messages with a hash, except retained dead letters.
+    /// Returns the sequence numbers of the oldest [`CONFLICTS_MAX`] messages with a hash, except parked ones.
     pub fn oldest(&mut self, store: &impl StoreRead, queue_id: u64, hash: u64) -> StoreResult<Vec<u64>> {
         if self.cache.len() == CACHED_MAX {
             self.cache.clear();

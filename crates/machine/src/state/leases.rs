@@ -31,6 +31,10 @@ impl LeaseTable {
         self.by_sequence.get(&sequence)
     }
 
+    pub fn has_successors(&self) -> bool {
+        !self.successors.is_empty()
+    }
+
     /// Returns whether a message must wait for the lease of an older message with the same ID.
     #[inline]
     pub fn is_successor(&self, sequence: u64) -> bool {

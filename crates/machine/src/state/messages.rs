@@ -17,6 +17,15 @@ pub enum MessageState {
     Leased,
     /// The message is a dead letter that cannot be routed yet.
     Retained,
+    /// The message was rejected or ran out of attempts, and is kept so that it can be retried.
+    Failed,
+}
+
+impl MessageState {
+    /// Returns whether the message is retained or failed. Such a message is not delivered unless it is revived.
+    pub fn is_parked(self) -> bool {
+        matches!(self, MessageState::Retained | MessageState::Failed)
+    }
 }
 
 /// A message's current state and its position in the queue.
@@ -37,7 +46,7 @@ impl Located {
 /// flag that indicates whether there are more pages. Hash collisions can cause false matches.
 pub fn find_by_id(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64) -> StoreResult<(Vec<u64>, bool)> {
     let mut sequences = id_index::scan(store, queue.id, hash, after, MUTATE_HANDLES_MAX + 1)?;
-    if queue.retained > 0 {
+    if queue.retained > 0 || queue.failed.count > 0 {
         sequences.extend(id_index::scan(store, queue.id, !hash, after, MUTATE_HANDLES_MAX + 1)?);
         sequences.sort_unstable();
     }
@@ -52,14 +61,22 @@ pub fn locate_leased(queue: &Queue, sequence: u64) -> Option<Located> {
     Some(Located { state: MessageState::Leased, position: Position { ready_at_ms, sequence }, ticket })
 }
 
-/// Locates a retained dead letter. Returns `None` if the message is not retained.
-pub fn locate_retained(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<Option<Located>> {
-    if queue.retained == 0 {
-        return Ok(None);
+/// Reads the row of a retained or failed message.
+pub fn read_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<Option<DeathRecord>> {
+    for (table, count) in [(Table::Retained, queue.retained), (Table::Failed, queue.failed.count)] {
+        if count > 0
+            && let Some(row) = store.get_record(table, &key::message(queue.id, sequence))?
+        {
+            return Ok(Some(row));
+        }
     }
-    let row = store.get_record::<DeathRecord>(Table::Retained, &key::message(queue.id, sequence))?;
-    Ok(row.map(|row| Located {
-        state: MessageState::Retained,
+    Ok(None)
+}
+
+/// Locates a message. Returns `None` unless it is retained or failed.
+pub fn locate_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<Option<Located>> {
+    Ok(read_parked(store, queue, sequence)?.map(|row| Located {
+        state: if row.failed_at_ms.is_some() { MessageState::Failed } else { MessageState::Retained },
         position: Position { ready_at_ms: row.retained_at_ms, sequence },
         ticket: row.ticket,
     }))
@@ -119,7 +136,7 @@ fn locate_scheduled_at(
     place.map_or(Ok(None), |it| locate_scheduled(store, queue, Position { ready_at_ms: it.ready_at_ms, sequence }))
 }
 
-/// Locates a message that is ready, is retained, has an inherited rank, or will expire before it is due.
+/// Locates a message that is ready, is parked, has an inherited rank, or will expire before it is due.
 fn locate_by_record(
     store: &impl StoreRead,
     queue: &Queue,
@@ -142,7 +159,7 @@ fn locate_by_record(
     }
     match read_ready(store, &key::ready(queue.id, key::priority(message.priority), ranked))? {
         Some(value) => Ok(Some(Located::at_key(MessageState::Ready, ranked, decode(Table::Ready, value)?))),
-        None => locate_retained(store, queue, sequence),
+        None => locate_parked(store, queue, sequence),
     }
 }
 
@@ -168,6 +185,6 @@ pub fn locate_by_index(
             None => locate(store, queue, position.sequence),
             found => Ok(found),
         },
-        _ => locate_retained(store, queue, position.sequence),
+        _ => locate_parked(store, queue, position.sequence),
     }
 }

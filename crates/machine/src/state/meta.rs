@@ -65,6 +65,14 @@ impl Meta {
         self.0.retention.get_or_insert_default()
     }
 
+    pub(super) fn adjust_tracked_ids(&mut self, by: i64) {
+        self.0.tracked_ids = self.0.tracked_ids.saturating_add_signed(by);
+    }
+
+    pub(super) fn adjust_exclusions(&mut self, by: i64) {
+        self.0.exclusions = self.0.exclusions.saturating_add_signed(by);
+    }
+
     pub fn set_policy_cursor(&mut self, cursor: Option<PolicyCursor>) {
         self.0.policy_cursor = cursor;
     }

@@ -14,7 +14,7 @@ use super::leases::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
-use crate::record::{AppliedPolicies, Counts, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals};
+use crate::record::{AppliedPolicies, Counts, FailedRecord, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals};
 use crate::store::{Store, StoreRead, StoreResult, Timer, TimerKind, key};
 use dedupe::DedupeIndex;
 use history::History;
@@ -36,11 +36,14 @@ pub(crate) struct Queue {
     pub totals: Totals,
     /// The number of scheduled messages.
     pub scheduled: u64,
+    pub conditional: u64,
     /// The size of the bodies and headers of all messages.
     pub bytes: u64,
     /// The number of retained dead letters.
     pub retained: u64,
     pub retained_bytes: u64,
+    pub failed: FailedRecord,
+    pub last_lost_ending: u64,
     /// The highest version of any message that was stored with a conflict action, or 0 if there has been none.
     pub newest_version: u64,
     pub ready: ReadyIndex,
@@ -108,6 +111,12 @@ impl Load {
     }
 }
 
+impl From<&Ticket> for Load {
+    fn from(ticket: &Ticket) -> Load {
+        Load::single(ticket.bytes, ticket.headers_bytes)
+    }
+}
+
 impl From<&Content> for Load {
     /// Returns the queue capacity used by one message, counting its body and headers.
     fn from(content: &Content) -> Load {
@@ -136,9 +145,12 @@ impl Queue {
             policies: row.policies,
             totals: row.totals,
             scheduled: row.counts.scheduled,
+            conditional: row.conditional,
             bytes: row.counts.bytes,
             retained: row.counts.retained,
             retained_bytes: row.retained_bytes,
+            failed: row.failed.unwrap_or_default(),
+            last_lost_ending: row.last_lost_ending,
             newest_version: row.newest_version,
             swept_below: row.swept_below,
             swept_due_ms: row.swept_due_ms,
@@ -160,6 +172,7 @@ impl Queue {
             settings: self.settings.clone(),
             created_at_ms: self.created_at_ms,
             counts: self.counts(),
+            conditional: self.conditional,
             totals: self.totals,
             lanes: self.ready.lane_records(),
             rotation: self.ready.rotation_record(),
@@ -181,6 +194,8 @@ impl Queue {
             declared_with: self.declared_with.clone(),
             ready_bytes: self.ready.bytes(),
             retained_bytes: self.retained_bytes,
+            failed: (self.failed.count > 0).then_some(self.failed),
+            last_lost_ending: self.last_lost_ending,
             newest_version: self.newest_version,
             throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
             history: *self.history.row(),
@@ -188,6 +203,7 @@ impl Queue {
     }
 
     /// Returns the effective settings, which include the effect of policies.
+    #[inline]
     pub fn settings(&self) -> &QueueSettings {
         &self.settings
     }
@@ -232,7 +248,17 @@ impl Queue {
             ready: self.ready.count(),
             leased: self.leases.count(),
             retained: self.retained,
+            failed: self.failed.count,
             bytes: self.bytes,
+        }
+    }
+
+    /// Counts a message that enters (1) or leaves (-1) the scheduled state.
+    #[inline]
+    pub fn count_scheduled(&mut self, due_ms: u64, ticket: &Ticket, by: i64) {
+        self.scheduled = self.scheduled.wrapping_add_signed(by);
+        if ticket.is_conditional(due_ms) {
+            self.conditional = self.conditional.saturating_add_signed(by);
         }
     }
 
@@ -242,6 +268,7 @@ impl Queue {
             .saturating_add(self.ready.count())
             .saturating_add(self.leases.count())
             .saturating_add(self.retained)
+            .saturating_add(self.failed.count)
     }
 
     /// Returns what the queue counts toward the namespace's quotas.
@@ -276,6 +303,7 @@ impl Queue {
     }
 
     /// Returns `true` if the queue has a message to deliver and is not paused.
+    #[inline]
     pub fn has_deliverable(&self) -> bool {
         !self.settings.paused && self.ready.has_deliverable()
     }
@@ -307,7 +335,7 @@ impl Queue {
         self.settings.rate_limit.map_or(0, |limit| self.throttle.bucket.wait_ms(limit, clock.elapsed_ms()))
     }
 
-    fn free_slots(&self) -> u64 {
+    pub fn free_slots(&self) -> u64 {
         match self.settings.concurrency_max {
             0 => u64::MAX,
             max => u64::from(max).saturating_sub(self.leases.count()),
@@ -377,7 +405,11 @@ impl Queue {
         };
         Load {
             messages: 1,
-            bytes: missing(self.bytes - self.retained_bytes, message.bytes, self.settings.bytes_max),
+            bytes: missing(
+                self.bytes - self.retained_bytes - self.failed.bytes,
+                message.bytes,
+                self.settings.bytes_max,
+            ),
             body_bytes: missing(self.ready.bytes(), message.body_bytes, self.settings.ready_bytes_max),
         }
     }
@@ -385,7 +417,7 @@ impl Queue {
     /// Returns whether the queue has room for the `incoming` messages. `leaving` counts leased messages that are about
     /// to be removed from the queue. Their space is treated as free.
     pub fn fits(&self, incoming: Load, leaving: Load) -> bool {
-        let Counts { scheduled, ready, leased, retained, bytes } = self.counts();
+        let Counts { scheduled, ready, leased, retained, bytes, .. } = self.counts();
         // Retained dead letters apply backpressure to publishers. They do not count in a queue that evicts messages,
         // where each eviction could add another one instead of making room.
         let (retained, retained_bytes) =
@@ -397,7 +429,7 @@ impl Queue {
             true => ready + as_ready,
             false => scheduled + ready + leased + retained - leaving.messages,
         };
-        let bytes = bytes - leaving.bytes - self.retained_bytes + retained_bytes;
+        let bytes = bytes - leaving.bytes - self.failed.bytes - self.retained_bytes + retained_bytes;
         let ready_bytes = self.ready.bytes().saturating_add(as_ready_bytes);
         // A larger replacement adds only bytes, so it fits even if the queue has too many messages.
         let is_growth = incoming.messages == 0 && incoming.bytes > 0;

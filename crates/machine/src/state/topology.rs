@@ -23,6 +23,8 @@ pub(crate) struct Topology {
     ids: BTreeMap<Binding, u64>,
     /// The binding IDs, indexed by destination.
     to: BTreeMap<Destination, BTreeSet<u64>>,
+    /// The name of each exchange's alternate, which may be empty, paired with the exchange's ID.
+    alternates: BTreeSet<(String, u64)>,
 }
 
 /// An exchange.
@@ -103,6 +105,7 @@ impl Topology {
         let (owner, router) = (quotas.account(&record.declaration.owner), Router::new(&record.declaration));
         quotas.add(&owner, Resource::Exchanges, 1);
         self.names.insert(record.declaration.exchange.clone(), id);
+        self.alternates.insert((record.alternate().to_owned(), id));
         self.exchanges.insert(id, Exchange { record, owner, router, bindings: BTreeSet::new() });
     }
 
@@ -111,7 +114,9 @@ impl Topology {
         let Some(Exchange { record, .. }) = self.exchanges.get_mut(&id) else { return };
         let alternate = if record.declaration.alternate.is_empty() { alternate } else { String::new() };
         if record.policy != policy || record.policy_alternate != alternate {
+            self.alternates.remove(&(record.alternate().to_owned(), id));
             (record.policy, record.policy_alternate) = (policy, alternate);
+            self.alternates.insert((record.alternate().to_owned(), id));
             store.put_record(Table::Exchanges, &key::id(id), &*record);
         }
     }
@@ -119,6 +124,7 @@ impl Topology {
     /// Removes an exchange from memory and from the store. The exchange must have no bindings.
     pub fn remove_exchange(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: u64) -> Option<Exchange> {
         let exchange = self.exchanges.remove(&id)?;
+        self.alternates.remove(&(exchange.record.alternate().to_owned(), id));
         self.names.remove(&exchange.record.declaration.exchange);
         quotas.remove(&exchange.owner, Resource::Exchanges, 1);
         store.delete(Table::Exchanges, &key::id(id));
@@ -262,18 +268,33 @@ impl Topology {
         reaches || *budget == 0
     }
 
-    /// Returns the exchange `last` and all exchanges that have a route to it, whatever the routing key.
-    pub fn upstream(&self, last: u64) -> impl Iterator<Item = &Exchange> {
-        let mut by_alternate: BTreeMap<Destination, Vec<u64>> = BTreeMap::new();
-        for (id, alternate) in self.exchanges.iter().filter_map(|(id, it)| Some((*id, self.alternate(it)?))) {
-            by_alternate.entry(alternate).or_default().push(id);
-        }
-        let sources = |id| {
-            let to = Destination::Exchange(id);
-            let bound = self.to.get(&to).into_iter().flatten().filter_map(|id| self.bindings.get(id));
-            bound.map(|bound| bound.source).chain(by_alternate.remove(&to).unwrap_or_default())
+    /// Returns all exchanges that have a route to `last`, whatever the routing key. An exchange has one to itself.
+    pub fn upstream(&self, last: Destination) -> impl Iterator<Item = &Exchange> {
+        let exchange = |at| if let Destination::Exchange(id) = at { self.exchanges.get(&id) } else { None };
+        let sources = |to| {
+            let name = exchange(to).map(|it| &it.record.declaration.exchange);
+            let falling_back =
+                name.into_iter().flat_map(|it| self.alternates.range((it.clone(), 0)..(it.clone(), u64::MAX)));
+            self.bindings_to(to).map(|bound| bound.source).chain(falling_back.map(|it| it.1)).map(Destination::Exchange)
         };
-        reachable(last, sources).into_iter().filter_map(|id| self.exchanges.get(&id))
+        let reached = reachable(last, sources);
+        reached.into_iter().filter_map(exchange)
+    }
+
+    /// Returns whether bindings that match every message lead from an exchange to a queue.
+    pub fn always_reaches(&self, exchange: &str, queue_id: u64) -> bool {
+        let matches_all = |bound: &&Bound| match self.exchange(bound.source).map(|it| it.record.declaration.kind()) {
+            Some(ExchangeKind::Fanout) => true,
+            Some(ExchangeKind::Topic) => bound.binding.routing_key == "#",
+            _ => false,
+        };
+        let sources = |to| self.bindings_to(to).filter(matches_all).map(|bound| Destination::Exchange(bound.source));
+        self.find(exchange)
+            .is_some_and(|id| reachable(Destination::Queue(queue_id), sources).contains(&Destination::Exchange(id)))
+    }
+
+    fn bindings_to(&self, to: Destination) -> impl Iterator<Item = &Bound> {
+        self.to.get(&to).into_iter().flatten().filter_map(|id| self.bindings.get(id))
     }
 
     /// Returns the IDs of the queues that a message can reach from `first`, whatever its routing key.

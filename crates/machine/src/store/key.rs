@@ -22,6 +22,7 @@ pub(crate) fn id(id: u64) -> [u8; 8] {
 
 /// Returns a key for the `Leases`, `Places` or `Endings` table. For `Endings`, pass the chunk number as
 /// `sequence`.
+#[inline]
 pub(crate) fn message(queue: u64, sequence: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&queue.to_be_bytes());
@@ -106,6 +107,7 @@ pub(crate) fn parse_position(key: &[u8]) -> Option<Position> {
 }
 
 /// Returns the key of a `Ready`, `Waiting`, `Turns` or `SuspectTurns` row. Higher priorities sort first.
+#[inline]
 pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
     let mut key = [0; 25];
     key[..8].copy_from_slice(&queue.to_be_bytes());
@@ -127,6 +129,7 @@ pub(crate) fn hash(name: &str) -> u64 {
 }
 
 /// Returns the key of a `MessageIds` row.
+#[inline]
 pub(crate) fn message_id(queue: u64, hash: u64, sequence: u64) -> [u8; 24] {
     let mut key = [0; 24];
     key[..8].copy_from_slice(&queue.to_be_bytes());
@@ -135,7 +138,8 @@ pub(crate) fn message_id(queue: u64, hash: u64, sequence: u64) -> [u8; 24] {
     key
 }
 
-/// Returns the key of a `Due` row.
+/// Returns the key of a `Due` or `FailedOrder` row.
+#[inline]
 pub(crate) fn due(queue: u64, position: Position) -> [u8; 24] {
     message_id(queue, position.ready_at_ms, position.sequence)
 }
@@ -213,6 +217,8 @@ pub(crate) enum TimerKind {
     History = 10,
     /// Starts or ends the draining of a consumer for a suspect.
     Drain = 11,
+    /// Deletes a queue's oldest failed messages.
+    Failed = 12,
 }
 
 /// The decoded key of a `Timers` row.
@@ -262,6 +268,7 @@ impl Timer {
             9 => TimerKind::Group,
             10 => TimerKind::History,
             11 => TimerKind::Drain,
+            12 => TimerKind::Failed,
             _ => return None,
         };
         Some(Timer { at_ms: number(0..8)?, kind, queue: number(9..17)?, sequence: number(17..25)? })
@@ -298,6 +305,7 @@ pub(crate) fn parse_id(table: Table, row_key: &[u8]) -> StoreResult<u64> {
 }
 
 /// Converts a stored priority to the single byte that is used in keys.
+#[inline]
 pub(crate) fn priority(priority: u32) -> u8 {
     u8::try_from(priority).unwrap_or(u8::MAX)
 }

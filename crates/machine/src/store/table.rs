@@ -79,11 +79,19 @@ pub enum Table {
     Turns = 33,
     /// Like `Turns`, for the groups whose next message is a suspect.
     SuspectTurns = 34,
+    /// Failed messages, keyed by queue and sequence number.
+    Failed = 35,
+    /// An index of failed messages by queue, time of failure and sequence number. The values are empty.
+    FailedOrder = 36,
+    /// The versions that queues have finished, keyed by the hash of a message ID that may still arrive there.
+    Versions = 37,
+    /// The queues that a held message must not be routed to, keyed by holding queue and sequence number.
+    Exclusions = 38,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 34] = [
+    pub const ALL: [Table; 38] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -118,10 +126,14 @@ impl Table {
         Table::GroupMembers,
         Table::Turns,
         Table::SuspectTurns,
+        Table::Failed,
+        Table::FailedOrder,
+        Table::Versions,
+        Table::Exclusions,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 35;
+    pub const TAGS_END: usize = 39;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.
@@ -144,6 +156,8 @@ impl Table {
                 | Table::GroupMembers
                 | Table::Turns
                 | Table::SuspectTurns
+                | Table::Failed
+                | Table::FailedOrder
         )
     }
 }

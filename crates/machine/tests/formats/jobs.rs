@@ -107,3 +107,35 @@ fn history_matches_the_recorded_files() {
     let events = history(&Machine::open(&store).unwrap(), &store, "a").events;
     assert_eq!((events.len(), events[64].kind(), events[64].reason.as_str()), (67, HistoryEventKind::Snoozed, "busy"));
 }
+
+#[test]
+fn suspects_and_failed_messages_match_the_recorded_files() {
+    let failed = Some(FailedSettings { discard: false, retention_ms: 600_000, bytes_max: 65_536 });
+    let settings = QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, failed, ..QueueSettings::default() };
+    let nack = |sequence, abandoned| {
+        let leases = vec![Lease { sequence, token: sequence }];
+        Command::Nack(Nack { queue: orders(), leases, abandoned, ..Default::default() })
+    };
+    let messages = publish(["a", "b", "c"].map(message).into());
+    check_log("failed", vec![(START_MS, vec![declare(settings), attach(false), messages, nack(1, 0), nack(2, 2)])]);
+    let queue = Machine::open(&golden::rows("failed")).unwrap().queue("orders").unwrap();
+    assert_eq!((queue.counts.failed, queue.has_suspect), (1, true));
+}
+
+#[test]
+fn a_recalled_copy_matches_the_recorded_files() {
+    let exchange = || "later".to_owned();
+    let delayed = DeclareExchange { exchange: exchange(), routes_when_due: true, ..Default::default() };
+    let binding = Binding { exchange: exchange(), destination: orders(), routing_key: orders(), ..Default::default() };
+    let held = publish(vec![PublishMessage { exchange: exchange(), delay_ms: 1000, ..message("a") }]);
+    let (mutation, recall_pattern) = (Some(Mutation::Recall(Recall {})), Some(orders()));
+    let recall = Mutate { queue: orders(), sequences: vec![1], mutation, recall_pattern, ..Default::default() };
+    let commands = vec![
+        declare(QueueSettings::default()),
+        Command::DeclareExchange(delayed),
+        Command::Bind(binding),
+        held,
+        Command::Mutate(recall),
+    ];
+    check_log("exclusions", vec![(START_MS, commands)]);
+}

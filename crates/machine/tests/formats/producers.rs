@@ -7,7 +7,9 @@ use crate::formats::scenario::{START_MS, check_log, message, orders};
 
 /// Returns a log of idempotent publishes and mutations that covers every way in which a message can be removed.
 fn outcomes_log() -> Vec<(u64, Vec<Command>)> {
-    let settings = QueueSettings { lease_timeout_ms: 30_000, dedupe_window_ms: 60_000, ..QueueSettings::default() };
+    let failed = Some(FailedSettings { discard: true, ..FailedSettings::default() });
+    let settings =
+        QueueSettings { lease_timeout_ms: 30_000, dedupe_window_ms: 60_000, failed, ..QueueSettings::default() };
     let number = |sequence| Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
     let publish = |sequence, messages| Command::Publish(Publish { messages, producer: number(sequence) }).with_digest();
     let delayed = |body| PublishMessage { delay_ms: 60_000, ..message(body) };
@@ -26,14 +28,17 @@ fn outcomes_log() -> Vec<(u64, Vec<Command>)> {
         revoke: true,
         mutation: Some(Mutation::Recall(Recall {})),
         producer: number(2),
+        recall_pattern: None,
     };
     let expire = MutateById {
+        only_failed: false,
         queue: orders(),
         message_id: "expired".into(),
         revoke: false,
         after: 0,
         mutation: Some(Mutation::ExpireNow(ExpireNow {})),
         producer: number(3),
+        recall_pattern: None,
     };
     let lease = |sequence, token| vec![Lease { sequence, token }];
     vec![
@@ -67,7 +72,14 @@ fn outcomes_match_the_recorded_files() {
     let again = last[2].1.clone();
     let recall = Mutation::Recall(Recall {});
     let sequences = vec![1, 2, 4, 5, 6];
-    let second_recall = Mutate { queue: orders(), sequences, revoke: false, mutation: Some(recall), producer: None };
+    let second_recall = Mutate {
+        queue: orders(),
+        sequences,
+        revoke: false,
+        mutation: Some(recall),
+        producer: None,
+        recall_pattern: None,
+    };
     let once = PublishMessage { dedupe_id: "once".into(), ..message("once") };
     let alone = PublishMessage { dedupe_id: "alone".into(), unique: true, ..message("alone") };
     let publish = Publish { messages: vec![once, alone], producer: None };

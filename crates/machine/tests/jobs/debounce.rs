@@ -234,3 +234,10 @@ fn a_ttl_restarts_after_a_snooze_or_a_backoff() {
     node.run_until(HOUR_MS);
     assert_eq!((node.times(), node.view().totals.expired), (vec![0, 10_000, 30_000], 1));
 }
+
+#[test]
+fn the_maximum_wait_bounds_the_default_delay_of_the_queue() {
+    let mut node = Node::new(QueueSettings { default_delay_ms: 5000, ..QueueSettings::default() });
+    let result = node.upsert(debounced("A", 0, 1000));
+    assert_eq!((result.due_at_ms, result.capped), (1000, true));
+}

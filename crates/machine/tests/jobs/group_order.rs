@@ -127,3 +127,29 @@ fn startable_counts_each_group_separately() {
     node.receive(10);
     assert_eq!(node.view().startable, 43);
 }
+
+#[test]
+fn a_message_that_is_made_due_follows_the_overdue_messages_of_its_group() {
+    let mut node = Node::plain();
+    node.lateness_ms = 50;
+    node.start_worker(9);
+    node.publish([("a1", 100), ("a2", 900)].map(|(id, delay_ms)| PublishMessage { delay_ms, ..member(id) }));
+    node.run_until(110);
+    node.mutate("a2", postpone(0), false);
+    node.run_until(200);
+    assert_eq!(node.bodies(), ["a1", "a2"]);
+}
+
+#[test]
+fn one_entry_expires_a_bounded_part_of_a_group() {
+    let mut node = Node::plain();
+    node.lateness_ms = 50;
+    node.attach(1, 1);
+    node.publish(vec![PublishMessage { expire_at_ms: 100, ..member("a") }; 1100]);
+    node.publish([member("a-last")]);
+    node.run_until(110);
+    node.ack(0);
+    assert_eq!(node.view().totals.expired, limits::RELEASE_STEP_MAX as u64);
+    node.run_until(1000);
+    assert_eq!(node.bodies(), ["a", "a-last"]);
+}

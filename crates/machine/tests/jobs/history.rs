@@ -81,7 +81,7 @@ fn history_covers_every_message_with_an_id() {
     node.receive(1);
     node.fail(0, 0);
     assert_eq!(kinds(&node, MessageId("key")), [Published, Replaced, Published, Delivered, Failed, Exhausted]);
-    assert!(page(&node, Sequence(2), None).events[0].dead_lettered);
+    assert_eq!(page(&node, Sequence(2), None).events[0].disposition(), Disposition::Retained);
 }
 
 #[test]

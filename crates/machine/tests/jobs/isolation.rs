@@ -79,3 +79,37 @@ fn a_crash_among_several_messages_uses_no_last_attempt() {
     assert_eq!(node.bodies()[3..], ["flaky", "poison"]);
     assert_eq!((node.view().totals.acknowledged, node.view().totals.exhausted), (1, 1));
 }
+
+#[test]
+fn a_suspect_that_is_returned_unprocessed_stays_isolated() {
+    let mut node = after_a_crash(named("a"));
+    node.ack(1);
+    node.nack(2, Nack { skip_delivery_count: true, ..Nack::default() });
+    node.publish([job("neighbor")]);
+    assert_eq!(node.bodies()[2..], ["a", "a"]);
+}
+
+/// When it closes, pika 1.5.2 rejects the messages in its buffer, and leaves only the one in its callback unsettled.
+#[test]
+fn a_closing_client_exhausts_only_the_poison_message_however_it_returns_the_others() {
+    for rejects_buffer in [true, false] {
+        let mut node = with_attempts(5);
+        node.publish(["poison", "a", "b"].map(job));
+        for _ in 0..5 {
+            let first = node.runs.len();
+            if rejects_buffer {
+                node.receive(3)
+            } else {
+                (0..3).for_each(|_| node.receive(1))
+            }
+            let mut leases: Vec<Lease> = node.runs[first..].iter().map(|run| run.lease).collect();
+            let nack =
+                |leases, abandoned| Command::Nack(Nack { queue: QUEUE.into(), leases, abandoned, ..Nack::default() });
+            if rejects_buffer {
+                node.apply(nack(leases.split_off(1), 0));
+            }
+            node.apply(nack(leases.clone(), leases.len() as u32));
+        }
+        assert_eq!((node.view().counts.ready, node.view().totals.exhausted), (2, 1));
+    }
+}

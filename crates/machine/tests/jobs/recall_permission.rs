@@ -43,7 +43,11 @@ fn a_copy_loses_its_conflict_action_in_a_queue_that_the_permission_does_not_cove
         node.publish([via_exchange(named("key"))]);
 
         let replacement = |delay_ms| [with_recall("own|later@delayed", via_exchange(replacing("A", delay_ms)))];
-        assert!(!node.machine.only_replaces(&node.store, &replacement(0)).unwrap(), "the extra copy needs room");
+        assert_eq!(
+            node.machine.growth(&node.store, &[], &replacement(0)).unwrap().messages,
+            1,
+            "the extra copy needs room"
+        );
         node.publish(replacement(delay_ms));
         node.run_until(10);
         assert_eq!(node.machine.queue("own").unwrap().counts.ready, 1);

@@ -182,23 +182,3 @@ fn a_transaction_that_replaces_trims_only_after_delivering() {
     node.ack(1);
     assert_eq!(node.bodies(), ["first", "B", "last"]);
 }
-
-#[test]
-fn only_a_replacement_that_needs_no_room_is_exempt_from_quotas() {
-    let is_exempt = |node: &Node, batch: &[PublishMessage]| node.machine.only_replaces(&node.store, batch).unwrap();
-    let mut node = with_delayed_exchange();
-    assert!(!is_exempt(&node, &[replacing("new", 0)]));
-    node.upsert(replacing("old", 0));
-    assert!(is_exempt(&node, &[replacing("new", 1000), keyed(Keep, "x", 0)]));
-    assert!(!is_exempt(&node, &[replacing("larger", 0)]));
-    assert!(!is_exempt(&node, &[replacing("new", 0), named("key")]));
-
-    let held = |key: &str| PublishMessage { exchange: "later".into(), routing_key: key.into(), ..replacing("x", 1000) };
-    assert!(!is_exempt(&node, &[held(QUEUE)]));
-    node.upsert(held(QUEUE));
-    assert!(is_exempt(&node, &[held(QUEUE)]));
-    assert!(!is_exempt(&node, &[held("other")]));
-
-    node.receive(1);
-    assert!(!is_exempt(&node, &[replacing("new", 0)]), "a successor is an additional message");
-}

@@ -124,3 +124,17 @@ fn history_records_every_revocation() {
         assert_eq!(events, [(Kind::Published, 0), (Kind::Delivered, 1), (Kind::Revoked, 1), (last, 0)]);
     }
 }
+
+#[test]
+fn a_recall_by_id_does_not_succeed_while_the_handler_of_an_older_body_may_run() {
+    for (replaced_at_ms, delivery_limit) in [(0, 0), (HOUR_MS, 0), (HOUR_MS, QueueSettings::TRIED_ONCE)] {
+        let amqp = Some(AmqpSettings::default());
+        let mut node = Node::new(QueueSettings { delivery_limit, amqp, ..QueueSettings::default() });
+        node.publish([named("key")]);
+        node.receive(1);
+        node.run_until(replaced_at_ms);
+        node.upsert(replacing("new", 0));
+        node.run_until(HOUR_MS);
+        assert_eq!(node.recall("key"), [MutationOutcome::Revoked]);
+    }
+}

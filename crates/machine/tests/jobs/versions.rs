@@ -85,16 +85,41 @@ fn messages_without_a_conflict_action_do_not_supersede_each_other() {
 }
 
 #[test]
-fn a_finished_message_supersedes_a_held_one_until_its_outcome_is_evicted() {
-    let (kept, per_row) = (limits::ENDINGS_KEPT_MIN as usize, limits::ENDINGS_PER_ROW as usize);
-    for (others, runs) in [(0, false), (kept - 1, false), (kept + per_row, true)] {
-        let mut node = with_delayed_exchange();
-        node.start_worker(100);
-        node.publish([PublishMessage { exchange: "later".into(), ..replacing("A", 1000) }, replacing("B", 0)]);
-        node.publish(vec![job("other"); others]);
-        node.run_until(HOUR_MS);
-        assert_eq!(node.bodies().contains(&"A"), runs);
-    }
+fn a_finished_message_supersedes_a_held_one() {
+    let mut node = with_delayed_exchange();
+    node.start_worker(100);
+    node.publish([PublishMessage { exchange: "later".into(), ..replacing("A", 1000) }, replacing("B", 0)]);
+    node.run_until(HOUR_MS);
+    assert_eq!((node.bodies(), node.rows(Table::Versions)), (vec!["B"], 0));
+}
+
+#[test]
+fn a_redrive_and_its_dry_run_count_superseded_messages_separately() {
+    let mut node = with_retry_queue(0);
+    publish_and_reject(&mut node, replacing("A", 0));
+    node.upsert(replacing("B", 0));
+    let command = RedriveMatching { queue: "retry".into(), ..Default::default() };
+    let predicted = node.machine.count_redrive(&node.store, &command, 0).unwrap();
+    assert!(matches!(
+        predicted,
+        Reply::MutatedMatching { mutated: 0, not_redriven: NotRedriven { superseded: 1, .. }, .. }
+    ));
+    assert_eq!(node.apply(Command::RedriveMatching(command)), predicted);
+}
+
+#[test]
+fn a_moved_message_keeps_its_own_ttl_and_its_unique_id() {
+    let mut node = with_retry_queue(50);
+    let message = PublishMessage { delay_ms: 1000, ttl_ms: 300, dedupe_id: "d".into(), unique: true, ..job("a") };
+    node.publish([PublishMessage { routing_key: "retry".into(), ..message.clone() }]);
+    node.apply(Command::RedriveMatching(RedriveMatching {
+        queue: "retry".into(),
+        to: QUEUE.into(),
+        ..Default::default()
+    }));
+    node.publish([message]);
+    let moved = node.machine.message(&node.store, QUEUE, 2).unwrap().unwrap();
+    assert_eq!((moved.expires_at_ms, node.view().counts.scheduled), (1300, 1));
 }
 
 #[test]
@@ -197,29 +222,55 @@ fn a_fan_out_that_reads_large_conflicts_continues_in_later_entries() {
 
 #[test]
 fn a_redrive_batch_ends_when_its_lookups_exhaust_the_work_budget() {
-    const COUNT: u32 = 1000;
-    for needs_lookups in [false, true] {
-        let mut node = Node::new(dead_letters_to("retry"));
-        node.apply(Command::DeclareQueue(DeclareQueue { queue: "retry".into(), ..Default::default() }));
-        for number in 0..COUNT {
-            node.publish([named(&number.to_string())]);
+    let mut node = with_retry_queue(0);
+    (0..20).for_each(|_| publish_and_reject(&mut node, named("key")));
+    node.upsert(replacing(&"x".repeat(1 << 20), HOUR_MS));
+    let reply = node.apply(Command::RedriveMatching(RedriveMatching { queue: "retry".into(), ..Default::default() }));
+    assert!(matches!(reply, Reply::MutatedMatching { examined: 8, next: Some(_), .. }), "{reply:?}");
+}
+
+#[test]
+fn a_finished_or_recalled_message_supersedes_a_dead_letter_for_as_long_as_it_exists() {
+    for (newer, is_recalled) in
+        [(replacing("v2", 0), false), (replacing("v2", 9), true), (keyed(ConflictAction::Keep, "v2", 9), true)]
+    {
+        let mut node = with_retry_queue(60_000);
+        publish_and_reject(&mut node, replacing("v1", 0));
+        node.start_worker(2000);
+        node.upsert(newer);
+        if is_recalled {
+            assert_eq!(node.recall("key"), [MutationOutcome::Done]);
+        }
+        node.publish(vec![job("other"); 1100]);
+        node.run_until(HOUR_MS);
+        assert!(!node.bodies()[1..].contains(&"v1"));
+    }
+}
+
+#[test]
+fn a_bulk_retry_does_not_count_a_message_that_it_drops() {
+    let (queue, filter) = (QUEUE.to_owned(), Filter { failed: true, ..Filter::default() });
+    let redrive = RedriveMatching { queue: queue.clone(), filter: filter.clone(), ..Default::default() };
+    let reschedule = MutateMatching { queue, filter, mutation: Some(postpone(0)), ..Default::default() };
+    for command in [Command::RedriveMatching(redrive), Command::MutateMatching(reschedule)] {
+        let mut node = Node::plain();
+        for body in ["A", "B"] {
+            node.upsert(keyed(ConflictAction::Keep, body, 0));
             node.receive(1);
             node.nack(node.runs.len() - 1, Nack { reject: true, ..Nack::default() });
         }
-        if needs_lookups {
-            // After a newer replacement, each dead letter must be compared with the queue's final outcomes.
-            node.upsert(replacing("newer", HOUR_MS));
-        }
-        let (mut next_cursor, mut batches) = (Some(bytes::Bytes::new()), Vec::new());
-        while let Some(cursor) = next_cursor {
-            let command = RedriveMatching { queue: "retry".into(), cursor, ..Default::default() };
-            let reply = node.apply(Command::RedriveMatching(command));
-            let Reply::MutatedMatching { mutated, next, .. } = reply else { panic!("{reply:?}") };
-            batches.push(mutated);
-            next_cursor = next;
-        }
-        let count = u64::from(COUNT);
-        assert_eq!(batches[0] < count, needs_lookups, "{batches:?}");
-        assert_eq!((batches.iter().sum::<u64>(), node.view().counts.ready), (count, count));
+        node.run_until(1000);
+        let Reply::MutatedMatching { mutated, not_redriven, .. } = node.apply(command) else { panic!() };
+        assert_eq!((mutated, not_redriven.superseded, node.view().counts.ready), (1, 1, 1));
     }
+}
+
+#[test]
+fn a_revived_message_inherits_the_lost_lease_of_the_one_that_it_replaces() {
+    let mut node = Node::plain();
+    node.attach(1, 10);
+    node.publish([replacing("A", 0), PublishMessage { expire_at_ms: HOUR_MS, ..replacing("B", 2 * HOUR_MS) }]);
+    node.crash(1);
+    make_due(&mut node, 2);
+    assert_eq!(node.recall("key"), [MutationOutcome::Revoked]);
 }

@@ -92,7 +92,7 @@ fn a_request_previews_a_bounded_number_of_evictions() {
 }
 
 #[test]
-fn a_group_with_a_retry_and_a_candidate_unblocks_one_message_at_a_time() {
+fn the_lowest_priority_is_evicted_from_the_back_of_a_busy_group() {
     let mut fixture = Fixture::new();
     fixture.declare("q", evicting(173));
     let message = |group: &str, priority, bytes| PublishMessage { group: group.into(), priority, ..sized(bytes) };
@@ -110,6 +110,6 @@ fn a_group_with_a_retry_and_a_candidate_unblocks_one_message_at_a_time() {
     fixture.publish(message("", 5, 1), 70);
     fixture.publish(message("g", 5, 1), 1);
     fixture.publish(message("g", 0, 100), 1);
-    assert!(!is_accepted(&mut fixture, message("", 5, 100)));
-    assert_eq!(fixture.machine.queue("q").unwrap().counts.bytes, 173);
+    assert!(is_accepted(&mut fixture, message("", 5, 100)));
+    assert_eq!(fixture.machine.queue("q").unwrap().totals.overflowed, 1);
 }

@@ -11,7 +11,7 @@ use dwell_machine::{
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::model::reference::{Outcome, Reference};
+use crate::model::reference::{Outcome, Place, Reference};
 use crate::model::store::StrictStore;
 use crate::model::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step};
 
@@ -49,7 +49,9 @@ impl Pair {
                 self.clock_ms = clock.after(self.clock_ms);
                 let mut entry = Vec::new();
                 for op in ops {
-                    match self.client.command(op, self.clock_ms) {
+                    let mut command = self.client.command(op, self.clock_ms);
+                    self.spare_held(&mut command, &mut entry)?;
+                    match command {
                         Command::MutateMatching(mutate) => {
                             self.entry(std::mem::take(&mut entry))?;
                             self.mutate_matching(mutate)?;
@@ -80,6 +82,29 @@ impl Pair {
                 Ok(())
             }
         }
+    }
+
+    /// Empties a mutation that could reach held messages through their destination queue, which is not modeled.
+    fn spare_held(&mut self, command: &mut Command, entry: &mut Vec<Command>) -> Checked {
+        let (queue, sequences, mutation) = match command {
+            Command::Mutate(it) => (&it.queue, &it.sequences[..], &mut it.mutation),
+            Command::MutateById(it) => (&it.queue, &[][..], &mut it.mutation),
+            Command::MutateMatching(it) => (&it.queue, &[][..], &mut it.mutation),
+            _ => return Ok(()),
+        };
+        if EXCHANGES.iter().any(|it| self.machine.queue(&holding_queue(it)).is_some())
+            || entry.iter().any(|it| matches!(it, Command::DeclareExchange(_)))
+        {
+            self.entry(std::mem::take(entry))?;
+        }
+        let mut endings = self.reference.endings.values().flatten();
+        let is_routed = endings.any(|it| it.2 == dwell_machine::MutationOutcome::Routed && sequences.contains(&it.0));
+        let is_rerouting = self.reference.is_retry_pending
+            && self.reference.messages.values().any(|it| it.place == Place::Retained(None));
+        if (is_routed || is_rerouting) && QUEUES.contains(&queue.as_str()) || self.held_for(queue).next().is_some() {
+            *mutation = None;
+        }
+        Ok(())
     }
 
     /// Applies one log entry to both the state machine and the reference model, compares the results, and returns the
@@ -126,10 +151,10 @@ impl Pair {
         count: impl Fn(&Pair, Bytes) -> Result<Reply, StoreError>,
     ) -> Checked {
         let expected = self.reference.apply(self.clock_ms, &[command(Bytes::new())]);
-        // A dry run must predict the real result, except that it ignores the capacity of target queues.
+        // A dry run must predict the real result, except that it ignores its own effect on target queues.
         let counted = summed(|cursor| count(self, cursor).map_err(fault))?;
         prop_assert_eq!(
-            &[counted][..],
+            &[if_within_capacity(&counted)][..],
             &expected.replies.iter().map(if_within_capacity).collect::<Vec<_>>()[..],
             "dry run"
         );
@@ -240,6 +265,7 @@ impl Pair {
                 let ack = Ack { queue: queue.into(), leases: leases.collect() };
                 self.entry(vec![Command::Ack(ack)]).map(|_| ())
             }
+            _ if self.held_for(queue).next().is_some() => Ok(()),
             _ => self.mutate_matching(recall),
         }
     }
@@ -256,7 +282,7 @@ impl Pair {
                     effects.push(Effect::Deliver { consumer: *consumer, attachment: *attachment, delivery });
                 }
                 Effect::Fired { outcome } => fired.push(*outcome),
-                Effect::QueueChanged { .. } => {}
+                Effect::QueueChanged { .. } | Effect::Unroutable { .. } => {}
                 Effect::CloseConsumer { .. }
                 | Effect::Revoked { .. }
                 | Effect::FlowChanged { .. }
@@ -306,6 +332,7 @@ fn summed(mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>) -> Result
         all_not_redriven.without_origin += not_redriven.without_origin;
         all_not_redriven.queue_missing += not_redriven.queue_missing;
         all_not_redriven.queue_full += not_redriven.queue_full;
+        all_not_redriven.superseded += not_redriven.superseded;
         let Some(next) = next else {
             let (mutated, leased, unchanged, revoked) = sums;
             let not_redriven = all_not_redriven;
@@ -324,13 +351,16 @@ fn summed(mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>) -> Result
     Err(TestCaseError::fail(format!("the bulk operation did not finish in {TICKS_MAX} steps")))
 }
 
-/// Returns the reply that would result if no target queue were full.
+/// Returns the reply that would result if every target queue accepted its messages.
 fn if_within_capacity(reply: &Reply) -> Reply {
     let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply.clone()
     else {
         return reply.clone();
     };
-    let (mutated, not_redriven) = (mutated + not_redriven.queue_full, NotRedriven { queue_full: 0, ..not_redriven });
+    let (mutated, not_redriven) = (
+        mutated + not_redriven.queue_full + not_redriven.superseded,
+        NotRedriven { queue_full: 0, superseded: 0, ..not_redriven },
+    );
     Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next }
 }
 
@@ -348,7 +378,8 @@ fn without_messages(replies: &[Reply], pair: &Pair) -> Result<Vec<Reply>, TestCa
 
 /// Clears a record's shared body ID, because the reference model stores a separate body for each message.
 pub fn plain(record: MessageRecord) -> MessageRecord {
-    MessageRecord { shared_body: 0, ..record }
+    let version = if record.content.message_id.is_empty() { 0 } else { record.version };
+    MessageRecord { shared_body: 0, version, ..record }
 }
 
 /// Removes wakeup effects that are already in `known`, because several batches of one operation may wake the same

@@ -63,6 +63,9 @@ impl Reference {
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
         let outcome = if leased.is_empty() { ConflictOutcome::Inserted } else { ConflictOutcome::Successor };
         let mut result = ConflictResult { outcome: outcome.into(), due_at_ms: record.ready_at_ms, capped: false };
+        if options.max_wait_ms > 0 && result.due_at_ms > self.now_ms + options.max_wait_ms {
+            (result.due_at_ms, result.capped) = (self.now_ms + options.max_wait_ms, true);
+        }
         if let Some(&newest) = waiting.last() {
             result = self.resolve(newest, options, record.ready_at_ms);
             if result.outcome() != ConflictOutcome::Replaced {
@@ -106,9 +109,22 @@ impl Reference {
         let has_version = !record.content.message_id.is_empty();
         MessageRecord {
             version: if has_version { version(record, sequence) } else { 0 },
+            is_tracked: true,
             conflict_action: record.conflict_action,
             conflict_queue: action_in(record, *queue).map_or(record.conflict_queue, |_| *queue),
             ..MessageRecord::default()
+        }
+    }
+
+    pub fn is_tracked(&self, id: &str) -> bool {
+        let mut messages = self.messages.values().chain(self.deaths.iter().map(|dead| &dead.message));
+        messages.any(|it| it.record.content.message_id == id && (it.record.is_tracked || it.is_retained()))
+    }
+
+    pub fn finish(&mut self, queue: u64, id: &str, version: u64) {
+        if self.is_tracked(id) {
+            let finished = self.finished_versions.entry((queue, id.into())).or_default();
+            *finished = version.max(*finished);
         }
     }
 
@@ -122,8 +138,7 @@ impl Reference {
             let other = &self.messages[&sequence].record;
             (action_in(record, queue).is_some() || replaces_in(other, queue)).then(|| version(other, sequence))
         });
-        let endings = self.remembered(queue).iter().filter(|(_, id, _)| *id == record.content.message_id);
-        let finished = endings.filter_map(|(sequence, ..)| self.finished_versions.get(sequence).copied());
+        let finished = self.finished_versions.get(&(queue, record.content.message_id.clone())).copied();
         record.version != 0 && stored.chain(finished).any(|other| other > record.version)
     }
 
@@ -131,7 +146,7 @@ impl Reference {
     pub fn arrive(&mut self, queue: u64, copy: MessageRecord, first_death: Option<Death>, lease_lost: bool) {
         if self.is_superseded(queue, &copy) {
             self.totals(queue).deduplicated += 1;
-            return;
+            return self.record_in(queue, copy.version, &copy.content.message_id, HistoryEventKind::Replaced.into());
         }
         let on_conflict = action_in(&copy, queue);
         if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
@@ -157,6 +172,7 @@ impl Reference {
             return false;
         }
         if action_in(&record, queue).is_some() {
+            self.message(sequence).lease_lost |= waiting.iter().any(|old| self.messages[old].lease_lost);
             self.replace_with(self.conflicts(queue, &record.content, &record.routing_key), sequence);
         }
         true

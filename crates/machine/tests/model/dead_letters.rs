@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dwell_machine::{Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, limits::DEATHS_MAX};
+use dwell_machine::{
+    Content, Death, DeathReason, Disposition, HistoryEvent, HistoryEventKind, MessageRecord, limits::DEATHS_MAX,
+};
 
 use crate::model::publish::{earliest, expiry};
 use crate::model::reference::{Dead, Message, Reference};
@@ -24,13 +26,14 @@ impl Reference {
 
     /// Removes a message and defers its dead-lettering until the end of the command.
     pub fn die(&mut self, sequence: u64, reason: DeathReason) {
-        let end = match reason {
-            DeathReason::Expired => HistoryEventKind::Expired,
-            DeathReason::Rejected => HistoryEventKind::Rejected,
-            DeathReason::DeliveryLimit => HistoryEventKind::Exhausted,
-            DeathReason::Overflow => HistoryEventKind::Evicted,
-        };
-        self.process_death(sequence, end, Some(reason));
+        self.process_death(sequence, ending(reason), Some(reason));
+    }
+
+    pub fn record_departure(&mut self, dead: &Dead, disposition: Disposition) {
+        let held =
+            if disposition == Disposition::Retained { HistoryEventKind::Unroutable } else { HistoryEventKind::Routed };
+        let event = HistoryEvent { disposition: disposition.into(), ..dead.reason.map_or(held, ending).into() };
+        self.record_in(dead.message.queue, dead.sequence, &dead.message.record.content.message_id, event);
     }
 
     /// Removes a message that has become due from a delayed exchange's internal queue, so that the message can be
@@ -42,7 +45,7 @@ impl Reference {
     fn process_death(&mut self, sequence: u64, end: HistoryEventKind, reason: Option<DeathReason>) {
         let dead_lettered =
             reason.is_some() && self.queue(self.messages[&sequence].queue).settings.dead_letter.is_some();
-        let message = self.remove_message(sequence, HistoryEvent { dead_lettered, ..end.into() });
+        let message = self.remove_message(sequence, HistoryEvent { disposition: dead_lettered.into(), ..end.into() });
         let dead = self.dead(sequence, message, reason);
         self.deaths.push_back(dead);
     }
@@ -51,7 +54,17 @@ impl Reference {
     pub fn dead(&self, sequence: u64, message: Message, reason: Option<DeathReason>) -> Dead {
         let queue = self.queue(message.queue);
         let (name, owner, settings) = (queue.name.clone(), queue.owner.clone(), queue.settings.clone());
-        Dead { sequence, message, reason, explanation: String::new(), name, owner, settings, at_ms: self.now_ms }
+        Dead {
+            sequence,
+            message,
+            reason,
+            explanation: String::new(),
+            name,
+            owner,
+            settings,
+            at_ms: self.now_ms,
+            was_retained: false,
+        }
     }
 
     /// Routes a delayed message that is now due, using the current bindings, and stores it in the target queues.
@@ -63,10 +76,11 @@ impl Reference {
         let targets = targets.unwrap_or_default();
         let totals = self.totals(message.queue);
         if targets.is_empty() {
-            totals.unroutable += u64::from(!message.is_retained());
+            totals.unroutable += u64::from(!dead.was_retained);
             return self.retain(dead);
         }
         totals.routed += 1;
+        self.record_departure(dead, Disposition::None);
         for queue in targets {
             let settings = &self.queue(queue).settings;
             let ttl_ms = earliest([record.ttl_ms, settings.message_ttl_ms]);
@@ -78,6 +92,7 @@ impl Reference {
                 dedupe_id: String::new(),
                 first_published_at_ms: 0,
                 rank_offset: 0,
+                is_tracked: false,
                 version: self.lineage(sequence, message).version,
                 ..record.clone()
             };
@@ -124,6 +139,7 @@ impl Reference {
             return self.retain(dead);
         }
         let stored = targets.len();
+        self.record_departure(dead, if stored == 0 { Disposition::Lost } else { Disposition::DeadLettered });
         for queue in targets {
             let settings = &self.queue(queue).settings;
             let ready_at_ms = self.now_ms + settings.default_delay_ms;
@@ -151,6 +167,15 @@ impl Reference {
             queue.totals.dead_lettered += u64::from(stored > 0);
             queue.totals.dead_letters_lost += u64::from(stored == 0);
         }
+    }
+}
+
+fn ending(reason: DeathReason) -> HistoryEventKind {
+    match reason {
+        DeathReason::Expired => HistoryEventKind::Expired,
+        DeathReason::Rejected => HistoryEventKind::Rejected,
+        DeathReason::DeliveryLimit => HistoryEventKind::Exhausted,
+        DeathReason::Overflow => HistoryEventKind::Evicted,
     }
 }
 

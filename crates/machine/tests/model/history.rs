@@ -9,9 +9,12 @@ impl Reference {
     pub fn record_event(&mut self, sequence: u64, event: HistoryEvent) {
         let message = &self.messages[&sequence];
         let (queue, message_id) = (message.queue, message.record.content.message_id.clone());
-        if !message_id.is_empty() {
-            let event = HistoryEvent { sequence, at_ms: self.now_ms, ..event };
-            self.queue_mut(queue).history.entry(message_id).or_default().push(event);
+        self.record_in(queue, sequence, &message_id, event);
+    }
+
+    pub fn record_in(&mut self, queue: u64, sequence: u64, id: &str, event: HistoryEvent) {
+        if let Some(queue) = self.queues.iter_mut().find(|it| it.id == queue && !id.is_empty()) {
+            queue.history.entry(id.into()).or_default().push(HistoryEvent { sequence, at_ms: self.now_ms, ..event });
         }
     }
 

@@ -68,7 +68,7 @@ impl Reference {
             false => Return::Nack { delay_ms: nack.delay_ms, immediate: nack.immediate },
         };
         let (queue, reply) = self.settle(&nack.queue, &nack.leases, |this, queue, sequence| {
-            this.message(sequence).alone = false;
+            this.message(sequence).alone &= nack.skip_delivery_count && nack.delay_ms == 0;
             this.message(sequence).is_shared = false;
             let deaths = this.deaths.len();
             if nack.reject {
@@ -147,8 +147,9 @@ impl Reference {
             (is_exhausted, message.alone) = (false, true);
             (message.delivery_count, message.requeued) = (delivery_count - 1, message.requeued + 1);
         }
-        let is_next_last = is_try && delivery_count + 1 == tries_max && (how != Return::Close || delivery_count > 1);
-        message.alone |= delivery_limit > 0 && (how == Return::Death || is_next_last && message.is_shared);
+        let is_next_last = is_try && delivery_count + 1 == tries_max;
+        let affects_others = if how == Return::Close { delivery_count > 1 } else { message.is_shared };
+        message.alone |= delivery_limit > 0 && (how == Return::Death || is_next_last && affects_others);
         let delay_ms = match how {
             Return::Nack { delay_ms: delay_ms @ 1.., .. } | Return::Uncounted { delay_ms } => delay_ms,
             Return::Nack { immediate: true, .. } | Return::Close | Return::InOrder => 0,

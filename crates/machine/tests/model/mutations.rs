@@ -9,7 +9,7 @@ use dwell_machine::{
 };
 
 use crate::model::conflicts::action_in;
-use crate::model::publish::expiry;
+use crate::model::publish::{earliest, expiry};
 use crate::model::queues::lane_position;
 use crate::model::reference::{Message, Place, Reference};
 
@@ -63,6 +63,18 @@ impl Reference {
                 outcomes.push((sequence, self.mutate_one(sequence, mutation, mutate.revoke)));
             }
         }
+        if matches!(mutation, Mutation::Recall(_)) && outcomes.iter().any(|it| it.1 != MutationOutcome::Leased) {
+            self.finish(queue, &mutate.message_id, self.last_sequence + 1);
+            let mut endings = self.endings[&queue].iter().enumerate().rev().take(self.remembered(queue).len());
+            if endings
+                .any(|(index, (_, id, _))| *id == mutate.message_id && self.lost_endings.contains(&(queue, index)))
+            {
+                outcomes
+                    .iter_mut()
+                    .filter(|it| it.1 == MutationOutcome::Done)
+                    .for_each(|it| it.1 = MutationOutcome::Revoked);
+            }
+        }
         if outcomes.is_empty() {
             let remembered = self.remembered(queue).iter();
             let named = remembered.filter(|(ended, id, _)| *ended > mutate.after && *id == mutate.message_id);
@@ -86,6 +98,7 @@ impl Reference {
         let queue = self.find(&mutate.queue)?;
         let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
         let (mut mutated, mut revoked, mut leased, mut unchanged) = (0, 0, 0, 0);
+        let mut not_redriven = NotRedriven::default();
         for sequence in self.matching(queue, &mutate.filter, matches!(mutation, Mutation::Recall(_))) {
             if !self.messages.contains_key(&sequence) {
                 continue;
@@ -100,11 +113,12 @@ impl Reference {
             });
             match self.mutate_one(sequence, mutation, mutate.revoke) {
                 MutationOutcome::Leased => leased += 1,
+                MutationOutcome::Replaced => not_redriven.superseded += 1,
                 _ => mutated += 1,
             }
         }
         self.allow_wake(queue);
-        let not_redriven = NotRedriven::default();
+
         Ok(Reply::MutatedMatching { examined: 0, mutated, revoked, leased, unchanged, not_redriven, next: None })
     }
 
@@ -133,29 +147,37 @@ impl Reference {
                 None => not_redriven.without_origin += 1,
                 Some(None) => not_redriven.queue_missing += 1,
                 Some(Some(target)) if target == queue && !is_retained => not_redriven.without_origin += 1,
-                Some(Some(target)) if self.redrive(sequence, target, to.is_none()) => mutated += 1,
-                Some(Some(_)) => not_redriven.queue_full += 1,
+                Some(Some(target)) => {
+                    mutated += u64::from(self.redrive(sequence, target, to.is_none(), &mut not_redriven))
+                }
             }
         }
         self.allow_wake(queue);
         Ok(Reply::MutatedMatching { examined: 0, mutated, revoked: 0, leased, unchanged: 0, not_redriven, next: None })
     }
 
-    /// Moves a message to the queue `target`. Returns `false` if that queue is full. If `goes_back` is set, the message
+    /// Moves a message to the queue `target`. Returns whether it has moved. If `goes_back` is set, the message
     /// is returning to its source queue, so its earlier exchange and routing key are restored.
-    fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool) -> bool {
+    fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool, not_redriven: &mut NotRedriven) -> bool {
         let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
-        let expire_at_ms = if self.messages[&sequence].is_retained() { 0 } else { record.expire_at_ms };
+        let is_retained = self.messages[&sequence].is_retained();
+        let (expire_at_ms, published_ttl_ms) =
+            if is_retained { (0, 0) } else { (record.expire_at_ms, record.published_ttl_ms) };
+        let entry = |queue| self.dedupe.get(&(queue, record.dedupe_id.clone()));
+        let is_unique = entry(queue) == Some(&(sequence, None))
+            && entry(target).is_none_or(|(_, until_ms)| until_ms.is_some_and(|it| it <= self.now_ms));
         let lineage = self.lineage(sequence, &self.messages[&sequence]);
         if self.is_superseded(
             target,
             &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
         ) {
             self.remove_replaced(sequence);
-            return true;
+            not_redriven.superseded += 1;
+            return false;
         }
         let has_room = target == queue || self.fits(target, &record.content);
         if !has_room {
+            not_redriven.queue_full += 1;
             return false;
         }
         self.totals(queue).redriven += 1;
@@ -170,26 +192,33 @@ impl Reference {
             true => ((record.exchange, record.routing_key), record.additional_keys),
             false => (came_by.unwrap_or_default(), Vec::new()),
         };
+        let ttl_ms = earliest([published_ttl_ms, settings.message_ttl_ms]);
+        if is_unique {
+            self.dedupe.insert((target, record.dedupe_id.clone()), (self.last_sequence + 1, None));
+        }
         let moved = MessageRecord {
             content: record.content,
             priority: record.priority.min(settings.priority_max.unwrap_or(255)),
             published_at_ms: self.now_ms,
             ready_at_ms,
-            expires_at_ms: expiry(ready_at_ms, settings.message_ttl_ms, expire_at_ms),
+            expires_at_ms: expiry(ready_at_ms, ttl_ms, expire_at_ms),
             exchange,
             routing_key,
             group: record.group,
-            ttl_ms: settings.message_ttl_ms,
+            ttl_ms,
+            published_ttl_ms,
             expire_at_ms,
             shared_body: 0,
             deaths,
-            dedupe_id: String::new(),
+            dedupe_id: if is_unique { record.dedupe_id } else { String::new() },
             additional_keys,
             ..lineage
         };
         let on_conflict = action_in(&moved, target);
-        self.admit_or_replace(target, moved, on_conflict, first_death);
-        true
+        let next = self.last_sequence + 1;
+        let is_stored = self.admit_or_replace(target, moved, on_conflict, first_death).0 == next;
+        not_redriven.superseded += u64::from(!is_stored);
+        is_stored
     }
 
     /// Returns a message's sort key for browsing and bulk operations.
@@ -213,6 +242,9 @@ impl Reference {
         let due_ms = if new.deliver_at_ms == 0 { self.now_ms + new.delay_ms } else { new.deliver_at_ms };
         let message = &self.messages[&sequence];
         match message.place {
+            Place::Scheduled if !message.record.group.is_empty() && message.ready_at_ms <= self.now_ms => {
+                due_ms <= self.now_ms
+            }
             Place::Scheduled => message.ready_at_ms == due_ms,
             Place::Ready => due_ms <= self.now_ms,
             Place::Leased { .. } | Place::Retained(_) => false,
@@ -276,6 +308,7 @@ impl Reference {
         } else if self.messages[&sequence].ready_at_ms <= now_ms {
             match self.messages[&sequence].routes_due {
                 true => self.leave_holding_queue(sequence),
+                false if self.follows_release(sequence) => {}
                 false => self.become_ready(sequence),
             }
         }

@@ -262,6 +262,7 @@ impl Reference {
             routing_key,
             group: message.group.clone(),
             ttl_ms,
+            published_ttl_ms: message.ttl_ms,
             expire_at_ms: message.expire_at_ms,
             shared_body: 0,
             deaths: Vec::new(),
@@ -287,7 +288,8 @@ impl Reference {
     }
 
     /// Adds a message to a queue and returns the message's sequence number.
-    pub fn admit(&mut self, queue: u64, record: MessageRecord, first_death: Option<Death>) -> u64 {
+    pub fn admit(&mut self, queue: u64, mut record: MessageRecord, first_death: Option<Death>) -> u64 {
+        record.is_tracked = (record.is_tracked || self.is_holding(queue)) && !record.content.message_id.is_empty();
         self.last_sequence += 1;
         let sequence = self.last_sequence;
         self.totals(queue).published += 1;

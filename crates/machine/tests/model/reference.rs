@@ -107,6 +107,8 @@ pub struct Dead {
     pub settings: QueueSettings,
     /// The time at which the message was removed.
     pub at_ms: u64,
+    /// Whether this is another attempt to route a retained message.
+    pub was_retained: bool,
 }
 
 /// A consumer session. After a disconnect, the session stays alive until its timeout expires.
@@ -216,8 +218,10 @@ pub struct Reference {
     pub dedupe: BTreeMap<(u64, String), (u64, Option<u64>)>,
     /// The messages removed from each queue, oldest first, as (sequence number, message ID, final outcome) tuples.
     pub endings: BTreeMap<u64, Vec<(u64, String, MutationOutcome)>>,
-    /// The versions of the messages with a conflict action that consumers finished, by sequence number.
-    pub finished_versions: BTreeMap<u64, u64>,
+    /// The version below which messages may not arrive, by queue and message ID.
+    pub finished_versions: BTreeMap<(u64, String), u64>,
+    /// The indexes in `endings` of the messages that died after a lost lease, by queue.
+    pub lost_endings: BTreeSet<(u64, usize)>,
     pub last_queue: u64,
     pub last_sequence: u64,
     pub last_token: u64,
@@ -344,6 +348,8 @@ impl Reference {
                 }
             }
             if self.deaths.is_empty() {
+                let finished = std::mem::take(&mut self.finished_versions).into_iter();
+                self.finished_versions = finished.filter(|((_, id), _)| self.is_tracked(id)).collect();
                 return;
             }
         }
@@ -470,13 +476,24 @@ impl Reference {
     /// Removes a message, records its final outcome, and unblocks its ordering group.
     pub fn remove_message(&mut self, sequence: u64, event: HistoryEvent) -> Message {
         let end = final_outcome(event.kind());
-        let Message { record, queue, .. } = &self.messages[&sequence];
-        let by_consumer = [HistoryEventKind::Acknowledged, HistoryEventKind::Rejected, HistoryEventKind::Exhausted];
-        if by_consumer.contains(&event.kind()) && replaces_in(record, *queue) {
-            let version = if record.version == 0 { sequence } else { record.version };
-            self.finished_versions.insert(sequence, version);
+        let Message { record, queue, delivery_count, requeued, lease_lost, routes_due, .. } =
+            self.messages[&sequence].clone();
+        let is_final = match event.kind() {
+            HistoryEventKind::Expired | HistoryEventKind::Evicted | HistoryEventKind::Replaced => {
+                delivery_count + requeued > 0 || lease_lost
+            }
+            _ => !routes_due,
+        };
+        if is_final && replaces_in(&record, queue) {
+            self.finish(queue, &record.content.message_id, if record.version == 0 { sequence } else { record.version });
         }
-        self.record_event(sequence, event);
+        if lease_lost && matches!(end, MutationOutcome::Expired | MutationOutcome::Discarded) {
+            self.lost_endings.insert((queue, self.endings.get(&queue).map_or(0, Vec::len)));
+        }
+        // The event of a message that is to be routed is recorded with the result.
+        if event.disposition == 0 && event.kind() != HistoryEventKind::Routed {
+            self.record_event(sequence, event);
+        }
         self.release_successor(sequence);
         self.release_group(sequence);
         let message = self.messages.remove(&sequence).expect("a referenced message should exist");
@@ -517,7 +534,8 @@ fn final_outcome(event: HistoryEventKind) -> MutationOutcome {
         HistoryEventKind::Revoked => MutationOutcome::Revoked,
         HistoryEventKind::Replaced => MutationOutcome::Replaced,
         HistoryEventKind::Expired => MutationOutcome::Expired,
-        HistoryEventKind::Redriven | HistoryEventKind::Routed => MutationOutcome::Gone,
+        HistoryEventKind::Redriven => MutationOutcome::Gone,
+        HistoryEventKind::Routed => MutationOutcome::Routed,
         _ => MutationOutcome::Discarded,
     }
 }

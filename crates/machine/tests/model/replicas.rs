@@ -1,7 +1,7 @@
 //! Runs a workload without the reference model, and checks that replicas agree and that no rows are leaked.
 
 use dwell_machine::{
-    Applied, Command, Counts, DeleteExchange, DeleteQueue, DeleteSchedule, Machine, MemoryStore, QueueView, Release,
+    Command, Counts, DeleteExchange, DeleteQueue, DeleteSchedule, Machine, MemoryStore, QueueView, Release,
     SetClusterTime, Table,
 };
 use dwell_test_support::machine::run_all_queries;
@@ -16,11 +16,6 @@ pub trait Invariants {
     /// Adapts a generated command before it is applied.
     fn convert(&self, command: Command) -> Command {
         command
-    }
-
-    /// Checks the state after a log entry.
-    fn check_entry(&mut self, _machine: &Machine, _store: &MemoryStore, _applied: &Applied) -> Checked {
-        Ok(())
     }
 
     /// Checks a queue when no work is due.
@@ -61,7 +56,6 @@ impl<I: Invariants> Replicas<I> {
         let led = self.machine.apply(&mut StrictStore(&mut self.store), self.clock_ms, commands.clone());
         let led = led.map_err(fault)?;
         self.client.observe(&commands, &led);
-        self.invariants.check_entry(&self.machine, &self.store, &led)?;
         let mut restarted = Machine::open(&self.follower).map_err(fault)?;
         let followed = restarted.apply(&mut self.follower, self.clock_ms, commands).map_err(fault)?;
         prop_assert_eq!((followed.replies, followed.effects), (led.replies, led.effects));
@@ -85,12 +79,12 @@ impl<I: Invariants> Replicas<I> {
     }
 
     fn check_queue(&self, queue: &QueueView) -> Checked {
-        let Counts { scheduled, ready, leased, retained, bytes } = queue.counts;
-        let (stored, prefix) = (scheduled + ready + leased + retained, queue.id.to_be_bytes());
+        let Counts { scheduled, ready, leased, retained, failed, bytes } = queue.counts;
+        let (stored, prefix) = (scheduled + ready + leased + retained + failed, queue.id.to_be_bytes());
         let rows =
             |table: Table| self.store.rows().filter(|row| row.0 == table && row.1.starts_with(&prefix)).count() as u64;
-        let tables = [Table::Messages, Table::Due, Table::Leases, Table::Retained];
-        prop_assert_eq!(tables.map(rows), [stored, scheduled, leased, retained], "rows of {:?}", queue);
+        let tables = [Table::Messages, Table::Due, Table::Leases, Table::Retained, Table::Failed];
+        prop_assert_eq!(tables.map(rows), [stored, scheduled, leased, retained, failed], "rows of {:?}", queue);
         prop_assert_eq!(rows(Table::Ready) + rows(Table::Waiting), ready, "ready rows of {:?}", queue);
         prop_assert_eq!(bytes == 0, stored == 0, "size of {:?}", queue);
         self.invariants.check_queue(queue)

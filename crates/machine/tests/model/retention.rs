@@ -1,6 +1,6 @@
 //! The reference model's implementation of retained dead letters.
 
-use dwell_machine::{Command, DeadLetterStrategy, QueueSettings};
+use dwell_machine::{Command, DeadLetterStrategy, Disposition, QueueSettings};
 
 use crate::model::reference::{Dead, Message, Place, Reference};
 
@@ -24,6 +24,9 @@ impl Reference {
         if !self.queues.iter().any(|queue| queue.id == dead.message.queue) {
             self.has_unswept_letters = true;
             return;
+        }
+        if !dead.was_retained {
+            self.record_departure(dead, Disposition::Retained);
         }
         let message = Message {
             place: Place::Retained(dead.reason),
@@ -67,7 +70,12 @@ impl Reference {
         for (&sequence, message) in &self.messages {
             if let Place::Retained(reason) = message.place {
                 let dead = self.dead(sequence, message.clone(), reason);
-                letters.push(Dead { explanation: message.explanation.clone(), at_ms: message.ready_at_ms, ..dead });
+                letters.push(Dead {
+                    explanation: message.explanation.clone(),
+                    at_ms: message.ready_at_ms,
+                    was_retained: true,
+                    ..dead
+                });
             }
         }
         letters.sort_by_key(|dead| dead.message.queue);

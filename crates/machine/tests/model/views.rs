@@ -58,6 +58,20 @@ impl Pair {
         Ok(())
     }
 
+    /// Returns the messages of other queues that the state machine shows as held for `queue`.
+    pub fn held_for(&self, queue: &str) -> impl Iterator<Item = &Message> {
+        let is_held = move |(sequence, message): &(&u64, &Message)| {
+            message.routes_due
+                && self.reference.queue(message.queue).name != queue
+                && matches!(self.machine.message(&self.store, queue, **sequence), Ok(Some(_)))
+        };
+        self.reference.messages.iter().filter(is_held).map(|(_, message)| message)
+    }
+
+    fn is_held(&self, queue: &Queue, view: &MessageView) -> bool {
+        self.reference.messages.get(&view.sequence).is_some_and(|it| it.routes_due && it.queue != queue.id)
+    }
+
     fn compare_queue(&self, name: &str) -> Checked {
         let view = self.machine.queue(name);
         let expected = self.reference.queues.iter().find(|queue| queue.name == name);
@@ -109,13 +123,17 @@ impl Pair {
         let expected: Vec<MessageView> = with_id.map(|(sequence, _)| self.expected_view(*sequence)).collect();
         let found = self.machine.messages_by_id(&self.store, &queue.name, message_id, 0).map_err(fault)?;
         let Some(found) = found else { return Err(TestCaseError::fail("no queue")) };
-        let shown = found.messages.into_iter().map(|view| MessageView { record: plain(view.record), ..view });
+        let shown = found
+            .messages
+            .into_iter()
+            .filter(|view| !self.is_held(queue, view))
+            .map(|view| MessageView { record: plain(view.record), ..view });
         let shown: Vec<MessageView> = shown.collect();
         prop_assert_eq!(shown.len() == expected.len(), !found.has_more, "`has_more` for message ID {}", message_id);
         prop_assert_eq!(&shown[..], &expected[..shown.len()], "messages of {} with ID {}", queue.name, message_id);
         let Some(last) = shown.last() else { return Ok(()) };
         let rest = self.machine.messages_by_id(&self.store, &queue.name, message_id, last.sequence).map_err(fault)?;
-        let rest = rest.map_or(0, |rest| rest.messages.len());
+        let rest = rest.map_or(0, |rest| rest.messages.iter().filter(|view| !self.is_held(queue, view)).count());
         prop_assert_eq!(rest > 0, found.has_more, "messages with ID {} after the first page", message_id);
         Ok(())
     }
@@ -148,7 +166,7 @@ impl Pair {
         let due = forecast.due.iter().map(|due| (due.horizon_ms, due.messages, due.exact || due.horizon_ms >= 1000));
         let scheduled = |message: &&Message| message.queue == queue.id && message.place == Place::Scheduled;
         let before = |due_ms: u64| {
-            let scheduled = self.reference.messages.values().filter(scheduled);
+            let scheduled = self.reference.messages.values().filter(scheduled).chain(self.held_for(&queue.name));
             scheduled.filter(|message| message.ready_at_ms <= due_ms).count() as u64
         };
         let expected = HORIZONS_MS.iter().map(|&horizon_ms| (horizon_ms, before(now_ms + horizon_ms), true));
@@ -203,7 +221,7 @@ impl Pair {
             let page = self.machine.browse(&self.store, &browse);
             let page = page.map_err(fault)?.map_err(|refusal| TestCaseError::fail(refusal.to_string()))?;
             prop_assert!(page.messages.len() <= PAGE, "page {} is too long", number);
-            for view in page.messages {
+            for view in page.messages.into_iter().filter(|view| !self.is_held(queue, view)) {
                 let mut expected = match self.reference.messages.contains_key(&view.sequence) {
                     true => self.expected_view(view.sequence),
                     false => return Err(TestCaseError::fail(format!("message {} is gone", view.sequence))),

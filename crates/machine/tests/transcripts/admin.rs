@@ -17,7 +17,7 @@ use crate::transcripts::script::{Words, message, number, producer};
 /// - `bind|unbind EXCHANGE queue|exchange NAME [key=KEY] [headers=NAME:VALUE,...] [types=NAME:TYPE,...] [any]`
 /// - `recall|expire|reschedule QUEUE [revoke] SEQUENCE... [delay=MS] [deliver_at=MS] [producer=ID/SEQUENCE]`. The
 ///   sequences can be replaced by `id=ID [after=SEQUENCE]` or `matching FILTER`, where `FILTER` is `[scheduled] [ready]
-///   [leased] [retained] [headers=NAME:VALUE,...] [from=MS] [before=MS] [priority_min=N] [priority_max=N]`.
+///   [leased] [retained] [failed] [headers=NAME:VALUE,...] [from=MS] [before=MS] [priority_min=N] [priority_max=N]`.
 /// - `redrive QUEUE FILTER [to=QUEUE]`
 /// - `schedule NAME [replace] QUEUE BODY ...` with the message options of `publish`; one of `every=MS [anchor=MS]`,
 ///   `dates=MS,MS...` or `cron=FIELD_FIELD... [zone=NAME]`; and `[start=MS] [end=MS] [jitter=MS] [misfire_after=MS]
@@ -136,13 +136,36 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
     let producer = producer(words)?;
     if let Some(message_id) = words.text("id") {
         let after = words.number("after", 0)?;
-        return Ok(Command::MutateById(MutateById { queue, message_id, revoke, after, mutation, producer }));
+        return Ok(Command::MutateById(MutateById {
+            only_failed: false,
+            queue,
+            message_id,
+            revoke,
+            after,
+            mutation,
+            producer,
+            recall_pattern: None,
+        }));
     }
     if !words.flag("matching") {
-        return Ok(Command::Mutate(Mutate { queue, sequences: words.numbers()?, revoke, mutation, producer }));
+        return Ok(Command::Mutate(Mutate {
+            queue,
+            sequences: words.numbers()?,
+            revoke,
+            mutation,
+            producer,
+            recall_pattern: None,
+        }));
     }
     let filter = filter(words)?;
-    Ok(Command::MutateMatching(MutateMatching { queue, filter, revoke, cursor: Default::default(), mutation }))
+    Ok(Command::MutateMatching(MutateMatching {
+        queue,
+        filter,
+        revoke,
+        cursor: Default::default(),
+        mutation,
+        recall_pattern: None,
+    }))
 }
 
 fn redrive(words: &mut Words) -> Result<Command, String> {
@@ -156,6 +179,7 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
         ready: words.flag("ready"),
         leased: words.flag("leased"),
         retained: words.flag("retained"),
+        failed: words.flag("failed"),
         headers: words.headers()?,
         absent_headers: Vec::new(),
         due_from_ms: words.number("from", 0)?,

@@ -187,6 +187,7 @@ impl Runner {
             Effect::FlowChanged { consumer, attachment, on_demand } => {
                 format!("switch {}: on demand {on_demand}", self.stream(*consumer, *attachment))
             }
+            Effect::Unroutable { .. } => "a due message is unroutable".to_owned(),
             Effect::Fired { outcome } => format!("a firing: {}", outcome.name()),
             Effect::DelayIgnored { queue } => format!("x-delay ignored in {queue}"),
             Effect::UsersChanged => "users changed".to_owned(),
@@ -231,6 +232,9 @@ impl Runner {
         let Some(queue) = self.machine.queue(name) else { return Ok("no such queue\n".to_owned()) };
         let (counts, totals) = (queue.counts, queue.totals);
         let mut text = format!("scheduled {}, ready {}, leased {}", counts.scheduled, counts.ready, counts.leased);
+        if counts.failed > 0 {
+            let _ = write!(text, ", failed {}", counts.failed);
+        }
         if counts.retained > 0 {
             let _ = write!(text, ", retained {}", counts.retained);
         }

@@ -105,6 +105,8 @@ enum Op {
         reject: bool,
     },
     Purge(Name),
+    /// Recalls the messages in every state, including those that are held for the queue.
+    Recall(Name),
     Expire(Name),
     Redrive(Name, Option<Name>),
     Wait,
@@ -182,6 +184,7 @@ fn step() -> impl Strategy<Value = (User, Op)> {
         2 => attack().prop_map(Op::Schedule),
         1 => consume(),
         1 => select(ALL_QUEUES).prop_map(Op::Purge),
+        1 => select(QUEUES).prop_map(Op::Recall),
         1 => select(ALL_QUEUES).prop_map(Op::Expire),
         1 => (select(ALL_QUEUES), option::of(select(QUEUES))).prop_map(|(from, to)| Op::Redrive(from, to)),
     ];
@@ -286,6 +289,7 @@ impl World {
         let pattern = || (self.flaw != Some(Flaw::NoRecallPattern)).then(|| permissions.recall_pattern().to_owned());
         match &mut command {
             Command::Publish(publish) => publish.restrict_recall(pattern),
+            Command::MutateMatching(mutate) => mutate.recall_pattern = pattern(),
             Command::Transact(transact) => transact.publish.restrict_recall(pattern),
             _ => {}
         }
@@ -436,6 +440,16 @@ impl World {
                 let request = v1::RecallMatchingRequest { selection: ready_in(name), ..Default::default() };
                 self.send(user, &request, mutate_ready(name, Mutation::Recall(Recall {})))
             }
+            Op::Recall(name) => {
+                let selection = Some(v1::Selection { queue: name.to_string(), ..Default::default() });
+                let request = v1::RecallMatchingRequest { selection, ..Default::default() };
+                let command = MutateMatching {
+                    queue: name.to_string(),
+                    mutation: Some(Mutation::Recall(Recall {})),
+                    ..Default::default()
+                };
+                self.send(user, &request, Command::MutateMatching(command))
+            }
             Op::Expire(name) => {
                 let request = v1::ExpireMatchingRequest { selection: ready_in(name), ..Default::default() };
                 self.send(user, &request, mutate_ready(name, Mutation::ExpireNow(ExpireNow {})))
@@ -461,6 +475,9 @@ impl World {
                 let browse = Browse { queue: name.into(), state, filter, cursor, limit: usize::MAX, with_bodies: true };
                 let Ok(page) = self.machine.browse(&self.store, &browse).unwrap() else { break };
                 let own = page.messages.into_iter().filter(|it| it.record.content.body == "root");
+                // A held message is judged in its holding queue, because bindings decide where else it shows.
+                let id = self.machine.queue(name).unwrap().id;
+                let own = own.filter(|it| dwell_machine::read_message(&self.store, id, it.sequence).unwrap().is_some());
                 snapshot.extend(own.map(|it| ((name, it.sequence), it)));
             }
         }
@@ -582,7 +599,7 @@ fn the_property_fails_without_any_one_check() {
     ] {
         let (mut runner, scenario) = (TestRunner::deterministic(), scenario());
         let mut failures =
-            (0..256).filter_map(|_| check(scenario.new_tree(&mut runner).unwrap().current(), Some(flaw)).err());
+            (0..1024).filter_map(|_| check(scenario.new_tree(&mut runner).unwrap().current(), Some(flaw)).err());
         assert!(failures.any(|failure| failure.to_string().contains(symptom)), "{flaw:?} went unnoticed");
     }
 }

@@ -14,6 +14,7 @@ use dwell_consensus::raft::leadership::Leadership;
 use dwell_machine::limits::CONSUMER_LEASES_MAX;
 use dwell_machine::{CloseReason, Delivery, Effect, Lease, Released, RevokeReason};
 use dwell_pools::{Flow, Reservation};
+use dwell_transport::LogThrottle;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
@@ -108,6 +109,7 @@ pub struct Dispatcher {
     users_changed: Arc<Notify>,
     /// A signal that fires when the namespace catalog may have changed.
     catalog_changed: Arc<Notify>,
+    unroutable: LogThrottle,
 }
 
 /// A subscription through which a consume stream receives events from the dispatcher. Dropping the subscription
@@ -126,8 +128,19 @@ pub struct Subscription {
 impl Dispatcher {
     /// Creates a dispatcher with no streams.
     pub fn new(clock: ClusterClock, metrics: DispatcherMetrics) -> Arc<Dispatcher> {
-        let (attachments, waiters, leads, users_changed, catalog_changed) = Default::default();
-        Arc::new(Dispatcher { attachments, waiters, clock, leads, metrics, users_changed, catalog_changed })
+        let (attachments, waiters, leads, users_changed, catalog_changed, unroutable) = Default::default();
+        Arc::new(Dispatcher { attachments, waiters, clock, leads, metrics, users_changed, catalog_changed, unroutable })
+    }
+
+    fn warn_unroutable(&self, exchange: &str, routing_key: &str) {
+        if let Some(times) = self.unroutable.should_log() {
+            tracing::warn!(
+                exchange,
+                routing_key,
+                times,
+                "a delayed message is due but matches no queue; it is retained until a binding matches it"
+            );
+        }
     }
 
     /// Closes all consume streams whenever Raft leadership changes.
@@ -263,7 +276,8 @@ impl EffectSink for Dispatcher {
                     "ignoring `x-delay` on a message that did not pass through a delayed exchange; if it should have \
                      been delayed, use the header `x-dwell-delay` or `x-dwell-deliver-at` (logged once per queue)"
                 ),
-                Effect::Fired { .. } | Effect::DelayIgnored { .. } => {}
+                Effect::Unroutable { exchange, routing_key } if leads => self.warn_unroutable(&exchange, &routing_key),
+                Effect::Fired { .. } | Effect::Unroutable { .. } | Effect::DelayIgnored { .. } => {}
                 Effect::Deliver { attachment, delivery, .. } => {
                     if leads {
                         self.delivered(&delivery);

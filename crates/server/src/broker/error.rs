@@ -325,6 +325,8 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::TooManyTargets { .. }
         | Refusal::TooManyCopies { .. }
         | Refusal::TooMuchCopying { .. }
+        | Refusal::TooMuchHeld { .. }
+        | Refusal::TooManyHeldWithId { .. }
         | Refusal::TooMuchRouting { .. }
         | Refusal::NothingToDo
         | Refusal::BadCursor
@@ -350,6 +352,7 @@ fn code_of(refusal: &Refusal) -> Code {
         Refusal::QueueNotEmpty { .. }
         | Refusal::QueueHasBacklog { .. }
         | Refusal::QueueInUse { .. }
+        | Refusal::NoRoomToRetry { .. }
         | Refusal::SettingFixed { .. }
         | Refusal::SingleActiveConsumer { .. }
         | Refusal::ExchangeInUse { .. }

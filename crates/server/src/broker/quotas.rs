@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Command, DeclareSchedule, Machine, ProducerSequence, Publish, Reply, scoped_to_user};
+use dwell_machine::{Ack, Command, DeclareSchedule, Growth, Machine, Publish, PublishMessage, Reply, scoped_to_user};
 
 use crate::admission::principal::{Principal, fairness_key, on_behalf_of};
 use crate::admission::publish_throttle::PublishThrottle;
@@ -12,6 +12,7 @@ use crate::admission::watermarks::{Exhausted, InFlight, Watermarks};
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
+use crate::broker::validate;
 use crate::namespaces::namespace::{Namespace, Quota, QuotaReached};
 use crate::telemetry::metrics::PublishMetrics;
 
@@ -76,43 +77,75 @@ impl WriteAdmission {
         self.throttle.charge(self.executor.group().group_id, fairness_key(), bytes)
     }
 
-    /// Rejects a publish if the namespace has reached its quota.
+    /// Rejects a publish or transaction that would increase the usage of a quota that has been reached, or that has a
+    /// message that expires before it is due.
     ///
-    /// A retry of a request that was already applied is allowed, because it stores nothing new. The original request
-    /// may even be the one that used up the quota. A request that only replaces messages is also allowed.
-    pub(super) async fn check_publish(&self, principal: &Principal, publish: &Publish) -> Result<(), RequestError> {
-        let Err(reached) = self.namespace.admit_publish() else { return Ok(()) };
-        // Allow a transaction that contains only acks, because it frees space.
-        if publish.messages.is_empty() {
+    /// Both checks depend on when the request arrives, so a retry of a request that was already applied is exempt.
+    pub(super) async fn check_publish(
+        &self,
+        principal: &Principal,
+        acks: &[Ack],
+        publish: &Publish,
+        now_ms: u64,
+    ) -> Result<(), RequestError> {
+        // Box these rarely used futures, so that they do not enlarge the enclosing one, which every publish creates.
+        if publish.messages.iter().any(|message| validate::expiry(message, now_ms).is_err()) {
+            Box::pin(self.check_expiry(principal, publish, now_ms)).await?;
+        }
+        if self.namespace.admit_publish(Growth::UNKNOWN).is_err() && !publish.messages.is_empty() {
+            Box::pin(self.check_quotas(principal, acks, publish)).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_expiry(&self, principal: &Principal, publish: &Publish, now_ms: u64) -> Result<(), RequestError> {
+        // Clients do not retry this error, so a new leader must first apply the requests of its predecessor.
+        if self.is_retry(principal, publish, Consistency::Linearizable).await? {
             return Ok(());
         }
-        match &publish.producer {
-            // Box this rarely used future, so that it does not enlarge the enclosing future, which every publish
-            // creates.
-            Some(number) if Box::pin(self.is_used(principal, number)).await? => Ok(()),
-            _ if Box::pin(self.only_replaces(publish)).await? => Ok(()),
-            _ => Err(self.over_quota(reached)),
+        for (position, message) in publish.messages.iter().enumerate() {
+            let Err(mut invalid) = validate::expiry(message, now_ms) else { continue };
+            let is_duplicate =
+                !message.dedupe_id.is_empty() && self.growth(&[], std::slice::from_ref(message)).await? == Growth::NONE;
+            if !is_duplicate {
+                invalid.field = format!("messages[{position}].{}", invalid.field);
+                return Err(invalid.into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_quotas(&self, principal: &Principal, acks: &[Ack], publish: &Publish) -> Result<(), RequestError> {
+        // A waiting message may be delivered before its replacement is applied. That is acceptable for a soft quota.
+        let growth = self.growth(acks, &publish.messages).await?;
+        let Err(reached) = self.namespace.admit_publish(growth) else { return Ok(()) };
+        if self.is_retry(principal, publish, Consistency::Stale).await? {
+            Ok(())
+        } else {
+            Err(self.over_quota(reached))
         }
     }
 
-    /// A waiting message may be delivered before its replacement is applied. That is acceptable for a soft quota.
-    async fn only_replaces(&self, publish: &Publish) -> Result<bool, RequestError> {
-        if publish.messages.iter().any(|message| message.on_conflict.is_none()) {
-            return Ok(false);
-        }
-        let messages = publish.messages.clone();
+    async fn growth(&self, acks: &[Ack], messages: &[PublishMessage]) -> Result<Growth, RequestError> {
         let permit = self.executor.read_permit(Consistency::Stale).await;
-        Ok(permit.read(move |machine, store| machine.only_replaces(store, &messages)).await??)
+        let (acks, messages) = (acks.to_vec(), messages.to_vec());
+        Ok(permit.read(move |machine, store| machine.growth(store, &acks, &messages)).await??)
     }
 
-    async fn is_used(&self, principal: &Principal, number: &ProducerSequence) -> Result<bool, RequestError> {
+    async fn is_retry(
+        &self,
+        principal: &Principal,
+        publish: &Publish,
+        consistency: Consistency,
+    ) -> Result<bool, RequestError> {
+        let Some(number) = &publish.producer else { return Ok(false) };
         let id = match principal {
             Principal::User(user) => scoped_to_user(user, &number.producer_id),
             _ => number.producer_id.clone(),
         };
         let known = self
             .executor
-            .read_permit(Consistency::Stale)
+            .read_permit(consistency)
             .await
             .read(move |machine, store| machine.producer(store, &id))
             .await??;

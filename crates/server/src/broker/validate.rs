@@ -7,6 +7,7 @@ mod conflict;
 mod consume;
 mod delivery_limits;
 mod exchanges;
+mod failed;
 mod history;
 #[cfg(test)]
 mod malformed_input_tests;
@@ -27,6 +28,7 @@ mod time_zones;
 
 pub use consume::{attach, demand, receive, set_credit};
 pub use exchanges::{binding, declare_exchange};
+pub use failed::failed_after;
 pub use history::history_subject;
 pub use inventory::{
     Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, timeline, wanted,
@@ -34,7 +36,7 @@ pub use inventory::{
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};
 pub use policies::{set_default_queue_type, set_policy};
-pub use publish::{producer, publish, transact};
+pub use publish::{expiry, producer, publish, transact};
 pub use scaling::{Scaling, scaled_namespace, scaling};
 pub use schedules::{cron_warnings, declare_schedule, next_max, preview};
 pub use settings::{queue_settings, update_queue};

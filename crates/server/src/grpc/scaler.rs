@@ -12,7 +12,7 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::proposer::FairnessKey;
-use dwell_machine::Refusal;
+use dwell_machine::{Refusal, Workload};
 use dwell_pools::{Share, Shares};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::externalscaler::external_scaler_server::ExternalScaler;
@@ -29,7 +29,6 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tonic::body::Body;
 use tonic::{Code, Request, Response, Status};
 
-use self::workload::Workload;
 use crate::admission::per_user_limits::{PREFIX_BYTES, PerUserLimits};
 use crate::admission::principal::{fairness_key, on_behalf_of};
 use crate::broker::context::CallContext;
@@ -194,7 +193,7 @@ impl Scaler {
             return Err(Invalid { field: "metricName".into(), problem: format!("must be `{METRIC_NAME}`") }.into());
         }
         let scaling = validate::scaling(request.scaled_object_ref.unwrap_or_default())?;
-        let messages = self.replica(namespace).await?.workload(&scaling).await?.messages(&scaling);
+        let messages = workload::metric(self.replica(namespace).await?.workload(&scaling).await?, &scaling);
         let value = MetricValue {
             metric_name: METRIC_NAME.to_owned(),
             metric_value: signed(messages),
@@ -250,7 +249,7 @@ impl Replica {
             let workload = self.executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
                 // Use the later of the state machine's clock and this node's clock. The state machine's clock may lag
                 // because it advances only when log entries are applied, but it can also be ahead.
-                Workload::soon(machine, store, &name, machine.now_ms().max(clock_ms), lead_time_ms)
+                machine.workload(store, &name, machine.now_ms().max(clock_ms), lead_time_ms)
             });
             total = total + workload.await??.ok_or_else(|| not_found(queue))?;
         }
@@ -264,10 +263,10 @@ impl Replica {
         let queues = scaling.queues.clone();
         let at_hand = self.executor.group().read(Consistency::Stale, move |machine| {
             let workloads =
-                queues.iter().map(|queue| Workload::at_hand(machine, queue).ok_or_else(|| not_found(queue)));
+                queues.iter().map(|queue| workload::at_hand(machine, queue).ok_or_else(|| not_found(queue)));
             workloads.sum::<Result<Workload, Refusal>>()
         });
-        Ok(at_hand.await??.is_active(scaling) || self.workload(scaling).await?.is_active(scaling))
+        Ok(workload::is_active(at_hand.await??, scaling) || workload::is_active(self.workload(scaling).await?, scaling))
     }
 
     /// Fails if this replica is not up to date. A lagging replica could report non-empty queues as empty and cause a

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dwell_machine::{Quotas, Usage};
+use dwell_machine::{Growth, Quotas, Usage};
 use dwell_proto::DEFAULT_NAMESPACE;
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, watch};
@@ -44,9 +44,11 @@ pub enum Quota {
 /// The error returned when a namespace has reached a quota.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{} blocked: namespace `{namespace}` has reached its quota of {name} ({used} used, limit {limit})",
+    "{} blocked: namespace `{namespace}` has reached its quota of {name} ({used} used, limit {limit}); {remedy}, \
+     or raise the quota with `dwell namespace update --max-{name}`",
     .quota.refuses(),
-    name = .quota.name()
+    name = .quota.name(),
+    remedy = .quota.remedy()
 )]
 pub struct QuotaReached {
     /// The name of the namespace.
@@ -87,6 +89,10 @@ impl Quota {
             Quota::Messages => usage.messages,
             Quota::Bytes => usage.bytes,
         }
+    }
+
+    fn remedy(self) -> &'static str {
+        if self == Quota::Queues { "delete queues" } else { "consume or recall messages (failed ones count too)" }
     }
 
     fn refuses(self) -> &'static str {
@@ -146,12 +152,12 @@ impl Namespace {
         self.change(|accounting| accounting.usage = usage);
     }
 
-    /// Rejects a publish if the namespace has reached its message or byte quota.
-    pub fn admit_publish(&self) -> Result<(), QuotaReached> {
+    /// Rejects a publish if it would increase the usage of a quota that has been reached.
+    pub fn admit_publish(&self, growth: Growth) -> Result<(), QuotaReached> {
         if !self.0.is_full.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.check_publish(&self.0.accounting.lock())
+        self.check_publish(&self.0.accounting.lock(), growth)
     }
 
     /// Rejects a new queue if `usage` has reached the queue quota.
@@ -168,12 +174,16 @@ impl Namespace {
     fn change(&self, change: impl FnOnce(&mut Accounting)) {
         let mut accounting = self.0.accounting.lock();
         change(&mut accounting);
-        self.0.is_full.store(self.check_publish(&accounting).is_err(), Ordering::Relaxed);
+        self.0.is_full.store(self.check_publish(&accounting, Growth::UNKNOWN).is_err(), Ordering::Relaxed);
     }
 
-    fn check_publish(&self, Accounting { quotas, usage }: &Accounting) -> Result<(), QuotaReached> {
-        self.check(Quota::Messages, quotas, usage)?;
-        self.check(Quota::Bytes, quotas, usage)
+    fn check_publish(&self, Accounting { quotas, usage }: &Accounting, growth: Growth) -> Result<(), QuotaReached> {
+        for (quota, added) in [(Quota::Messages, growth.messages), (Quota::Bytes, growth.bytes)] {
+            if added > 0 {
+                self.check(quota, quotas, usage)?;
+            }
+        }
+        Ok(())
     }
 
     fn check(&self, quota: Quota, quotas: &Quotas, usage: &Usage) -> Result<(), QuotaReached> {
@@ -194,18 +204,29 @@ mod tests {
         let shop = Namespace::new("shop", Quotas { queues: 1, messages: 10, bytes: 100, connections: 0 });
         let holding = |messages, bytes| {
             shop.set_usage(Usage { queues: 1, messages, bytes });
-            shop.admit_publish()
+            shop.admit_publish(Growth::UNKNOWN)
         };
         assert_eq!(holding(9, 99), Ok(()), "the queue quota must not block publishes");
         let refused = holding(10, 0).unwrap_err().to_string();
         assert_eq!(
             refused,
-            "publishing blocked: namespace `shop` has reached its quota of messages (10 used, limit 10)"
+            "publishing blocked: namespace `shop` has reached its quota of messages (10 used, limit 10); consume or \
+             recall messages (failed ones count too), or raise the quota with `dwell namespace update --max-messages`"
         );
         assert_eq!(holding(9, 99), Ok(()));
         assert_eq!(holding(1, 120).unwrap_err().quota, Quota::Bytes);
         shop.set_quotas(Quotas::default());
-        assert_eq!((shop.admit_publish(), shop.usage().bytes), (Ok(()), 120));
+        assert_eq!((shop.admit_publish(Growth::UNKNOWN), shop.usage().bytes), (Ok(()), 120));
+    }
+
+    #[test]
+    fn a_quota_blocks_only_its_own_growth() {
+        let shop = Namespace::new("shop", Quotas { messages: 10, bytes: 100, ..Quotas::default() });
+        let blocking = |messages, bytes| shop.admit_publish(Growth { messages, bytes }).err().map(|it| it.quota);
+        shop.set_usage(Usage { queues: 1, messages: 10, bytes: 40 });
+        assert_eq!([blocking(0, 1), blocking(1, 0)], [None, Some(Quota::Messages)]);
+        shop.set_usage(Usage { queues: 1, messages: 10, bytes: 100 });
+        assert_eq!([blocking(0, 0), blocking(0, 1)], [None, Some(Quota::Bytes)]);
     }
 
     #[test]
@@ -216,7 +237,8 @@ mod tests {
         let refused = shop.admit_queue(&with(2)).unwrap_err().to_string();
         assert_eq!(
             refused,
-            "queue creation blocked: namespace `shop` has reached its quota of queues (2 used, limit 2)"
+            "queue creation blocked: namespace `shop` has reached its quota of queues (2 used, limit 2); delete \
+             queues, or raise the quota with `dwell namespace update --max-queues`"
         );
         assert_eq!(Namespace::default().admit_queue(&with(u64::MAX)), Ok(()));
     }

@@ -41,6 +41,8 @@ impl Family {
             | Table::Turns
             | Table::SuspectTurns
             | Table::Retained
+            | Table::Failed
+            | Table::FailedOrder
             | Table::Windows => Family::Index,
             Table::Meta
             | Table::Queues
@@ -54,6 +56,7 @@ impl Family {
             // These counters are mostly read by key and then overwritten.
             | Table::DueCounts
             | Table::Groups
+            | Table::Versions | Table::Exclusions
             // Most deduplication IDs are new, so most lookups find nothing. This column family's Bloom filter makes
             // such lookups cheap.
             | Table::Dedupe

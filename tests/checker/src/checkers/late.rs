@@ -30,7 +30,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
         let returns = u64::from(first.map_or(1, |lease| lease.delivered.delivery_count));
         let grouped = facts.publication(copy).is_some_and(|message| message.publication.group.is_some());
         let held_ms = (returns + 2 * u64::from(grouped)) * (queue.lease_timeout_ms + queue.backoff_ms + 2000);
-        // If the queue has a delivery limit, allow extra time in case a suspected poison message is blocking the queue.
+        // If the queue has a delivery limit, allow extra time in case a suspected poison message blocks its group.
         // A suspected poison message is delivered only to a consumer that has no unsettled messages.
         let alone_ms = if queue.delivery_limit > 0 { 2 * queue.lease_timeout_ms } else { 0 };
         let backlog_ns = backlogs.get(name.0).copied().unwrap_or(0);

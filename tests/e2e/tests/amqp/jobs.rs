@@ -2,7 +2,7 @@
 
 use dwell_client::{NewTime, QueueSettings};
 use lapin::message::Delivery;
-use lapin::options::{BasicNackOptions, BasicRejectOptions};
+use lapin::options::{BasicNackOptions, BasicRecoverOptions, BasicRejectOptions};
 
 use super::*;
 
@@ -114,4 +114,67 @@ async fn a_consumer_continues_after_a_new_limit_and_a_revocation() {
     next(&mut consumer).await.ack(BasicAckOptions { multiple: true }).await.unwrap();
     until("the other message is acknowledged", async || client.queue_counts("jobs").await.unwrap().leased == 0).await;
     assert_eq!(ready(&channel, "jobs").await.unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recall_is_done_only_if_the_client_itself_returned_the_message() {
+    let (cluster, connection, channel) = start().await;
+    for queue in ["nack", "recover", "close", "uncommitted", "timeout"] {
+        let timeout = if queue == "timeout" { AMQPValue::LongInt(100) } else { HOUR };
+        declare(&channel, queue, &[("x-consumer-timeout", timeout)]).await;
+        assert!(publish(&channel, queue, "work", job("a", &[])).await);
+        let worker = connection.create_channel().await.unwrap();
+        let delivery = get_next(&worker, queue).await;
+        if queue == "uncommitted" {
+            worker.tx_select().await.unwrap();
+            delivery.ack(BasicAckOptions::default()).await.unwrap();
+        }
+        match queue {
+            "nack" => _ = delivery.nack(BasicNackOptions { multiple: false, requeue: true }).await.unwrap(),
+            "recover" => worker.basic_recover(BasicRecoverOptions { requeue: true }).await.unwrap(),
+            "close" | "uncommitted" => worker.close(200, "".into()).await.unwrap(),
+            _ => {}
+        }
+        until("the message is requeued", async || ready(&channel, queue).await.unwrap() == 1).await;
+        let recalled = cluster.client().recall(Target::message_id(queue, "a")).await.unwrap();
+        let expected = if queue == "nack" { MutationOutcome::Done } else { MutationOutcome::Revoked };
+        assert_eq!(recalled.mutated[0].outcome, expected, "{queue}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_message_that_ends_its_connection_runs_out_of_attempts() {
+    let (cluster, _connection, channel) = start().await;
+    declare(&channel, "failed", &[]).await;
+    let arguments = [("x-queue-type", text("quorum")), ("x-delivery-limit", AMQPValue::LongInt(4))];
+    declare_dead_lettering(&channel, "jobs", "failed", &arguments).await;
+    for body in ["poison", "a", "b"] {
+        assert!(publish(&channel, "jobs", body, BasicProperties::default()).await);
+    }
+    for (earlier, batch) in (0..).zip([3, 3, 3, 3, 1]) {
+        let (connection, worker) = channel_of(&cluster.nodes()[0]).await;
+        let mut consumer = consume(&worker, "jobs", BasicConsumeOptions::default()).await;
+        for _ in 0..batch {
+            let delivery = next(&mut consumer).await;
+            assert_eq!(delivery.redelivered, earlier > 0);
+            assert!(earlier == 0 || header_of(&delivery, "x-delivery-count") == AMQPValue::LongLongInt(earlier));
+        }
+        connection.close(200, "".into()).await.unwrap();
+    }
+    assert_eq!(drain_bodies(&channel, "failed").await, ["poison"]);
+    assert_eq!(drain_bodies(&channel, "jobs").await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_on_another_channel_may_be_to_blame_for_a_lost_connection() {
+    let (cluster, _connection, channel) = start().await;
+    declare(&channel, "jobs", &[("x-delivery-limit", AMQPValue::LongInt(0))]).await;
+    let (connection, first) = channel_of(&cluster.nodes()[0]).await;
+    let second = connection.create_channel().await.unwrap();
+    for (worker, body) in [(&first, "a"), (&second, "b")] {
+        assert!(publish(&channel, "jobs", body, BasicProperties::default()).await);
+        get_next(worker, "jobs").await;
+    }
+    connection.close(200, "".into()).await.unwrap();
+    assert_eq!(drain_bodies(&channel, "jobs").await, ["a", "b"]);
 }

@@ -130,10 +130,7 @@ async fn a_full_namespace_refuses_new_publishes_but_confirms_retries() {
     let is_full = async || publish("none", 0).await.unwrap_err().code() == Code::ResourceExhausted;
     until("the namespace is full", is_full).await;
     let refused = publish(QUEUE, 2).await.unwrap_err();
-    assert_eq!(
-        refused.message(),
-        "publishing blocked: namespace `shop` has reached its quota of messages (3 used, limit 3)"
-    );
+    assert!(refused.message().contains("`shop` has reached its quota of messages (3 used, limit 3)"), "{refused}");
     assert!(publish(QUEUE, 1).await.unwrap()[0].duplicate);
     let transaction = Transaction::new().publish(PublishMessage::new(QUEUE, ""));
     assert!(matches!(shop.transact(transaction).await, Err(Error::ResourceExhausted(_))));
@@ -149,7 +146,7 @@ async fn a_full_namespace_refuses_new_publishes_but_confirms_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_namespace_accepts_a_replacement_that_is_no_larger() {
+async fn a_full_namespace_accepts_requests_that_add_no_message() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let shop = cluster.client().with_namespace(SHOP);
     shop.create_namespace(SHOP, NamespaceSettings::default().messages_max(1)).await.unwrap();
@@ -161,8 +158,14 @@ async fn a_full_namespace_accepts_a_replacement_that_is_no_larger() {
     replace(QUEUE, "old").await.unwrap();
     let is_full = async || matches!(replace("none", "").await, Err(Error::ResourceExhausted(_)));
     until("the namespace is full", is_full).await;
-    replace(QUEUE, "new").await.unwrap();
-    assert!(matches!(replace(QUEUE, "larger").await, Err(Error::ResourceExhausted(_))));
+    replace(QUEUE, "larger").await.unwrap();
+
+    let running = shop.receive(QUEUE, 1, READY_TIMEOUT).await.unwrap();
+    let chain = || Transaction::new().ack(&running[0]).publish(PublishMessage::new(QUEUE, "the next job"));
+    let fork = chain().publish(PublishMessage::new(QUEUE, ""));
+    assert!(matches!(shop.transact(fork).await, Err(Error::ResourceExhausted(_))));
+    shop.transact(chain()).await.unwrap();
+    assert!(matches!(shop.transact(chain()).await, Err(Error::FailedPrecondition(_))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

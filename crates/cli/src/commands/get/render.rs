@@ -1,6 +1,8 @@
 //! Table and JSON output for a message and its history.
 
-use dwell_client::{Handle, History, HistoryEvent, HistoryEventKind as Kind, StoredMessage};
+use std::collections::BTreeMap;
+
+use dwell_client::{Disposition, Handle, History, HistoryEvent, HistoryEventKind as Kind, StoredMessage};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
@@ -8,8 +10,8 @@ use crate::output::render::{handle_text, stored_rows};
 use crate::output::{body_text, json_fields};
 use crate::time::format_time_ms;
 
-/// The events with which a message leaves its queue.
-const ENDINGS: [Kind; 10] = [
+/// The events with which a message leaves its queue, unless their disposition keeps it there.
+const ENDINGS: [Kind; 11] = [
     Kind::Acknowledged,
     Kind::Recalled,
     Kind::Revoked,
@@ -20,7 +22,11 @@ const ENDINGS: [Kind; 10] = [
     Kind::Evicted,
     Kind::Redriven,
     Kind::Routed,
+    Kind::Dropped,
 ];
+
+/// The number of replaced messages above which a table summarizes them.
+const REPLACED_SHOWN_MAX: usize = 3;
 
 /// The state and history of one message.
 pub struct Report<'a> {
@@ -58,7 +64,9 @@ impl Report<'_> {
     }
 
     fn ending(&self) -> Option<&HistoryEvent> {
-        self.events.last().copied().filter(|event| self.stored.is_none() && ENDINGS.contains(&event.kind()))
+        let last = *self.events.last()?;
+        let is_kept = matches!(last.disposition(), Disposition::Retained | Disposition::Failed);
+        (self.stored.is_none() && ENDINGS.contains(&last.kind()) && !is_kept).then_some(last)
     }
 
     /// Returns the state of a message that has left the queue.
@@ -83,10 +91,28 @@ impl Report<'_> {
             _ if self.history.truncated => {
                 Some(format!("only the newest {} events are shown", self.history.events.len()))
             }
+            Some(first) if first.kind() == Kind::Replaced && self.history.complete => {
+                Some("arrived after a newer message with the same ID".to_owned())
+            }
             Some(_) => Some(format!("no earlier record; {}", coverage(self.history))),
             None => Some(no_record(self.history)),
         }
     }
+}
+
+/// Removes the replaced messages from `recorded` if there are many, and returns a summary of them.
+pub fn summarize_replaced(recorded: &mut BTreeMap<u64, Vec<&HistoryEvent>>, truncated: bool) -> Option<String> {
+    let endings = recorded.values().filter_map(|events| events.last().copied());
+    let replaced: Vec<_> = endings.filter(|event| event.kind() == Kind::Replaced).collect();
+    let (count, first, last) = (replaced.len(), replaced.first()?.sequence, replaced.last()?.sequence);
+    if count <= REPLACED_SHOWN_MAX {
+        return None;
+    }
+    for event in replaced {
+        recorded.remove(&event.sequence);
+    }
+    let at_least = if truncated { "at least " } else { "" };
+    Some(format!("{at_least}{count} messages were replaced (sequences {first} to {last}); --output json lists them"))
 }
 
 /// Describes the absence of events, without claiming that the message never existed.
@@ -106,11 +132,22 @@ fn kind_name(kind: Kind) -> String {
     kind.as_str_name().trim_start_matches("HISTORY_EVENT_KIND_").to_lowercase()
 }
 
+fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
+    match event.disposition() {
+        Disposition::Unspecified => None,
+        Disposition::DeadLettered => Some("dead-lettered"),
+        Disposition::Retained => Some("retained until it can be routed"),
+        Disposition::Lost if event.kind() == Kind::Routed => Some("reached no queue"),
+        Disposition::Lost => Some("dead letter lost"),
+        Disposition::Failed => Some("kept as failed"),
+    }
+}
+
 fn event_text(event: &HistoryEvent) -> String {
     let details = [
         (event.attempt > 0).then(|| format!(", attempt {}", event.attempt)),
         (event.due_at_ms > 0).then(|| format!(", due {}", format_time_ms(event.due_at_ms))),
-        event.dead_lettered.then(|| ", dead-lettered".to_owned()),
+        disposition_text(event).map(|text| format!(", {text}")),
         (!event.reason.is_empty()).then(|| format!(": {}", body_text(event.reason.as_bytes()))),
     ];
     let details: String = details.into_iter().flatten().collect();
@@ -118,7 +155,13 @@ fn event_text(event: &HistoryEvent) -> String {
 }
 
 fn event_json(event: &HistoryEvent) -> Value {
-    json_fields!(event => at_ms, attempt, due_at_ms, reason, dead_lettered; "kind": kind_name(event.kind()))
+    let disposition = Some(event.disposition()).filter(|it| *it != Disposition::Unspecified);
+    let disposition = disposition.map(|it| it.as_str_name().trim_start_matches("DISPOSITION_").to_lowercase());
+    json_fields! {
+        event => at_ms, attempt, due_at_ms, reason;
+        "kind": kind_name(event.kind()),
+        "disposition": disposition,
+    }
 }
 
 #[cfg(test)]
@@ -155,6 +198,32 @@ mod tests {
         }
         let value = report(&history).to_json();
         assert_eq!((&value["ending"]["at_ms"], &value["last_error"]), (&json!(2000), &json!("b\nc")));
+    }
+
+    #[test]
+    fn the_disposition_is_shown_and_decides_whether_an_event_is_final() {
+        for (kind, disposition, text, is_final) in [
+            (Kind::Rejected, Disposition::Lost, "rejected, dead letter lost", true),
+            (Kind::Routed, Disposition::Lost, "reached no queue", true),
+            (Kind::Exhausted, Disposition::Failed, "kept as failed", false),
+            (Kind::Expired, Disposition::Retained, "retained", false),
+        ] {
+            let mut history = history(&[(kind, "")]);
+            history.events[0].set_disposition(disposition);
+            assert!(event_text(&history.events[0]).contains(text));
+            assert_eq!(report(&history).ending().is_some(), is_final);
+        }
+    }
+
+    #[test]
+    fn many_replaced_messages_are_summarized() {
+        let kind = |sequence| if sequence <= 600 { Kind::Replaced } else { Kind::Published };
+        let event = |sequence| HistoryEvent { sequence, kind: kind(sequence).into(), ..HistoryEvent::default() };
+        let events: Vec<_> = (1..=601_u64).map(event).collect();
+        let mut recorded: BTreeMap<_, _> = events.iter().map(|event| (event.sequence, vec![event])).collect();
+        assert_eq!(summarize_replaced(&mut recorded.clone().split_off(&598), false), None);
+        assert!(summarize_replaced(&mut recorded, true).unwrap().starts_with("at least 600 messages"));
+        assert_eq!(recorded.into_keys().collect::<Vec<_>>(), [601]);
     }
 
     #[test]

@@ -38,7 +38,7 @@ fn progress_text(progress: &MutationProgress, done: &str) -> String {
 
 fn counted_text(progress: &MutationProgress, done: &str) -> String {
     let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
-    let not_redriven = progress.leased + progress.without_origin + progress.queue_missing;
+    let not_redriven = progress.leased + progress.without_origin + progress.queue_missing + progress.superseded;
     let would_be = progress.matched.saturating_sub(not_redriven);
     let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
     let end = if progress.done { "; nothing was changed" } else { " ..." };
@@ -63,21 +63,22 @@ fn leased_text(progress: &MutationProgress, done: &str) -> String {
     }
 }
 
-/// Describes the messages that a redrive skipped, grouped by reason.
+/// Describes the messages that a redrive skipped or dropped, grouped by reason.
 fn not_redriven_text(progress: &MutationProgress) -> String {
     let reasons = [
-        (progress.without_origin, "no original queue; use --to"),
-        (progress.queue_missing, "original queue no longer exists; use --to"),
-        (progress.queue_full, "destination queue is full"),
+        (progress.without_origin, "skipped (no original queue; use --to)"),
+        (progress.queue_missing, "skipped (original queue no longer exists; use --to)"),
+        (progress.queue_full, "skipped (destination queue is full)"),
+        (progress.superseded, "superseded (dropped in favor of a newer message with the same ID)"),
     ];
-    let stay = reasons.into_iter().filter(|(messages, _)| *messages > 0);
-    stay.map(|(messages, reason)| format!(", {messages} skipped ({reason})")).collect()
+    let counted = reasons.into_iter().filter(|(messages, _)| *messages > 0);
+    counted.map(|(messages, reason)| format!(", {messages} {reason}")).collect()
 }
 
 fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
     json_fields! {
         progress => examined, matched, mutated, revoked, leased, unchanged, without_origin, queue_missing, queue_full,
-            done;
+            superseded, done;
         "dry_run": dry_run,
     }
 }
@@ -106,6 +107,13 @@ mod tests {
         assert!(text.ends_with("..."));
         assert!(progress_text(&MutationProgress { done: true, ..progress }, "expired").ends_with("done"));
         assert_eq!(progress_json(&progress, false)["mutated"], 10);
+    }
+
+    #[test]
+    fn superseded_messages_are_not_counted_as_redriven() {
+        let progress = MutationProgress { matched: 1, superseded: 1, ..Default::default() };
+        assert!(progress_text(&progress, REDRIVEN).contains("0 redriven, 1 superseded"));
+        assert!(counted_text(&progress, REDRIVEN).contains("0 would be redriven, 1 superseded"));
     }
 
     #[test]

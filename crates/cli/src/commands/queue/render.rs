@@ -13,12 +13,12 @@ use crate::time::{format_duration_ms, format_time_ms};
 /// The largest valid backoff cap (10 years). A queue with this cap is displayed as having no cap.
 const CAP_MS_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
-impl Listed<9> for Queue {
-    const COLUMNS: [&str; 9] =
-        ["queue", "scheduled", "ready", "leased", "retained", "bytes", "consumers", "status", "problems"];
+impl Listed<10> for Queue {
+    const COLUMNS: [&str; 10] =
+        ["queue", "scheduled", "ready", "leased", "failed", "retained", "bytes", "consumers", "status", "problems"];
     const EMPTY: &str = "no queues; create one with `dwell queue declare QUEUE`";
 
-    fn row(&self) -> [String; 9] {
+    fn row(&self) -> [String; 10] {
         let counts = self.counts.unwrap_or_default();
         let paused = self.settings.as_ref().is_some_and(|settings| settings.paused);
         [
@@ -26,6 +26,7 @@ impl Listed<9> for Queue {
             counts.scheduled.to_string(),
             counts.ready.to_string(),
             counts.leased.to_string(),
+            counts.failed.to_string(),
             counts.retained.to_string(),
             counts.bytes.to_string(),
             self.consumers.to_string(),
@@ -50,6 +51,7 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("scheduled", counts.scheduled.to_string()),
         ("ready", counts.ready.to_string()),
         ("leased", counts.leased.to_string()),
+        ("failed", counts.failed.to_string()),
         ("retained", counts.retained.to_string()),
         ("bytes", counts.bytes.to_string()),
         ("consumers", queue.consumers.to_string()),
@@ -57,6 +59,7 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
     ];
     let ready_at_ms = queue.oldest_ready_at_ms;
     rows.extend((ready_at_ms != 0).then(|| ("oldest ready", format_time_ms(ready_at_ms))));
+    rows.extend(queue.has_suspect.then(|| ("suspect", "a message waits for an idle consumer after a crash".into())));
     rows.extend((!queue.owner.is_empty()).then(|| ("declared by", queue.owner.clone())));
     rows.extend((!queue.declared_with.is_empty()).then(|| ("declared with", queue.declared_with.clone())));
     rows.extend(exclusive_owner_name(queue).map(|exclusive_owner| ("exclusive owner", exclusive_owner.to_owned())));
@@ -64,6 +67,7 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
     rows.extend((!queue.operator_policy.is_empty()).then(|| ("operator policy", queue.operator_policy.clone())));
     rows.extend(queue.problems.iter().map(|problem| ("problem", problem.clone())));
     rows.extend(settings_rows(&queue.settings.clone().unwrap_or_default()));
+    rows.extend(queue.settings.iter().flat_map(failed_rows));
     rows.extend(limit_rows(queue));
     rows.extend(history_rows(queue));
     let totals = queue.totals.unwrap_or_default();
@@ -84,6 +88,7 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("refused", totals.refused),
         ("deduplicated", totals.deduplicated),
         ("dead letters lost", totals.dead_letters_lost),
+        ("failed dropped", totals.failed_dropped),
         ("requeued", totals.requeued),
         ("redriven", totals.redriven),
         ("routed", totals.routed),
@@ -149,6 +154,18 @@ fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)
         ("paused", flag(settings.paused)),
     ];
     rows.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+/// Returns a table row for the handling of failed messages, and one for each limit that differs from its default.
+fn failed_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)> {
+    let discards = settings.failed.map_or(settings.amqp.is_some(), |failed| failed.discard);
+    let (action, failed) = (if discards { "discard" } else { "keep" }, settings.failed.unwrap_or_default());
+    let rows = [
+        settings.dead_letter.is_none().then(|| ("on failure", action.to_owned())),
+        (failed.retention_ms != 0).then(|| ("failed retention", format_duration_ms(failed.retention_ms))),
+        (failed.bytes_max != 0).then(|| ("max failed bytes", failed.bytes_max.to_string())),
+    ];
+    rows.into_iter().flatten().collect()
 }
 
 /// Returns a table row for each delivery limit, and one for the number of ready messages that the limits let start.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args, ValueEnum};
 use dwell_client::{Backoff, DeadLetterStrategy, DeclaredQueueSettings, Overflow, QueueSettings};
 
+use super::failed::FailedArguments;
 use super::history::HistoryArguments;
 use super::limits::LimitArguments;
 use crate::arguments::{SetIfSome as _, parse_bytes};
@@ -23,7 +24,7 @@ pub struct SettingsArguments {
     /// Dwell's clients do not prefetch from such a queue. For AMQP clients, time in the prefetch buffer counts.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     work_timeout: Option<Duration>,
-    /// Maximum delivery attempts, including the first, before a message is dead-lettered [default: 0, unlimited]
+    /// Maximum delivery attempts, including the first, before a message fails for good [default: 0, unlimited]
     #[arg(long, value_name = "COUNT")]
     attempts_max: Option<u32>,
     /// Default delay for messages that do not specify their own delay or delivery time
@@ -69,7 +70,7 @@ pub struct SettingsArguments {
     /// over AMQP]
     #[arg(long, value_enum, value_name = "STRATEGY")]
     dead_letter_strategy: Option<StrategyArgument>,
-    /// Discard dead letters (the default)
+    /// Remove the dead-letter target
     #[arg(long, conflicts_with_all = ["dead_letter_key", "dead_letter_exchange"])]
     no_dead_letters: bool,
     /// Cap message priorities at this value; cannot be changed later [default: 255]
@@ -99,9 +100,11 @@ pub struct SettingsArguments {
     /// Shorten each retry delay by a random amount, up to this percentage (0 to 100)
     #[arg(long, value_name = "PERCENT", requires = "backoff")]
     backoff_jitter: Option<u32>,
-    /// Raise a waiting message's effective priority by one each time this interval elapses [default: 0, never]
+    /// Waiting time that is worth one priority level [default: 0, no aging]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     aging: Option<Duration>,
+    #[command(flatten)]
+    failed: FailedArguments,
     #[command(flatten)]
     limits: LimitArguments,
     #[command(flatten)]
@@ -145,6 +148,7 @@ impl SettingsArguments {
         let has_backoff = self.backoff.is_some_and(|backoff| backoff != BackoffArgument::None);
         self.limits.is_partial()
             || self.history.is_partial()
+            || self.failed.are_given()
             || has_backoff && (self.backoff_cap.is_none() || self.backoff_jitter.is_none())
     }
 
@@ -170,6 +174,7 @@ impl SettingsArguments {
             .set_if_some(self.single_active_consumer, QueueSettings::single_active_consumer)
             .set_if_some(self.paused, QueueSettings::paused)
             .set_if_some(self.aging, QueueSettings::aging)
+            .set_if_some(self.failed.merge(current.failed.unwrap_or_default()), QueueSettings::failed)
             .set_if_some(self.history.merge(current.history.unwrap_or_default())?, QueueSettings::history);
         self.limits.apply(self.backoff(self.dead_letters(settings), current), current)
     }
@@ -253,6 +258,8 @@ mod tests {
             ("--group-rate-limit 1/s", "--group-rate-burst 5", "--group-rate-burst 6"),
             ("--history all --history-bytes-max 1MB", "--history-retention 1d", "--history-retention 0"),
             ("--history-retention 1d", "--history all", "--history with-id"),
+            ("--failed-bytes-max 1MB", "--failed-retention 1d", "--failed-retention 0"),
+            ("--failed-retention 30d", "--failed keep", "--failed discard"),
             (
                 "--backoff-cap 1m --backoff-jitter 20",
                 "--backoff fixed --backoff-base 1s",

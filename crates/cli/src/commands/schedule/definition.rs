@@ -26,8 +26,9 @@ Cron expressions:
   FRI#2  the second Friday               FRIL   the last Friday
   @yearly @annually @monthly @weekly @daily @midnight @hourly
 
-  If both day of month and day of week are set, a day may match either. If one of them
-  starts with *, a day must match both: `0 9 */100,1-7 * MON` is the first Monday.
+  If both day of month and day of week are set, a day may match either. To require both,
+  start the day of week with +: `0 9 13 * +FRI` is Friday the 13th. Both must also
+  match if one of them starts with *.
 
   Daylight saving time: a skipped time fires at the end of the gap, and a repeated time
   fires only on its first occurrence. With * in the hour field, the schedule fires

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use dwell_api::{MessageStream, Operation};
 use dwell_proto::v1;
@@ -63,6 +64,8 @@ pub enum MutationOutcome {
     Revoked,
     /// The message was already replaced by a newer message with the same ID.
     Replaced,
+    /// The message has already left its delayed exchange. Select it by message ID in its destination queue.
+    Routed,
     /// The message is leased to a consumer and was not changed.
     Leased,
     /// The message is no longer in the queue, and there is no record of why.
@@ -113,6 +116,18 @@ impl Client {
             producer: None,
         };
         self.mutate(|producer| v1::RescheduleRequest { producer, ..message.clone() }).await
+    }
+
+    /// Makes the failed messages with this ID ready again, with all their attempts.
+    ///
+    /// The outcome is [`MutationOutcome::Unknown`] if no failed message has the ID, and [`MutationOutcome::Replaced`]
+    /// for a message that was dropped because a newer one replaces it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Client::recall`].
+    pub async fn retry(&self, queue: impl Into<String>, message_id: impl Into<String>) -> Result<Mutation, Error> {
+        self.reschedule(Target::message_id(queue, message_id).only_failed(), NewTime::after(Duration::ZERO)).await
     }
 
     /// Expires messages immediately.
@@ -221,6 +236,7 @@ fn mutation(outcome: Outcome<v1::MutationResponse>) -> Result<Mutation, Error> {
             v1::MutationOutcome::Done => MutationOutcome::Done,
             v1::MutationOutcome::Revoked => MutationOutcome::Revoked,
             v1::MutationOutcome::Replaced => MutationOutcome::Replaced,
+            v1::MutationOutcome::Routed => MutationOutcome::Routed,
             v1::MutationOutcome::Leased => MutationOutcome::Leased,
             v1::MutationOutcome::Gone | v1::MutationOutcome::Recalled | v1::MutationOutcome::Expired if is_in_doubt => {
                 MutationOutcome::DoneOrGone

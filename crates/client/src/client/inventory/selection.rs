@@ -37,13 +37,22 @@ impl Target {
     }
 
     fn new(queue: String, by: By) -> Target {
-        Target { target: v1::Target { queue, by: Some(by), revoke: false, after: 0 }, namespace: String::new() }
+        Target {
+            target: v1::Target { queue, by: Some(by), revoke: false, after: 0, only_failed: false },
+            namespace: String::new(),
+        }
     }
 
     /// Also targets leased messages, and revokes their leases. Their outcome is
     /// [`Revoked`](super::MutationOutcome::Revoked), and their deliveries are [cancelled](crate::Delivery::cancelled).
     pub fn revoke(mut self) -> Target {
         self.target.revoke = true;
+        self
+    }
+
+    /// Targets only failed messages. The target must be a message ID.
+    pub fn only_failed(mut self) -> Target {
+        self.target.only_failed = true;
         self
     }
 
@@ -74,7 +83,7 @@ impl Filter {
 
     /// Matches messages in `state`. Call this repeatedly to match any of several states.
     ///
-    /// Bulk mutations other than a recall skip retained dead letters unless their state is named.
+    /// Bulk mutations other than a recall skip retained and failed messages unless their state is named.
     pub fn state(mut self, state: v1::MessageState) -> Filter {
         self.0.states.push(state.into());
         self

@@ -35,19 +35,22 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
         0 if !command.immediate && settings.is_quorum() && settings.returns_max().is_none() => Requeue::ToBack,
         delay_ms => Requeue::After(delay_ms),
     };
-    let mut lost = Vec::new();
+    let (mut lost, oldest) = (Vec::new(), command.leases.iter().map(|lease| lease.token).min());
     for lease in &command.leases {
         let Some(mut row) = lease::end(step, queue_id, lease.sequence, Some(lease.token))? else {
             lost.push(*lease);
             continue;
         };
-        // A handler that reports a failure has not crashed, so its message is no longer a suspect.
-        row.ticket.alone &= command.abandoned > 0;
+        // A handler that reports a failure has not crashed, so its message is no longer a suspect. A plain
+        // requeue proves nothing, because clients use it for messages that no handler has seen.
+        // A client can collect several suspects with separate requests. It is then taken to have failed on the oldest.
+        row.ticket.alone &= command.abandoned > 0 && Some(lease.token) == oldest || mode == Requeue::Uncounted(0);
         row.is_shared = command.abandoned > 1;
         let kind = if command.abandoned > 0 { HistoryEventKind::ConsumerLost } else { HistoryEventKind::Failed };
         let failure = HistoryEvent { reason: command.reason.clone(), ..kind.into() };
         if command.reject {
             step.queues.modify(queue_id).record_attempt(lease.sequence, &row.ticket, failure);
+            row.ticket.delivery_count = row.ticket.attempt();
             removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Died(DeathReason::Rejected))?;
         } else {
             requeue(step, queue_id, lease.sequence, row, mode, failure)?;

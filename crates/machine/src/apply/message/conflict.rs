@@ -7,6 +7,7 @@
 //! A message displaces others only in the queues that its publisher's recall pattern covers. Elsewhere, it loses any
 //! action other than *keep*, and [`find`] hides from it whatever it would remove.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::enqueue::Draft;
@@ -14,8 +15,9 @@ use super::removal::Removal;
 use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{ConflictAction, Content, Due, OnConflict, PublishMessage};
+use crate::limits::ROUTING_COST_MAX;
 use crate::record::{ConflictOutcome, ConflictResult, MessageRecord, Ticket};
-use crate::state::{Load, Located, MessageState, message_records, messages, shared_bodies};
+use crate::state::{Load, Located, exclusions, held, message_records, messages, shared_bodies};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// The size above which a conflicting message is read only once per log entry.
@@ -65,14 +67,12 @@ pub(super) struct Conflicts {
     /// Whether any of `waiting` can be delivered before it expires.
     pub has_viable_waiting: bool,
     leased: Vec<u64>,
+    /// The held messages from which some queues are excluded. They can be kept only for the other queues.
+    partial: Vec<Located>,
     /// The time from which the maximum wait of the newest waiting message is measured.
     first_published_at_ms: u64,
     /// The absolute expiry time of the newest waiting message, or 0.
     expire_at_ms: u64,
-    /// The highest [`MessageRecord::version`] of the messages that are leased or can still be delivered.
-    pub newest: u64,
-    /// Like `newest`, but only for messages whose conflict action discards older bodies.
-    pub newest_replacing: u64,
 }
 
 /// Stores a message in a queue, and applies its conflict action if it has one. Returns the sequence number of the
@@ -83,27 +83,26 @@ pub fn store(
     mut draft: Draft,
 ) -> StoreResult<(u64, Option<ConflictResult>)> {
     let Some(options) = draft.on_conflict else { return Ok((enqueue::insert(step, queue_id, draft)?, None)) };
-    let (conflicts, now_ms) = (find(step, queue_id, Identity::of(&draft.row, draft.row.version))?, step.clock.now_ms());
+    let identity = Identity::of(&draft.row, draft.row.version);
+    let (conflicts, now_ms) = (find_for(step, queue_id, identity, options)?, step.clock.now_ms());
     let requested_ms = draft.due.resolve(now_ms, step.queues[queue_id].settings().default_delay_ms);
-    let result = conflicts.resolve(options, requested_ms, now_ms);
-    if let (ConflictOutcome::Kept | ConflictOutcome::Rescheduled, Some(kept)) =
-        (result.outcome(), conflicts.waiting.last())
-    {
-        shared_bodies::release(step.store, draft.row.shared_body)?;
-        let to = Position { ready_at_ms: result.due_at_ms, ..kept.position };
-        if to != kept.position {
-            reschedule::withdraw(step, queue_id, kept)?;
-            let ticket = Ticket { debounced_since_ms: conflicts.first_published_at_ms, ..kept.ticket };
-            reschedule::reinsert(step, queue_id, &Located { ticket, ..*kept }, to)?;
+    let result = conflicts.resolve(conflicts.waiting.last(), options, requested_ms, now_ms);
+    let (kept, served) = match conflicts.waiting.last() {
+        Some(old) => {
+            (conflicts.keep(step, queue_id, old, result)?.then_some((old.position.sequence, result)), BTreeSet::new())
         }
+        None => conflicts.keep_partial(step, queue_id, &draft.row, options, requested_ms)?,
+    };
+    if let Some((sequence, result)) = kept {
+        shared_bodies::release(step.store, draft.row.shared_body)?;
         step.queues.modify(queue_id).totals.deduplicated += 1;
-        return Ok((to.sequence, Some(result)));
+        return Ok((sequence, Some(result)));
     }
     let sequence = step.meta.row().last_sequence + 1;
     if let Some(old) = conflicts.waiting.last() {
         inherit_place(step, queue_id, old, Position { ready_at_ms: result.due_at_ms, sequence }, &mut draft.row)?;
     }
-    draft.lease_lost |= conflicts.waiting.iter().any(|old| old.ticket.lease_lost);
+    draft.lease_lost |= conflicts.has_lost_lease();
     conflicts.replace_with(step, queue_id, sequence)?;
     let queue = step.queues.modify(queue_id);
     queue.newest_version = queue.newest_version.max(draft.row.version_or(sequence));
@@ -116,6 +115,9 @@ pub fn store(
     draft.row.conflict_action = Some(options.action);
     enqueue::insert(step, queue_id, draft)?;
     step.queues.modify(queue_id).ready.inherited_number = 0;
+    if !served.is_empty() && message_records::find(step.store, queue_id, sequence)?.is_some() {
+        exclusions::add(step.store, step.meta, step.queues, queue_id, sequence, served)?;
+    }
     Ok((sequence, Some(result)))
 }
 
@@ -149,7 +151,7 @@ pub fn growth(
     size: Load,
 ) -> StoreResult<Option<Load>> {
     let Some(options) = options else { return Ok(None) };
-    Ok(find(step, queue_id, identity)?.waiting.last().map(|old| match options.action() {
+    Ok(find_for(step, queue_id, identity, options)?.waiting.last().map(|old| match options.action() {
         ConflictAction::Keep | ConflictAction::ReplaceDueTime if old.ticket.expires_at_ms == 0 => Load::default(),
         _ => Load {
             messages: 0,
@@ -159,7 +161,65 @@ pub fn growth(
     }))
 }
 
+/// The sequence number of a message that was kept instead of a new one, and the result of the publish.
+type Kept = (u64, ConflictResult);
+
 impl Conflicts {
+    /// Gives `old` its new due time if `result` keeps it, and returns whether it does.
+    fn keep(
+        &self,
+        step: &mut Step<'_, impl Store>,
+        queue_id: u64,
+        old: &Located,
+        result: ConflictResult,
+    ) -> StoreResult<bool> {
+        let is_kept = matches!(result.outcome(), ConflictOutcome::Kept | ConflictOutcome::Rescheduled);
+        let to = Position { ready_at_ms: result.due_at_ms, ..old.position };
+        if is_kept && to != old.position {
+            reschedule::withdraw(step, queue_id, old)?;
+            let ticket = Ticket { debounced_since_ms: self.first_published_at_ms, ..old.ticket };
+            reschedule::reinsert(step, queue_id, &Located { ticket, ..*old }, to)?;
+        }
+        Ok(is_kept)
+    }
+
+    /// Keeps the partial messages for the queues that still await them, and returns those queues. Also returns one of
+    /// the messages if no queue is left for the new message `row`.
+    fn keep_partial(
+        &self,
+        step: &mut Step<'_, impl Store>,
+        holding: u64,
+        row: &MessageRecord,
+        options: OnConflict,
+        requested_ms: u64,
+    ) -> StoreResult<(Option<Kept>, BTreeSet<u64>)> {
+        let (mut kept, mut served) = (None, BTreeSet::new());
+        if self.partial.is_empty() {
+            return Ok((kept, served));
+        }
+        let (exchange, mut budget) = (held::exchange_of(&step.queues[holding]), ROUTING_COST_MAX);
+        let targets = step
+            .topology
+            .route(exchange, &[&row.routing_key], (&row.content).into(), &mut budget, |_| None)
+            .unwrap_or_default();
+        step.budget.routing += ROUTING_COST_MAX - budget;
+        for old in &self.partial {
+            let excluded =
+                BTreeSet::from_iter(exclusions::read(step.store, step.meta, holding, old.position.sequence)?);
+            let result = self.resolve(Some(old), options, requested_ms, step.clock.now_ms());
+            if !targets.is_subset(&excluded) && self.keep(step, holding, old, result)? {
+                served.extend(targets.difference(&excluded));
+                kept = kept.or(Some((old.position.sequence, result)));
+            }
+        }
+        Ok((kept.filter(|_| served == targets), served))
+    }
+
+    /// Returns whether a handler may still be running one of the waiting messages.
+    pub fn has_lost_lease(&self) -> bool {
+        self.waiting.iter().any(|old| old.ticket.lease_lost)
+    }
+
     /// Removes the other waiting messages, and makes `successor` wait for the leased ones. Call this before that message
     /// is inserted, or it could be delivered immediately.
     pub fn replace_with(&self, step: &mut Step<'_, impl Store>, queue_id: u64, successor: u64) -> StoreResult<()> {
@@ -173,12 +233,14 @@ impl Conflicts {
         Ok(())
     }
 
-    fn resolve(&self, options: OnConflict, requested_ms: u64, now_ms: u64) -> ConflictResult {
+    fn resolve(&self, old: Option<&Located>, options: OnConflict, requested_ms: u64, now_ms: u64) -> ConflictResult {
         let result =
             |outcome: ConflictOutcome, due_at_ms, capped| ConflictResult { outcome: outcome.into(), due_at_ms, capped };
-        let Some(old) = self.waiting.last() else {
+        let Some(old) = old else {
             let outcome = if self.leased.is_empty() { ConflictOutcome::Inserted } else { ConflictOutcome::Successor };
-            return result(outcome, requested_ms, false);
+            // The queue's default delay can exceed the maximum wait.
+            let capped = (1..requested_ms.saturating_sub(now_ms)).contains(&options.max_wait_ms);
+            return result(outcome, if capped { now_ms + options.max_wait_ms } else { requested_ms }, capped);
         };
         let old_ms = old.position.ready_at_ms;
         let latest_ms = match options.max_wait_ms {
@@ -202,6 +264,25 @@ impl Conflicts {
             _ => result(ConflictOutcome::Replaced, due_ms, capped),
         }
     }
+}
+
+/// Like [`find`], but never offers to keep a held message from which a queue is excluded. That queue would receive
+/// neither message.
+fn find_for(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    identity: Identity<'_>,
+    options: OnConflict,
+) -> StoreResult<Conflicts> {
+    let mut conflicts = find(step, queue_id, identity)?;
+    if matches!(options.action(), ConflictAction::Keep | ConflictAction::ReplaceDueTime) {
+        while let Some(old) = conflicts.waiting.last().filter(|old| old.ticket.routes_due)
+            && !exclusions::read(step.store, step.meta, queue_id, old.position.sequence)?.is_empty()
+        {
+            conflicts.partial.extend(conflicts.waiting.pop());
+        }
+    }
+    Ok(conflicts)
 }
 
 pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
@@ -229,7 +310,7 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
         if queue.leases.get(sequence).is_some() {
             conflicts.leased.push(sequence);
         } else if let Some(found) = messages::locate_unleased(step.store, queue, sequence, &row)?
-            && found.state != MessageState::Retained
+            && !found.state.is_parked()
             && (!found.ticket.routes_due
                 || row.routing_key == identity.routing_key
                 || queue.leases.is_successor(sequence))
@@ -247,16 +328,7 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
             };
             conflicts.expire_at_ms = row.expire_at_ms;
             conflicts.waiting.push(found);
-            if expires_first {
-                continue;
-            }
-            conflicts.has_viable_waiting = true;
-        } else {
-            continue;
-        }
-        conflicts.newest = conflicts.newest.max(row.version_or(sequence));
-        if row.replaces_in(queue_id) {
-            conflicts.newest_replacing = conflicts.newest_replacing.max(row.version_or(sequence));
+            conflicts.has_viable_waiting |= !expires_first;
         }
     }
     // A lease has only one successor, and an exempt one keeps that place.
@@ -272,7 +344,7 @@ fn read_metadata(
     queue_id: u64,
     sequence: u64,
 ) -> StoreResult<Option<Arc<MessageRecord>>> {
-    if let Some(row) = step.large_messages.get(&sequence) {
+    if let Some(row) = step.large_messages.get(&(queue_id, sequence)) {
         return Ok(Some(Arc::clone(row)));
     }
     let row = message_records::find(step.store, queue_id, sequence)?;
@@ -281,7 +353,7 @@ fn read_metadata(
 
         let content = Content { message_id: row.content.message_id.clone(), ..Content::default() };
         let metadata = MessageRecord { content, deaths: Vec::new(), additional_keys: Vec::new(), ..row.clone() };
-        step.large_messages.insert(sequence, Arc::new(metadata));
+        step.large_messages.insert((queue_id, sequence), Arc::new(metadata));
     }
     Ok(row)
 }

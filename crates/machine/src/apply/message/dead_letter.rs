@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::enqueue::Draft;
 use super::fan_out::Progress;
 use super::targets::Targets;
-use super::{fan_out, version};
+use super::{fan_out, removal};
 use crate::apply::step::{Departure, Step};
 use crate::command::{DeadLetter, DeadLetterStrategy, Due};
 use crate::limits::{CASCADE_COPIES_MAX, DEATHS_MAX};
-use crate::record::{Death, DeathReason, MessageRecord};
+use crate::record::{Death, DeathReason, Disposition, MessageRecord};
 use crate::store::{Store, StoreResult};
 
 /// Copies a dead-lettered message to the next batch of target queues.
@@ -21,7 +21,8 @@ pub fn send(
     let Departure { queue_id, row, .. } = departure;
     let queue = &step.queues[*queue_id];
     let Some(DeadLetter { exchange, routing_key: fixed_key }) = queue.settings().dead_letter.clone() else {
-        return Ok(if row.retained_at_ms == 0 { Progress::Done } else { Progress::Blocked });
+        // The target was removed while the dead letter was deferred or retained.
+        return Ok(if row.reached == 0 { Progress::Blocked } else { Progress::Done });
     };
     // Only an explicit strategy drops a dead letter that is already retained.
     let stays_retained =
@@ -54,9 +55,17 @@ pub fn send(
 
     let routing_key = if exchange.is_empty() && message.additional_keys.is_empty() { String::new() } else { key };
     let published_at_ms = step.clock.now_ms();
-    let letter = MessageRecord { exchange, routing_key, published_at_ms, ttl_ms: 0, expire_at_ms: 0, ..message };
+    let letter = MessageRecord {
+        exchange,
+        routing_key,
+        published_at_ms,
+        ttl_ms: 0,
+        published_ttl_ms: 0,
+        expire_at_ms: 0,
+        ..message
+    };
     let mut draft = Draft::moved(letter, &row.ticket, due);
-    version::preserve(&mut draft.row, departure.sequence);
+    draft.row.preserve_version(departure.sequence);
     draft.row.confine_action(*queue_id);
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();
@@ -66,6 +75,8 @@ pub fn send(
     if row.reached == 0 {
         let totals = &mut step.queues.modify(*queue_id).totals;
         *if targets.queues.is_empty() { &mut totals.dead_letters_lost } else { &mut totals.dead_lettered } += 1;
+        let disposition = if targets.queues.is_empty() { Disposition::Lost } else { Disposition::DeadLettered };
+        removal::record_departure(step, departure, disposition);
     }
     fan_out::store_batch(step, draft, &targets, row.reached)
 }

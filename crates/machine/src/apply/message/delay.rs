@@ -11,14 +11,14 @@ use crate::store::{Position, Store, StoreResult, Timer};
 /// Schedules a message for a time in the future.
 pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: Ticket) {
     let becomes_ready = !ticket.is_expired(position.ready_at_ms);
-    step.queues.modify(queue_id).scheduled += 1;
+    step.queues.modify(queue_id).count_scheduled(position.ready_at_ms, &ticket, 1);
     step.due.insert(step.store, queue_id, key_position(position, &ticket), becomes_ready.then_some(ticket));
     step.timers.arm_expiry(step.store, queue_id, position, ticket);
 }
 
 /// Cancels the scheduled delivery of a message that is not yet due. The message's expiry timer is not cancelled.
 pub fn unschedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: &Ticket) {
-    step.queues.modify(queue_id).scheduled -= 1;
+    step.queues.modify(queue_id).count_scheduled(position.ready_at_ms, ticket, -1);
     step.due.remove(step.store, queue_id, key_position(position, ticket));
 }
 
@@ -50,7 +50,7 @@ pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) ->
         return Ok(false);
     }
     let position = Position { ready_at_ms: timer.at_ms, sequence: timer.sequence };
-    step.queues.modify(timer.queue).scheduled -= 1;
+    step.queues.modify(timer.queue).count_scheduled(position.ready_at_ms, &ticket, -1);
     step.due.remove(step.store, timer.queue, position);
     let position = position.unranked(ticket.rank_offset);
     step.applied.released.push(Released { queue: timer.queue, due_ms: timer.at_ms });

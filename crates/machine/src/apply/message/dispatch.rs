@@ -166,6 +166,11 @@ pub fn take_next(
             },
             Some(Next::Group(turn)) => match step.ordering_groups(queue_id).peek(&turn)? {
                 Some((position, ticket)) if ticket.is_expired(now_ms) => {
+                    // Each removal gives the group a new turn, and so repeats dispatch.
+                    if step.budget.expired >= RELEASE_STEP_MAX {
+                        break;
+                    }
+                    step.budget.expired += 1;
                     ready::remove(step, queue_id, position, &ticket)?;
                     removal::expire(step, queue_id, position.sequence, &ticket)?;
                 }

@@ -11,7 +11,7 @@ use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, PublishMessage};
 use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
 use crate::record::{DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, Ticket, min_nonzero};
-use crate::state::{Counter, Load, Meta, message_records, shared_bodies};
+use crate::state::{Counter, Load, Located, MessageState, Meta, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// A message that is about to be stored.
@@ -68,6 +68,8 @@ impl Draft {
             version: 0,
             conflict_queue: 0,
             recall_pattern: message.recall_pattern,
+            is_tracked: false,
+            published_ttl_ms: message.ttl_ms,
             rank_offset: 0,
         };
         Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict, lease_lost: false }
@@ -84,6 +86,7 @@ impl Draft {
             cascade_copies: 0,
             first_published_at_ms: 0,
             rank_offset: 0,
+            is_tracked: true,
             ..row
         };
         Draft {
@@ -132,7 +135,35 @@ impl Draft {
 /// Stores a message and returns its sequence number. The caller decides whether a full queue accepts the message. A
 /// full queue with `reject-publish-dlx` dead-letters it immediately.
 pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) -> StoreResult<u64> {
-    let (now_ms, sequence) = (step.clock.now_ms(), step.meta.next(Counter::Sequence));
+    let sequence = step.meta.next(Counter::Sequence);
+    let (ticket, overflows) = register(step, queue_id, sequence, &mut draft)?;
+    place(step, queue_id, sequence, Arc::new(draft.row), ticket, overflows)?;
+    Ok(sequence)
+}
+
+/// Stores a message as scheduled, even if it is due or the queue is full. The queue must never have used `sequence`.
+pub fn insert_scheduled(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    mut draft: Draft,
+) -> StoreResult<Located> {
+    let (ticket, _) = register(step, queue_id, sequence, &mut draft)?;
+    let position = Position { ready_at_ms: draft.row.ready_at_ms, sequence };
+    write(step, queue_id, sequence, Arc::new(draft.row), &ticket)?;
+    delay::schedule(step, queue_id, position, ticket);
+    Ok(Located { state: MessageState::Scheduled, position, ticket })
+}
+
+/// Applies a queue's settings to a new message and counts it. Returns its ticket, and whether it overflows the queue.
+#[inline]
+fn register(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    draft: &mut Draft,
+) -> StoreResult<(Ticket, bool)> {
+    let now_ms = step.clock.now_ms();
     let queue = step.queues.modify(queue_id);
     let overflows = draft.on_conflict.is_none()
         && queue.settings().dead_letters_rejected()
@@ -149,6 +180,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
     // Copy the body, because it is a slice of the log entry's buffer. Otherwise, one long-lived message would keep the
     // whole entry in memory.
     row.content.body = Bytes::copy_from_slice(&row.content.body);
+    row.is_tracked = (row.is_tracked || draft.routes_due) && !row.content.message_id.is_empty();
     let ticket = Ticket {
         priority: row.priority,
         expires_at_ms: row.expires_at_ms,
@@ -164,6 +196,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
         key_due_ms: message_records::key_due_ms(row, now_ms),
         rank_offset: row.rank_offset,
         lease_lost: draft.lease_lost,
+        is_tracked: row.is_tracked,
         ..Ticket::default()
     };
     queue.record_activity(step.clock);
@@ -180,8 +213,23 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
         };
         queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms)?;
     }
-    place(step, queue_id, sequence, Arc::new(draft.row), ticket, overflows)?;
-    Ok(sequence)
+    Ok((ticket, overflows))
+}
+
+#[inline]
+fn write(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    row: Arc<MessageRecord>,
+    ticket: &Ticket,
+) -> StoreResult<()> {
+    message_records::insert(step.store, queue_id, sequence, ticket, row);
+    step.ids.insert(step.store, queue_id, ticket.message_id, sequence);
+    if ticket.is_tracked {
+        versions::track(step.store, step.meta, ticket.message_id)?;
+    }
+    Ok(())
 }
 
 /// Writes a new message and puts it into its first state.
@@ -195,8 +243,7 @@ fn place(
     overflows: bool,
 ) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
-    message_records::insert(step.store, queue_id, sequence, &ticket, Arc::clone(&row));
-    step.ids.insert(step.store, queue_id, ticket.message_id, sequence);
+    write(step, queue_id, sequence, Arc::clone(&row), &ticket)?;
     let position = Position { ready_at_ms: row.ready_at_ms, sequence };
     if overflows || ticket.is_expired(now_ms) {
         let reason = if overflows { DeathReason::Overflow } else { DeathReason::Expired };

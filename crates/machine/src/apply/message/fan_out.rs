@@ -13,10 +13,10 @@ use super::{conflict, overflow, version};
 use crate::apply::step::Step;
 use crate::command::{OnConflict, keys_bytes};
 use crate::limits::{BACKGROUND_COST_MAX, FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
-use crate::record::{MessageRecord, encoded_len};
+use crate::record::{HistoryEventKind, MessageRecord, Ticket, encoded_len};
 use crate::reply::Refusal;
 use crate::state::shared_bodies;
-use crate::store::{Store, StoreResult};
+use crate::store::{Store, StoreResult, key};
 
 /// The approximate size of the keys and index rows of one copy.
 const COPY_OVERHEAD_BYTES: usize = 128;
@@ -78,7 +78,7 @@ pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: 
 
 /// Returns the copy of a message for one queue, with the conflict action that applies there. A delayed message loses
 /// its action in a queue on which its publisher lacked the recall permission.
-fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, draft: &Draft) -> Draft {
+pub fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, draft: &Draft) -> Draft {
     let mut copy = Draft { on_conflict: draft.row.on_conflict_in(queue_id), ..draft.clone() };
     if copy.on_conflict.is_some_and(OnConflict::needs_recall)
         && !step.recall_patterns.allows(copy.row.recall_pattern.as_deref(), &step.queues[queue_id].name)
@@ -122,13 +122,19 @@ pub fn store_batch(
         let copy = copy_for(step, *target, &draft);
         if version::is_superseded(step, *target, &copy.row, copy.row.version)? {
             shared_bodies::release(step.store, draft.row.shared_body)?;
-            step.queues.modify(*target).totals.deduplicated += 1;
+            let queue = step.queues.modify(*target);
+            queue.totals.deduplicated += 1;
+            let ticket = Ticket { message_id: key::hash(&copy.row.content.message_id), ..Ticket::default() };
+            queue.record_event(copy.row.version, &ticket, || HistoryEventKind::Replaced.into());
             continue;
         }
+        let lookups_before = step.budget.publish_cost();
         if needs_room(step, *target, &copy)? {
             overflow::admit_forced(step, *target, size, draft.row.priority)?;
         }
         conflict::store(step, *target, copy.addressed_to(*target, targets))?;
+        // There is no publisher to charge for the lookups.
+        step.budget.charge_background(step.budget.publish_cost() - lookups_before, 0, 0);
     }
     Ok(remaining.next().and(batch.last().copied()).map_or(Progress::Done, Progress::Reached))
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use super::fan_out::Progress;
-use super::{dead_letter, delayed_routing, dispatch, retention};
+use super::{dead_letter, delayed_routing, dispatch, failed, removal, retention};
 use crate::apply::step::{Departure, Step};
 use crate::limits::RELEASE_STEP_MAX;
-use crate::record::{DeathRecord, encode};
-use crate::state::message_records;
+use crate::record::{DeathRecord, Disposition, encode};
+use crate::state::{message_records, versions};
 use crate::store::{Store, StoreResult, Timer, TimerKind};
 
 /// Runs all work that the last command queued. Routing that exceeds the log entry's work budget is deferred to a later
@@ -19,7 +19,13 @@ use crate::store::{Store, StoreResult, Timer, TimerKind};
 pub fn run(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
     loop {
         if let Some(departure) = step.departures.pop_front() {
-            if step.budget.is_exhausted() { defer(step, &departure) } else { send(step, departure)? }
+            if departure.row.failed_at_ms.is_some() {
+                failed::insert(step, departure)?;
+            } else if step.budget.is_exhausted() {
+                defer(step, &departure)?;
+            } else {
+                send(step, departure)?;
+            }
         } else if let Some(queue_id) = step.unblocked.pop_first() {
             if step.queues.live(queue_id).is_some() {
                 dispatch::run_and_wake(step, queue_id)?;
@@ -38,7 +44,9 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: DeathRecord)
         return Ok(());
     }
     step.queues.adjust_deferred(timer.queue, -1);
-    send(step, Departure { queue_id: timer.queue, sequence: timer.sequence, row })
+    let hash = row.ticket.message_id;
+    send(step, Departure { queue_id: timer.queue, sequence: timer.sequence, row })?;
+    versions::untrack(step.store, step.meta, hash)
 }
 
 /// Tries to route the next batch of retained dead letters, if a scan is due.
@@ -52,7 +60,7 @@ pub fn retry_retained(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
         let Departure { queue_id, sequence, .. } = departure;
         let progress = if step.queues.live(queue_id).is_some() { route(step, &departure)? } else { Progress::Blocked };
         if progress != Progress::Blocked {
-            retention::remove(step, queue_id, sequence, &departure.row.ticket);
+            retention::remove(step, queue_id, sequence, &departure.row.ticket)?;
             step.queues.modify(queue_id).bytes -= departure.row.ticket.size();
             record(step, departure, progress)?;
             made_progress = true;
@@ -99,21 +107,23 @@ fn must_wait_for_space(step: &Step<'_, impl Store>, Departure { queue_id, row, .
 /// Deletes, defers or retains the original message after a routing attempt.
 fn record(step: &mut Step<'_, impl Store>, mut departure: Departure, progress: Progress) -> StoreResult<()> {
     match progress {
-        Progress::Done => {
-            message_records::erase(step.store, step.ids, departure.queue_id, departure.sequence, &departure.row.ticket)?
-        }
+        Progress::Done => removal::erase(step, departure.queue_id, departure.sequence, &departure.row.ticket)?,
         Progress::Reached(queue_id) => {
             departure.row.reached = queue_id;
-            defer(step, &departure);
+            defer(step, &departure)?;
         }
-        Progress::Blocked => retention::insert(step, departure),
+        Progress::Blocked => {
+            removal::record_departure(step, &departure, Disposition::Retained);
+            retention::insert(step, departure)?;
+        }
     }
     Ok(())
 }
 
-fn defer(step: &mut Step<'_, impl Store>, departure: &Departure) {
+fn defer(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<()> {
     let Departure { queue_id, sequence, .. } = *departure;
     let timer = Timer { at_ms: step.clock.deadline_after(1), kind: TimerKind::Death, queue: queue_id, sequence };
     step.timers.put_window(step.store, timer, encode(&departure.row).into());
     step.queues.adjust_deferred(queue_id, 1);
+    versions::track(step.store, step.meta, departure.row.ticket.message_id)
 }

@@ -66,7 +66,7 @@ pub fn accepts(step: &mut Step<'_, impl Store>, queue_id: u64, message: &Publish
 fn preview_evictions(step: &mut Step<'_, impl Store>, queue_id: u64, priority: u8, limit: usize) -> StoreResult<Load> {
     let mut freed = Load::default();
     for ticket in step.queues[queue_id].ready.lowest(step.store, priority, limit)? {
-        freed.add(Load::single(ticket.bytes, ticket.headers_bytes));
+        freed.add(Load::from(&ticket));
     }
     step.budget.routing += limit * COST_PER_PREVIEWED;
     Ok(freed)

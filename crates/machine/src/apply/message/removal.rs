@@ -2,9 +2,10 @@
 
 use crate::apply::step::{Departure, Step};
 use crate::record::{
-    DeathReason, DeathRecord, DedupeKind, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind, Ticket, Totals,
+    DeathReason, DeathRecord, DedupeKind, Disposition, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind,
+    Ticket, Totals,
 };
-use crate::state::message_records;
+use crate::state::{exclusions, message_records, versions};
 use crate::store::{Store, StoreResult};
 
 /// The reason that a message is removed from its queue.
@@ -18,11 +19,13 @@ pub(crate) enum Removal {
     Replaced,
     /// The message was dropped from a full queue without being dead-lettered.
     Evicted,
-    /// The message is dead-lettered, or dropped if the queue has no dead-letter target.
+    /// The message is dead-lettered, kept as failed, or dropped.
     Died(DeathReason),
     Redriven,
     /// The message became due in an exchange's holding queue, and is now routed to its target queues.
     Routed,
+    /// The held message is not due yet, but no queue waits for it any more.
+    RoutedEarly,
 }
 
 impl Removal {
@@ -36,12 +39,21 @@ impl Removal {
             Removal::Died(DeathReason::Expired) => Some(EndingKind::Expired),
             Removal::Evicted | Removal::Died(_) => Some(EndingKind::Discarded),
             // Record no outcome for a message that moved to another queue. Later lookups report it as gone.
-            Removal::Redriven | Removal::Routed => None,
+            Removal::Redriven => None,
+            Removal::Routed | Removal::RoutedEarly => Some(EndingKind::Routed),
         }
     }
 
-    fn is_by_consumer(self) -> bool {
-        self == Removal::Acknowledged || matches!(self, Removal::Died(reason) if reason.is_verdict())
+    /// Returns whether a message that replaces older bodies goes on doing so after this removal.
+    fn is_final(self, ticket: &Ticket) -> bool {
+        match self {
+            Removal::Routed => false,
+            // If the message never had a chance to run, an older one is better than none.
+            Removal::Evicted | Removal::Replaced | Removal::Died(DeathReason::Expired | DeathReason::Overflow) => {
+                ticket.was_delivered() || ticket.lease_lost
+            }
+            _ => !ticket.routes_due,
+        }
     }
 
     fn event(self) -> HistoryEventKind {
@@ -51,7 +63,7 @@ impl Removal {
             Removal::Revoked => HistoryEventKind::Revoked,
             Removal::Replaced => HistoryEventKind::Replaced,
             Removal::Redriven => HistoryEventKind::Redriven,
-            Removal::Routed => HistoryEventKind::Routed,
+            Removal::Routed | Removal::RoutedEarly => HistoryEventKind::Routed,
             Removal::Evicted | Removal::Died(DeathReason::Overflow) => HistoryEventKind::Evicted,
             Removal::Died(DeathReason::Expired) => HistoryEventKind::Expired,
             Removal::Died(DeathReason::Rejected) => HistoryEventKind::Rejected,
@@ -73,19 +85,26 @@ pub fn end(
     if ticket.group != 0 {
         step.ordering_groups(queue_id).advance(ticket.group, sequence)?;
     }
+    if ticket.message_id != 0
+        && step.meta.row().tracked_ids > 0
+        && step.queues[queue_id].newest_version != 0
+        && removal.is_final(ticket)
+        && versions::read(step.store, ticket.message_id)?.is_some()
+        && let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
+        && row.replaces_in(queue_id)
+    {
+        versions::finish(step.store, step.queues, queue_id, ticket.message_id, row.version_or(sequence))?;
+    }
     let queue = step.queues.modify(queue_id);
     if let Some(kind) = removal.kind() {
-        let mut outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id, version: 0 };
-        if queue.newest_version != 0
-            && ticket.message_id != 0
-            && removal.is_by_consumer()
-            && let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
-            && row.replaces_in(queue_id)
-        {
-            outcome.version = row.version_or(sequence);
-        }
+        let lease_lost =
+            ticket.lease_lost && ticket.message_id != 0 && matches!(kind, EndingKind::Expired | EndingKind::Discarded);
+        let outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id, lease_lost };
         step.outcomes.append(queue_id, &queue.outcomes, outcome);
         queue.outcomes.append(step.store, queue_id, outcome)?;
+        if lease_lost {
+            queue.last_lost_ending = queue.outcomes.appended();
+        }
     }
     let frees_id = matches!(
         (ticket.dedupe(), removal),
@@ -97,17 +116,44 @@ pub fn end(
     queue.record_activity(step.clock);
     queue.bytes -= ticket.size();
     count(&mut queue.totals, removal);
-    let dead_lettered = matches!(removal, Removal::Died(_)) && queue.settings().dead_letter.is_some();
-    queue.record_event(sequence, ticket, || HistoryEvent { dead_lettered, ..removal.event().into() });
+    let died = |reason: DeathReason| DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() };
     let row = match removal {
-        Removal::Died(reason) if dead_lettered => {
-            DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() }
+        Removal::Died(reason) if queue.settings().dead_letter.is_some() => died(reason),
+        Removal::Died(reason) if reason.is_verdict() && queue.settings().keeps_failed() => {
+            DeathRecord { failed_at_ms: Some(step.clock.elapsed_ms()), ..died(reason) }
         }
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
-        _ => return message_records::erase(step.store, step.ids, queue_id, sequence, ticket),
+        _ => {
+            queue.record_event(sequence, ticket, || removal.event().into());
+            return erase(step, queue_id, sequence, ticket);
+        }
     };
     step.departures.push_back(Departure { queue_id, sequence, row });
     Ok(())
+}
+
+/// Adds a departure to the message's history, now that its result is known.
+pub fn record_departure(step: &mut Step<'_, impl Store>, departure: &Departure, disposition: Disposition) {
+    let Departure { queue_id, sequence, row } = departure;
+    let kind = match (row.is_routed, disposition) {
+        (true, Disposition::Retained) => HistoryEventKind::Unroutable,
+        (true, _) => Removal::Routed.event(),
+        (false, _) => Removal::Died(row.reason()).event(),
+    };
+    let event = || HistoryEvent { disposition: disposition.into(), ..kind.into() };
+    step.queues.modify(*queue_id).record_event(*sequence, &row.ticket, event);
+}
+
+/// Deletes the stored data of a message that has left its queue for good.
+#[inline]
+pub fn erase(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
+    if ticket.is_tracked {
+        versions::untrack(step.store, step.meta, ticket.message_id)?;
+    }
+    if ticket.routes_due {
+        exclusions::erase(step.store, step.meta, queue_id, sequence)?;
+    }
+    message_records::erase(step.store, step.ids, queue_id, sequence, ticket)
 }
 
 /// Removes a message whose TTL has expired.
@@ -127,5 +173,6 @@ fn count(totals: &mut Totals, removal: Removal) {
         Removal::Redriven => totals.redriven += 1,
         // The statistics are updated later, when routing determines whether the message matches any queue.
         Removal::Routed => {}
+        Removal::RoutedEarly => totals.routed += 1,
     }
 }

@@ -96,9 +96,10 @@ fn use_attempt(
     }
     ticket.delivery_count = attempt;
     // An AMQP client may wait for a full batch before it acks, so one ordinary restart must not isolate its messages.
-    let may_be_restart = kind == HistoryEventKind::ConsumerLost && attempt == 1;
+    // After a later failure, it may have rejected the other prefetched messages as it closed, which pika does.
+    let affects_others = if kind == HistoryEventKind::ConsumerLost { attempt > 1 } else { is_shared };
     let has_crashed = mode == Requeue::SessionExpired;
-    ticket.alone |= returns_max.is_some_and(|max| has_crashed || attempt == max && is_shared && !may_be_restart);
+    ticket.alone |= returns_max.is_some_and(|max| has_crashed || attempt == max && affects_others);
     is_last
 }
 

@@ -1,19 +1,22 @@
 //! Changes the due time of a stored message.
 
 use super::removal::Removal;
-use super::{delay, ready, removal, retention};
+use super::{delay, failed, ready, removal, retention};
 use crate::apply::step::Step;
 use crate::record::{HistoryEvent, HistoryEventKind, Ticket};
 use crate::state::{Located, MessageState, message_records, messages};
 use crate::store::{Position, Store, StoreResult};
 
-/// Takes a message out of the scheduled, ready or retained state. The caller must then reinsert or remove it. For a
+/// Takes a message out of the scheduled, ready, retained or failed state. The caller must then reinsert or remove it. For a
 /// leased message, use [`super::lease::revoke`] instead.
 pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located) -> StoreResult<()> {
     match found.state {
         MessageState::Scheduled => delay::unschedule(step, queue_id, found.position, &found.ticket),
         MessageState::Ready => ready::remove(step, queue_id, found.position, &found.ticket)?,
-        MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket),
+        MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket)?,
+        MessageState::Failed => {
+            failed::remove(step, queue_id, found.position.sequence)?;
+        }
         MessageState::Leased => {}
     }
     Ok(())
@@ -21,7 +24,7 @@ pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located)
 
 /// Returns a withdrawn message to its queue with a new due time, which must not be in the past.
 pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located, to: Position) -> StoreResult<()> {
-    let mut ticket = found.ticket;
+    let mut ticket = if found.state.is_parked() { found.ticket.with_all_attempts() } else { found.ticket };
     let event = || HistoryEvent { due_at_ms: to.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
     step.queues.modify(queue_id).record_event(to.sequence, &ticket, event);
     // A retry that is brought forward stays first in its group.
@@ -29,11 +32,15 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         step.ordering_groups(queue_id).advance(ticket.group, to.sequence)?;
     }
     step.timers.disarm_expiry(step.store, queue_id, to.sequence, ticket.expires_at_ms)?;
-    // Retention clears the expiry time. In any other state, a message without one has no TTL.
-    if (ticket.expires_at_ms != 0 || found.state == MessageState::Retained)
+    // A parked message has no expiry time. In any other state, a message without one has no TTL.
+    if (ticket.expires_at_ms != 0 || found.state.is_parked())
         && let Some(message) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
     {
         ticket.expires_at_ms = message.expiry_if_ready_at(to.ready_at_ms);
+        // A deadline that has passed must not turn a retry into a deletion.
+        if found.state == MessageState::Failed && ticket.is_expired(to.ready_at_ms) {
+            ticket.expires_at_ms = 0;
+        }
     }
     // Only releases are limited while the disk is critically low, so leave the routing to them. An overdue message
     // keeps its place, because a bulk reschedule would otherwise meet it again and again.
@@ -44,7 +51,11 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     let disarmed = Ticket { expires_at_ms: 0, ..ticket };
     if ticket.is_expired(step.clock.now_ms()) {
         removal::expire(step, queue_id, to.sequence, &disarmed)?;
-    } else if !is_due || awaits_release {
+    } else if !is_due
+        || awaits_release
+        || ticket.is_early_copy
+        || delay::must_follow_release(step, queue_id, to, &ticket)?
+    {
         delay::schedule(step, queue_id, to, ticket);
     } else if ticket.routes_due {
         removal::end(step, queue_id, to.sequence, &disarmed, Removal::Routed)?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::apply::step::{Departure, Step};
 use crate::record::{DeathRecord, RetryScanRecord, Ticket, encode};
-use crate::state::{Clock, Meta};
+use crate::state::{Clock, Meta, exclusions, versions};
 use crate::store::{Store, StoreResult, Table, decode, key, malformed};
 
 /// The pause after a batch that routed nothing. It limits the cost of scanning a large backlog while clients keep
@@ -15,37 +15,34 @@ use crate::store::{Store, StoreResult, Table, decode, key, malformed};
 const SCAN_PAUSE_MS: u64 = 100;
 
 /// Retains a dead letter in the queue that it was removed from.
-pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, row }: Departure) {
+pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, row }: Departure) -> StoreResult<()> {
+    if row.ticket.routes_due && !row.is_routed {
+        exclusions::erase(step.store, step.meta, queue_id, sequence)?;
+    }
     // Like any dead letter, the message starts with a new delivery count.
-    let ticket = Ticket {
-        expires_at_ms: 0,
-        routes_due: row.is_routed,
-        delivery_count: 0,
-        requeued: 0,
-        alone: false,
-        debounced_since_ms: 0,
-        ..row.ticket
-    };
+    let ticket = Ticket { expires_at_ms: 0, routes_due: row.is_routed, ..row.ticket.with_all_attempts() };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
     step.store.put(Table::Retained, &key::message(queue_id, sequence), encode(&row));
-    step.ids.set_retained(step.store, queue_id, ticket.message_id, sequence, true);
+    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
     step.meta.retention().messages += 1;
     let queue = step.queues.modify(queue_id);
     queue.retained += 1;
     queue.retained_bytes += ticket.size();
     queue.bytes += ticket.size();
+    versions::track(step.store, step.meta, ticket.message_id)
 }
 
 /// Takes a message out of the retained state. It still counts toward the queue's size.
-pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) {
+pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
     step.store.delete(Table::Retained, &key::message(queue_id, sequence));
-    step.ids.set_retained(step.store, queue_id, ticket.message_id, sequence, false);
+    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, false);
     let retention = step.meta.retention();
     retention.messages -= 1;
     retention.awaits_space &= retention.messages > 0;
     let queue = step.queues.modify(queue_id);
     queue.retained -= 1;
     queue.retained_bytes -= ticket.size();
+    versions::untrack(step.store, step.meta, ticket.message_id)
 }
 
 /// Schedules another routing attempt for all retained messages. A scan in progress finishes first, so that frequent

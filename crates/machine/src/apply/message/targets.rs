@@ -7,11 +7,9 @@
 use std::collections::BTreeSet;
 
 use crate::command::Content;
-use crate::limits::HORIZON_MS;
 use crate::reply::Refusal;
+use crate::state::held::pending_delay_ms;
 use crate::state::{Queues, Topology};
-
-const DELAY_HEADER: &str = "x-delay";
 
 /// The result of routing a message.
 #[derive(Debug, Default)]
@@ -57,19 +55,5 @@ impl Routes<'_> {
         };
         let queues = self.topology.route(exchange, keys, content.into(), budget, hold)?;
         Ok(Targets { queues, ..targets })
-    }
-}
-
-/// Returns the delay that an AMQP message requests with `x-delay`, unless it is invalid or has already been applied.
-pub(crate) fn pending_delay_ms(content: &Content) -> Option<u64> {
-    let text = content.headers.get(DELAY_HEADER).filter(|_| content.is_amqp())?;
-    let whole = text.split_once('.').map_or(text.as_str(), |(whole, _)| whole);
-    whole.parse().ok().filter(|delay_ms| (1..=HORIZON_MS).contains(delay_ms))
-}
-
-/// Negates `x-delay` to record that the delay has elapsed.
-pub fn mark_delay_applied(content: &mut Content) {
-    if let Some(delay_ms) = pending_delay_ms(content) {
-        content.headers.insert(DELAY_HEADER.to_owned(), format!("-{delay_ms}"));
     }
 }

@@ -1,19 +1,32 @@
 //! Recalls, reschedules, expires or redrives a single message.
 
-use std::sync::Arc;
-
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::removal::Removal;
 use crate::apply::message::{conflict, lease, removal, reschedule, version};
 use crate::apply::step::Step;
 use crate::command::{Due, Mutation};
-use crate::record::{DeathReason, HistoryEventKind, MutationOutcome, Ticket};
+use crate::record::{ConflictOutcome, DeathReason, DedupeKind, HistoryEventKind, MutationOutcome, Ticket};
 use crate::reply::RevokeReason;
-use crate::state::{FilterScan, Load, Located, MessageState, shared_bodies};
+use crate::state::versions::Arrival;
+use crate::state::{FilterScan, Load, Located, MessageState, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult};
 
 /// Recalls, reschedules or expires a message. If the message is leased, the lease is revoked.
 pub fn mutate(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    found: &Located,
+    mutation: Mutation,
+) -> StoreResult<MutationOutcome> {
+    // Withdrawing a parked message must not delete the finished versions of its ID before they are checked.
+    let tracked_id = if found.state.is_parked() { found.ticket.message_id } else { 0 };
+    versions::track(step.store, step.meta, tracked_id)?;
+    let outcome = withdraw_and_mutate(step, queue_id, found, mutation)?;
+    versions::untrack(step.store, step.meta, tracked_id)?;
+    Ok(outcome)
+}
+
+fn withdraw_and_mutate(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     found: &Located,
@@ -67,23 +80,21 @@ pub fn redrive(
     found: &Located,
     to: Option<u64>,
 ) -> StoreResult<()> {
-    let Some((target, message)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
-    let mut row = Arc::unwrap_or_clone(message);
-    version::preserve(&mut row, found.position.sequence);
-    row.confine_action(scan.queue_id);
-    if version::is_superseded(step, target, &row, row.version)? {
-        scan.progress.mutated += 1;
+    let Some((target, mut row)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
+    let arrival = Arrival { queue: &step.queues[target], row: &row, version: row.version, now_ms: step.clock.now_ms() };
+    if scan.is_superseded(step.store, step.recall_patterns, &arrival)? {
         reschedule::withdraw(step, scan.queue_id, found)?;
         return removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Replaced);
     }
-    // A retained dead letter that is redriven to its own queue keeps its route and needs no additional room.
+    // A parked message that is redriven to its own queue keeps its route.
     let changes_queue = target != scan.queue_id;
     if changes_queue {
         (row.exchange, row.routing_key, row.additional_keys) = Default::default();
     }
-    (row.published_at_ms, row.ttl_ms) = (step.clock.now_ms(), 0);
-    if found.state == MessageState::Retained {
-        row.expire_at_ms = 0;
+    (row.published_at_ms, row.ttl_ms) = (step.clock.now_ms(), row.published_ttl_ms);
+    row.zero_ttl = false;
+    if found.state.is_parked() {
+        (row.expire_at_ms, row.ttl_ms, row.published_ttl_ms) = (0, 0, 0);
     }
     if let Some(death) = row.deaths.first_mut() {
         death.redriven = true;
@@ -92,18 +103,28 @@ pub fn redrive(
             (row.exchange, row.routing_key) = (death.exchange.clone(), death.routing_key.clone());
         }
     }
-    let draft = Draft::moved(row, &found.ticket, Due::At(found.position.ready_at_ms));
+    let dedupe_id = std::mem::take(&mut row.dedupe_id);
+    let mut draft = Draft::moved(row, &found.ticket, Due::At(found.position.ready_at_ms));
+    let is_unique = found.ticket.dedupe() == DedupeKind::Unique && !found.state.is_parked();
+    if is_unique && step.queues[target].dedupe.find(step.store, step.clock, &dedupe_id)?.is_none() {
+        (draft.dedupe, draft.row.dedupe_id) = (DedupeKind::Unique, dedupe_id);
+    }
     // Skip the message if the target queue is full. Making room could evict messages that this redrive has just moved.
-    if changes_queue && !step.queues[target].fits(draft.load(), Load::default()) {
+    if (changes_queue || found.state == MessageState::Failed)
+        && !step.queues[target].fits(draft.load(), Load::default())
+    {
         scan.progress.not_redriven.queue_full += 1;
         return Ok(());
     }
-    // Increment the shared body's reference count first. Otherwise, removing the original message could delete the
-    // body.
+    // Removing the original message must delete neither a shared body nor the finished versions of its ID.
+    versions::track(step.store, step.meta, found.ticket.message_id)?;
     shared_bodies::retain(step.store, draft.row.shared_body, 1)?;
     reschedule::withdraw(step, scan.queue_id, found)?;
     removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Redriven)?;
-    conflict::store(step, target, Draft { on_conflict: draft.row.on_conflict_in(target), ..draft })?;
-    scan.progress.mutated += 1;
-    Ok(())
+    let (_, conflict) =
+        conflict::store(step, target, Draft { on_conflict: draft.row.on_conflict_in(target), ..draft })?;
+    let is_dropped =
+        conflict.is_some_and(|it| matches!(it.outcome(), ConflictOutcome::Kept | ConflictOutcome::Rescheduled));
+    scan.progress.count(if is_dropped { MutationOutcome::Replaced } else { MutationOutcome::Done });
+    versions::untrack(step.store, step.meta, found.ticket.message_id)
 }

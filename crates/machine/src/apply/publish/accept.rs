@@ -238,6 +238,6 @@ pub fn original_state(store: &impl StoreRead, queue: &Queue, sequence: u64) -> S
         Some(MessageState::Scheduled) => OriginalState::Scheduled,
         Some(MessageState::Ready) => OriginalState::Ready,
         Some(MessageState::Leased) => OriginalState::Leased,
-        Some(MessageState::Retained) | None => OriginalState::Gone,
+        Some(MessageState::Retained | MessageState::Failed) | None => OriginalState::Gone,
     })
 }

@@ -2,7 +2,7 @@
 
 use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
-use crate::apply::message::throttle;
+use crate::apply::message::{failed, throttle};
 use crate::apply::step::Step;
 use crate::command::{DeclareQueue, UpdateQueue};
 use crate::record::{HistoryRecord, QueueRecord};
@@ -66,6 +66,7 @@ pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyRe
     if old != new {
         queue.history.trim(step.store, step.timers, step.clock, new)?;
     }
+    failed::trim(step, id)?;
     // The update may have resumed a paused queue.
     step.unblocked.insert(id);
     Ok(Reply::Done)

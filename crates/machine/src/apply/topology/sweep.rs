@@ -1,10 +1,10 @@
 //! Incrementally removes the stored data of deleted queues.
 
-use crate::apply::message::{drain, retention};
+use crate::apply::message::{drain, reschedule};
 use crate::apply::step::Step;
 use crate::command::HistorySettings;
 use crate::record::{MessageRecord, encoded_len};
-use crate::state::{Queue, Timers, messages, shared_bodies};
+use crate::state::{Queue, Timers, exclusions, messages, shared_bodies, versions};
 use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, WriteExt, decode, key};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
@@ -65,9 +65,13 @@ fn sweep_message(
     message: &MessageRecord,
 ) -> StoreResult<()> {
     step.lease_handler(queue_id).end(sequence, None);
-    let retained = messages::locate_retained(step.store, &step.queues[queue_id], sequence)?;
-    if let Some(retained) = &retained {
-        retention::remove(step, queue_id, sequence, &retained.ticket);
+    let parked = messages::locate_parked(step.store, &step.queues[queue_id], sequence)?;
+    if let Some(parked) = &parked {
+        reschedule::withdraw(step, queue_id, parked)?;
+    }
+    exclusions::erase(step.store, step.meta, queue_id, sequence)?;
+    if message.is_tracked {
+        versions::untrack(step.store, step.meta, key::hash(&message.content.message_id))?;
     }
     let (store, message_key) = (&mut *step.store, key::message(queue_id, sequence));
     let place = store.get_record(Table::Places, &message_key)?;
@@ -77,8 +81,8 @@ fn sweep_message(
     let (ready_at_ms, expires_at_ms) = message.current_times(place);
     let (position, priority) = (Position { ready_at_ms, sequence }, key::priority(message.priority));
     store.delete_if_present(Table::Ready, &key::ready(queue_id, priority, position))?;
-    // A retained message has no expiry timer, and a write-once row must not be deleted twice.
-    if retained.is_none() {
+    // A parked message has no expiry timer, and a write-once row must not be deleted twice.
+    if parked.is_none() {
         step.timers.disarm_expiry(store, queue_id, sequence, expires_at_ms)?;
     }
     let ranked = position.ranked(message.rank_offset);

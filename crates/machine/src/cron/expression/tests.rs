@@ -36,6 +36,8 @@ fn an_expression_is_shown_in_canonical_form() {
         ("0 0 * * mon#2,5L,FRIDAYL", "0 0 * * MON#2,FRIL,FRIL"),
         ("*/15 10-50/20 * * * *", "*/15 10-50/20 * * * *"),
         ("0 0 */100,1-7 * MON", "0 0 */100,1-7 * MON"),
+        ("0 9 2-8 * +3,5-1", "0 9 2-8 * +WED,FRI-SUN,MON"),
+        ("0 9 * * +MON", "0 9 * * MON"),
         ("@yearly", "0 0 1 JAN *"),
         ("@annually", "0 0 1 JAN *"),
         ("@monthly", "0 0 1 * *"),
@@ -84,7 +86,9 @@ fn an_error_names_the_field_the_item_and_the_remedy() {
         ("0 9 * * MON-FRI#2", "day of week: `MON-FRI#2` cannot combine a range with `#`: list each day"),
         ("0 9 * * MON-FRIL", "day of week: `MON-FRIL` cannot combine a range with `L`: list each day"),
         ("0 9 * * #2", "day of week: `#2` is missing a value"),
-        ("0 9 * * +MON", "day of week: `+MON` has a modifier"),
+        ("0 9 1 * MON,+TUE", "day of week: `+TUE` has a misplaced `+`"),
+        ("0 9 +1 * MON", "day of month: `+1` has a misplaced `+`"),
+        ("0 9 1 * +", "day of week: `+` has a misplaced `+`"),
         ("0 , * * *", "hour: `,` contains an empty item: remove the extra comma"),
         ("0 1,,2 * * *", "hour: `1,,2` contains an empty item: remove the extra comma"),
         ("0 *,5 * * *", "hour: `*` already matches every value: remove the other items from the list"),
@@ -150,6 +154,14 @@ fn either_day_field_may_match_unless_one_starts_with_a_star() {
     assert_eq!(days("0 0 ? * FRI#2,FRIL", 30, 3), [10, 24]);
 }
 
+#[test]
+fn a_plus_requires_both_day_fields() {
+    // The month starts on a Wednesday.
+    assert_eq!(days("0 0 2-8 * +WED", 30, 3), [8]);
+    assert_eq!(days("0 0 13,L * +MON,FRI", 30, 3), [13]);
+    assert_eq!(days("0 0 13,L * +MON,FRI", 31, 3), [13, 31]);
+}
+
 /// Generates a realistic cron field that is valid in both our parser and the reference implementation.
 fn list(field: Field) -> BoxedStrategy<String> {
     let (min, max) = (field.min(), field.max());
@@ -203,7 +215,7 @@ proptest! {
     #[test]
     fn the_canonical_form_matches_the_same_times(
         text in "[-0-9*/,?LW#]{1,6} ([0-9]{1,2}(-[0-9]{1,2})?(/[0-9])?|\\*) ([0-9]{1,2}W?(-[0-9]{1,2})?|L|LW|\\*/100,1-7) \
-                 ([A-Z]{3}(-[A-Z]{3})?|[0-9]{1,2}-[0-9]{1,2}|NOV-FEB|\\*) ([0-7](-[0-7])?(/2)?|FRI-MON|MON#3|SUNL|\\*)",
+                 ([A-Z]{3}(-[A-Z]{3})?|[0-9]{1,2}-[0-9]{1,2}|NOV-FEB|\\*) [+]?([0-7](-[0-7])?(/2)?|FRI-MON|MON#3|SUNL|\\*)",
     ) {
         if let Ok(expression) = Expression::parse(&text) {
             let shown = expression.text();

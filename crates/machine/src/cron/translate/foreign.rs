@@ -4,13 +4,10 @@ use super::foreign_field;
 use crate::cron::dialect::CronDialect::{self, EventBridge, Kubernetes, Quartz, Spring};
 use crate::cron::dialect::CronTranslation;
 use crate::cron::error::{CronError, shown};
-use crate::cron::expression::{Expression, matching_days, nickname};
-use crate::cron::field::{FIELDS, Field};
+use crate::cron::expression::nickname;
+use crate::cron::field::FIELDS;
 use crate::cron::item::Item;
 use crate::cron::selection::Selection;
-
-/// The local hours that a daylight saving transition skips or repeats in at least one time zone.
-const TRANSITION_HOURS: Item = Item::Range { first: 21, last: 3, step: 1 };
 
 pub fn translate(text: &str, dialect: CronDialect) -> Result<CronTranslation, CronError> {
     let (text, time_zone) = strip_wrapper(text, dialect);
@@ -20,15 +17,14 @@ pub fn translate(text: &str, dialect: CronDialect) -> Result<CronTranslation, Cr
     let (seconds, minutes, hours, dates, months, weekdays) = (seconds?, minutes?, hours?, dates?, months?, weekdays?);
     let [.., dates_word, _, weekdays_word] = words;
     let (dates_text, weekdays_text) = if needs_both_days(dialect, dates_word, weekdays_word)? {
-        let refusal = || CronError::BothDays { dates: shown(dates_word), weekdays: shown(weekdays_word) };
-        both_days(&dates, &weekdays).ok_or_else(refusal)?
+        both_days(&dates, &weekdays)
     } else {
         (dates.list(), weekdays.list())
     };
     let texts = [seconds.text(), minutes.text(), hours.text(), dates_text, months.text(), weekdays_text];
     let expression = texts[usize::from(seconds.values() == [0])..].join(" ");
-    let warnings = [transition_warning(dialect, &hours), nearest_weekday_warning(dialect, &dates)];
-    Ok(CronTranslation { expression, time_zone, warnings: warnings.into_iter().flatten().collect() })
+    let warnings = nearest_weekday_warning(dialect, &dates).into_iter().collect();
+    Ok(CronTranslation { expression, time_zone, warnings, transition_warning: transition_warning(dialect, &hours) })
 }
 
 /// Removes EventBridge's `cron(...)` or Kubernetes' time zone prefix, and returns the rest and the time zone.
@@ -81,32 +77,13 @@ fn needs_both_days(dialect: CronDialect, dates: &str, weekdays: &str) -> Result<
     Ok(dialect != Kubernetes || dates.split(',').chain(weekdays.split(',')).any(is_wildcard))
 }
 
-/// Returns day fields that match the days in both selections. Dwell intersects the fields only if one of them starts
-/// with `*`, so some combinations, such as Friday the 13th, have no equivalent.
-fn both_days(dates: &Selection, weekdays: &Selection) -> Option<(String, String)> {
-    let wanted = matching_days(&dates.items(), &weekdays.items(), true);
-    let is_wanted = |item: &Item| {
-        let days = matching_days(&[], &[*item], false);
-        days.as_flattened().iter().zip(wanted.as_flattened()).all(|(days, wanted)| days & !wanted == 0)
-    };
-    let occurrences = (0..7).flat_map(|weekday| (1..=5).map(move |nth| Item::Nth { weekday, nth }));
-    let occurrences = Selection::new(Field::DayOfWeek, &occurrences.filter(is_wanted).collect::<Vec<_>>());
-    let candidates = [
-        (dates.text(), "*".to_owned()),
-        (dates.text(), weekdays.list()),
-        ("*".to_owned(), occurrences.list()),
-        (format!("*/100,{}", dates.list()), weekdays.list()),
-    ];
-    let stepped_weekdays = (2..7).map(|step| (dates.list(), format!("*/{step},{}", weekdays.list())));
-    candidates.into_iter().chain(stepped_weekdays).find(|(dates, weekdays)| {
-        Expression::parse(&format!("0 0 {dates} * {weekdays}")).is_ok_and(|parsed| parsed.times().days == wanted)
-    })
+/// Returns day fields that match the days in both selections.
+fn both_days(dates: &Selection, weekdays: &Selection) -> (String, String) {
+    let plus = if dates.step().is_some() { "" } else { "+" };
+    (dates.text(), if weekdays.is_all() { "*".to_owned() } else { format!("{plus}{}", weekdays.list()) })
 }
 
 fn transition_warning(dialect: CronDialect, hours: &Selection) -> Option<String> {
-    if hours.bits & TRANSITION_HOURS.bits(Field::Hour) == 0 {
-        return None;
-    }
     let has_wildcard = hours.step().is_some();
     let theirs = match dialect {
         Quartz => "only at its second occurrence",
@@ -119,7 +96,7 @@ fn transition_warning(dialect: CronDialect, hours: &Selection) -> Option<String>
         false => "a skipped time right after the gap, and a repeated time only at its first occurrence",
     };
     Some(format!(
-        "if the time zone has daylight saving time, Dwell fires {ours}; {dialect} omits a skipped time and fires a \
+        "at a daylight saving time transition, Dwell fires {ours}; {dialect} omits a skipped time and fires a \
          repeated time {theirs}"
     ))
 }

@@ -15,7 +15,7 @@ pub fn translate(text: &str) -> Result<CronTranslation, CronError> {
         expand(&words)
     };
     let warnings = warnings(&words, &Expression::parse(&expression)?);
-    Ok(CronTranslation { expression, time_zone: None, warnings })
+    Ok(CronTranslation { expression, time_zone: None, warnings, transition_warning: None })
 }
 
 /// Refuses layouts in which correcting a single field would give a valid expression with another meaning.
@@ -69,17 +69,19 @@ fn warnings(words: &[&str], expression: &Expression) -> Vec<String> {
     let [.., dates, _, weekdays] = *words else { return Vec::new() };
     let mut warnings = Vec::new();
     let is_numbered = |item: &str| item.starts_with(|digit: char| digit.is_ascii_digit()) || item.contains('/');
-    if (dates == "?" || words.len() == FIELDS.len()) && weekdays.split(',').any(is_numbered) {
+    if (dates == "?" || words.len() == FIELDS.len()) && weekdays.trim_start_matches('+').split(',').any(is_numbered) {
         warnings.push(format!(
             "day of week `{}` counts from Sunday = 0, but Quartz and EventBridge count from Sunday = 1, and Spring \
              steps from Monday; if the expression comes from another scheduler, {SET_DIALECT}",
             shown(weekdays)
         ));
     }
-    if !is_unrestricted(dates) && !is_unrestricted(weekdays) {
+    if !is_unrestricted(dates) && !is_unrestricted(weekdays) && !weekdays.starts_with('+') {
         let rule = match expression.needs_both_days() {
             true => "both day fields must match because one starts with `*`, but Kubernetes may need only one",
-            false => "the schedule fires if either day field matches, but Spring needs both",
+            false => {
+                "the schedule fires if either day field matches (`+` before the day of week requires both, as in Spring)"
+            }
         };
         warnings.push(format!("{rule}; if the expression comes from another scheduler, {SET_DIALECT}"));
     }

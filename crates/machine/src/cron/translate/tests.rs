@@ -101,9 +101,10 @@ fn expressions_are_translated_to_readable_forms() {
         (Kubernetes, "30 0-23 * * *", "30 * * * *"),
         (Kubernetes, "0 0 */10 * 1", "0 0 1,11,21,31 * MON"),
         (Spring, "0 0 9 1/1 * MON-FRI", "0 9 * * MON-FRI"),
-        (Spring, "0 0 9 8-14 * TUE", "0 9 * * TUE#2"),
-        (Spring, "0 0 0 1,15 * 5", "0 0 */100,1,15 * FRI"),
-        (Spring, "0 0 0 15 * SAT,SUN", "0 0 15 * */6,SUN,SAT"),
+        (Spring, "0 0 9 8-14 * TUE", "0 9 8-14 * +TUE"),
+        (Spring, "0 0 9 L * FRI", "0 9 L * +FRI"),
+        (Spring, "0 0 0 1,15 * 5", "0 0 1,15 * +FRI"),
+        (Spring, "0 0 0 15 * SAT,SUN", "0 0 15 * +SUN,SAT"),
         (Quartz, "30 0 9 ? * 2-6 *", "30 0 9 * * MON-FRI"),
         (EventBridge, "0 10 * * ? *", "0 10 * * *"),
         (EventBridge, "cron(0/30 20-2 ? * 6L *)", "*/30 0-2,20-23 * * FRIL"),
@@ -134,7 +135,6 @@ fn a_refusal_gives_the_reason_or_the_remedy() {
         (Dwell, &"1,".repeat(600), "at most 1024 bytes"),
         (Kubernetes, "@every 1h30m", "--every 1h30m"),
         (Spring, "0 9 * * *", "Spring expects 6 fields"),
-        (Spring, "0 0 9 13 * FRI", "no equivalent"),
         (Quartz, "0 0 9 * * 2", "`?` in exactly one"),
         (EventBridge, "rate(5 minutes)", "--every 5minutes"),
         (EventBridge, "0 9 * * ? 2030", "--start"),
@@ -152,10 +152,9 @@ fn different_daylight_saving_rules_give_a_warning() {
         (Kubernetes, "30 0-23 * * *", false),
         (Spring, "0 30 0/1 * * ?", false),
         (Quartz, "0 30 * * * ?", true),
-        (Quartz, "0 0 9 * * ?", false),
         (Dwell, "30 2 * * *", false),
     ] {
-        let warnings = translate_cron(text, dialect).unwrap().warnings;
-        assert_eq!(warnings.concat().contains("daylight saving"), differs, "{dialect} {text}");
+        let warning = translate_cron(text, dialect).unwrap().transition_warning;
+        assert_eq!(warning.is_some(), differs, "{dialect} {text}");
     }
 }

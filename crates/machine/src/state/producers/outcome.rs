@@ -67,6 +67,9 @@ fn refusal_record(refusal: &Refusal) -> RefusalRecord {
         Refusal::QueueFull { queue } => (RefusalKind::QueueFull, queue.clone(), "", 0),
         Refusal::LeaseLost { queue, sequence } => (RefusalKind::LeaseLost, queue.clone(), "", *sequence),
         Refusal::TooManyCopies { copies, .. } => (RefusalKind::TooManyCopies, String::new(), "", *copies as u64),
+        Refusal::TooManyHeldWithId { queue } => (RefusalKind::TooManyHeldWithId, queue.clone(), "", 0),
+        Refusal::NoRoomToRetry { queue } => (RefusalKind::NoRoomToRetry, queue.clone(), "", 0),
+        Refusal::TooMuchHeld { bytes, .. } => (RefusalKind::TooMuchHeld, String::new(), "", *bytes),
         Refusal::TooMuchCopying { bytes, .. } => (RefusalKind::TooMuchCopying, String::new(), "", *bytes as u64),
         Refusal::TooMuchRouting { .. } => (RefusalKind::TooMuchRouting, String::new(), "", 0),
         Refusal::NothingToDo => (RefusalKind::NothingToDo, String::new(), "", 0),
@@ -126,6 +129,9 @@ fn to_refusal(row: RefusalRecord) -> Refusal {
             let copies = usize::try_from(row.number).unwrap_or(usize::MAX);
             Refusal::TooManyCopies { copies, limit: if copies > COPIES_MAX { COPIES_MAX } else { WIDE_COPIES_MAX } }
         }
+        RefusalKind::TooManyHeldWithId => Refusal::TooManyHeldWithId { queue: row.name },
+        RefusalKind::NoRoomToRetry => Refusal::NoRoomToRetry { queue: row.name },
+        RefusalKind::TooMuchHeld => Refusal::TooMuchHeld { bytes: row.number, limit: COPIED_BYTES_MAX },
         RefusalKind::TooMuchCopying => {
             let bytes = usize::try_from(row.number).unwrap_or(usize::MAX);
             Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX }

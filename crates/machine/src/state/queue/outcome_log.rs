@@ -141,7 +141,7 @@ mod tests {
     use crate::record::EndingKind;
 
     fn ending(sequence: u64) -> EndingRecord {
-        EndingRecord { sequence, kind: EndingKind::Recalled.into(), message_id: sequence % 7, version: 0 }
+        EndingRecord { sequence, kind: EndingKind::Recalled.into(), message_id: sequence % 7, lease_lost: false }
     }
 
     #[test]

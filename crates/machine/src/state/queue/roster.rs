@@ -95,6 +95,7 @@ impl Roster {
     }
 
     /// Returns whether any consumer can accept another message.
+    #[inline]
     pub fn has_available(&self) -> bool {
         if self.is_single_active { self.available.contains(&self.active_rank()) } else { !self.available.is_empty() }
     }

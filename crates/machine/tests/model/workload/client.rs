@@ -164,17 +164,20 @@ impl Client {
                 let queue = picked[0].0.clone();
                 let sequences = picked.into_iter().map(|(_, sequence)| sequence).collect();
                 let (number, mutation) = (self.number(*producer), mutation(*new, clock_ms));
-                let mutate = Mutate { queue, sequences, revoke: *revoke, mutation, producer: number };
+                let mutate =
+                    Mutate { queue, sequences, revoke: *revoke, mutation, producer: number, recall_pattern: None };
                 self.numbered(Command::Mutate(mutate), *producer)
             }
             Op::MutateById { queue, message_id, after, mutation: new, revoke, producer } => {
                 let mutate = MutateById {
+                    only_failed: false,
                     queue: queue_name(queue),
                     message_id: (*message_id).into(),
                     revoke: *revoke,
                     after: *after,
                     mutation: mutation(*new, clock_ms),
                     producer: self.number(*producer),
+                    recall_pattern: None,
                 };
                 self.numbered(Command::MutateById(mutate), *producer)
             }
@@ -185,6 +188,7 @@ impl Client {
                     revoke: *revoke,
                     cursor: Default::default(),
                     mutation: mutation(*new, clock_ms),
+                    recall_pattern: None,
                 })
             }
             Op::Redrive { queue, to, filter: new_filter } => Command::RedriveMatching(RedriveMatching {

@@ -24,7 +24,7 @@ const FIELDS: [&str; 7] = [
 pub enum Limits {
     /// Only the queue's concurrency limit, which the reference model implements.
     Modeled,
-    /// Also rate limits, group limits, round-robin delivery and history settings.
+    /// Also rate limits, group limits, round-robin delivery, failed messages and history settings.
     All,
 }
 
@@ -52,7 +52,15 @@ fn settings(limits: Limits) -> BoxedStrategy<QueueSettings> {
     ]));
     (modeled.boxed(), rate_limits(), rate_limits(), 0_u32..4, any::<bool>(), history)
         .prop_map(|(settings, rate_limit, group_rate_limit, group_concurrency_max, round_robin, history)| {
-            QueueSettings { rate_limit, group_rate_limit, group_concurrency_max, round_robin, history, ..settings }
+            QueueSettings {
+                rate_limit,
+                group_rate_limit,
+                group_concurrency_max,
+                round_robin,
+                history,
+                failed: None,
+                ..settings
+            }
         })
         .boxed()
 }

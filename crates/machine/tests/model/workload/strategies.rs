@@ -1,8 +1,8 @@
 //! Proptest strategies that generate the arguments of workload operations.
 
 use dwell_machine::{
-    Backoff, Binding, DeadLetter, DeadLetterStrategy, DeclareExchange, DestinationKind, ExchangeKind, Filter,
-    HeaderType, Lease, QueueSettings,
+    Backoff, Binding, DeadLetter, DeadLetterStrategy, DeclareExchange, DestinationKind, ExchangeKind, FailedSettings,
+    Filter, HeaderType, Lease, QueueSettings,
 };
 use proptest::prelude::*;
 
@@ -179,7 +179,7 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
                 aging_ms: priorities.1,
                 work_timeout_ms,
                 dead_letter_strategy: letters.2.into(),
-                ..QueueSettings::default()
+                ..modeled_defaults()
             }
         },
     )
@@ -301,6 +301,7 @@ pub fn filters() -> impl Strategy<Value = NewFilter> {
                 ready: states.1,
                 leased: states.2,
                 retained: states.3,
+                failed: states.3,
                 headers: headers.0.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
                 absent_headers: headers.1.then(|| "kind".to_owned()).into_iter().collect(),
                 priority_min: priorities.0,
@@ -339,4 +340,12 @@ pub fn schedules() -> impl Strategy<Value = NewSchedule> {
             message: NewMessage { additional_key: "", only: "", ..message },
         }
     })
+}
+
+/// Returns default settings without failed messages, which the reference model does not implement.
+pub fn modeled_defaults() -> QueueSettings {
+    QueueSettings {
+        failed: Some(FailedSettings { discard: true, ..FailedSettings::default() }),
+        ..QueueSettings::default()
+    }
 }

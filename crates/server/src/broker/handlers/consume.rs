@@ -164,7 +164,7 @@ enum Done {
     Settled { number: u32, leases: usize, outcome: Result<v1::Settled, Status> },
     CreditSet { number: u32, attachment: u64, credit: u32, outcome: Result<Reply, RequestError> },
     Demanded { number: u32, attachment: u64, outcome: Result<Reply, RequestError> },
-    Detached { number: u32 },
+    Detached { number: u32, is_applied: bool },
     Extended,
 }
 
@@ -350,7 +350,10 @@ impl ConsumerStream {
                 Ok(())
             }
             Done::Extended => Ok(()),
-            Done::Detached { number } => {
+            Done::Detached { is_applied: false, .. } => {
+                Err(StreamEnd::Failed(unavailable("the leader changed before the consumer was closed")))
+            }
+            Done::Detached { number, is_applied: true } => {
                 let ended = v1::ConsumerEnded { failure: None };
                 self.batch.push(number, ConsumerResponse::Ended(ended));
                 Ok(())
@@ -531,7 +534,8 @@ impl ConsumerStream {
         match self.remove(number) {
             Some(consumer) => {
                 let leaving = consumer.attachment.leave(reason);
-                self.pending.push(leaving.map(move |()| Done::Detached { number }).boxed());
+                self.pending
+                    .push(leaving.map(move |result| Done::Detached { number, is_applied: result.is_ok() }).boxed());
             }
             None => self.end(number, failure_of(RequestError::from(not_attached(number)))),
         }

@@ -200,6 +200,7 @@ fn state_of(state: MessageState) -> v1::MessageState {
         MessageState::Ready => v1::MessageState::Ready,
         MessageState::Leased => v1::MessageState::Leased,
         MessageState::Retained => v1::MessageState::Retained,
+        MessageState::Failed => v1::MessageState::Failed,
     }
 }
 

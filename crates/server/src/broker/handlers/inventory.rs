@@ -48,7 +48,7 @@ impl InventoryHandler {
         request: v1::RecallRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
         let mutation = Mutation::Recall(Recall {});
-        self.mutator.mutate_named(&call.principal, request.target, request.producer, mutation).await
+        self.mutator.mutate_named(call, request.target, request.producer, mutation).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
@@ -58,7 +58,7 @@ impl InventoryHandler {
         request: v1::RescheduleRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
         let mutation = self.reschedule_mutation(request.time)?;
-        self.mutator.mutate_named(&call.principal, request.target, request.producer, mutation).await
+        self.mutator.mutate_named(call, request.target, request.producer, mutation).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
@@ -68,7 +68,7 @@ impl InventoryHandler {
         request: v1::ExpireNowRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
         let mutation = Mutation::ExpireNow(ExpireNow {});
-        self.mutator.mutate_named(&call.principal, request.target, request.producer, mutation).await
+        self.mutator.mutate_named(call, request.target, request.producer, mutation).await
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -77,11 +77,11 @@ impl InventoryHandler {
     ))]
     pub async fn recall_matching(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::RecallMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::Recall(Recall {});
-        self.mutator.mutate_selected(request.selection, request.count_only, mutation)
+        self.mutator.mutate_selected(call, request.selection, request.count_only, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -90,11 +90,11 @@ impl InventoryHandler {
     ))]
     pub async fn reschedule_matching(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::RescheduleMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = self.reschedule_mutation(request.time)?;
-        self.mutator.mutate_selected(request.selection, request.count_only, mutation)
+        self.mutator.mutate_selected(call, request.selection, request.count_only, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -103,11 +103,11 @@ impl InventoryHandler {
     ))]
     pub async fn expire_matching(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::ExpireMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::ExpireNow(ExpireNow {});
-        self.mutator.mutate_selected(request.selection, request.count_only, mutation)
+        self.mutator.mutate_selected(call, request.selection, request.count_only, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(

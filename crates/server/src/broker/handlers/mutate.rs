@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::admission::principal::{Principal, fairness_key, on_behalf_of};
-use crate::broker::context::scoped_to;
+use crate::admission::principal::{fairness_key, on_behalf_of};
+use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, accepted};
 use crate::broker::handlers::deliveries::handle_of;
@@ -53,7 +53,7 @@ impl Mutator {
     /// Modifies the messages that the request identifies by sequence number or message ID.
     pub(super) async fn mutate_named(
         &self,
-        principal: &Principal,
+        CallContext { caller, principal, .. }: &CallContext,
         target: Option<v1::Target>,
         producer: Option<v1::ProducerSequence>,
         mutation: Mutation,
@@ -61,7 +61,7 @@ impl Mutator {
         let named = validate::target(target)?;
         let producer = validate::producer(producer)?;
         let (queue, idempotent) = (named.queue.clone(), producer.is_some());
-        let command = scoped_to(principal, command(named, producer, mutation).with_digest());
+        let command = scoped_to(principal, command(named, producer, mutation, caller.recall_pattern()).with_digest());
         match self.executor.propose(command).await? {
             Reply::Mutated { outcomes, has_more, duplicate } => Ok(v1::MutationResponse {
                 mutated: outcomes.into_iter().map(|outcome| mutated_of(&self.namespace, &queue, outcome)).collect(),
@@ -77,14 +77,15 @@ impl Mutator {
     /// messages.
     pub(super) fn mutate_selected(
         &self,
+        call: &CallContext,
         selection: Option<v1::Selection>,
         count_only: Option<v1::Selection>,
         mutation: Mutation,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let Selected { queue, filter, revoke, count_only } =
             validate::selection(selection, count_only, self.clock.now_ms())?;
-        let mutation = Some(mutation);
-        let run = Run::Mutate(MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation });
+        let (mutation, recall_pattern) = (Some(mutation), call.caller.recall_pattern());
+        let run = Run::Mutate(MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern });
         Ok(self.report(run, count_only))
     }
 
@@ -129,9 +130,9 @@ impl Mutator {
                 return Err(RequestError::UnexpectedReply);
             };
             unchanged += more;
-            let NotRedriven { without_origin, queue_missing, queue_full } = not_redriven;
+            let NotRedriven { without_origin, queue_missing, queue_full, superseded } = not_redriven;
             progress.examined += examined;
-            progress.matched += mutated + leased + without_origin + queue_missing + queue_full;
+            progress.matched += mutated + leased + without_origin + queue_missing + queue_full + superseded;
             progress.mutated += if count_only { 0 } else { mutated };
             progress.revoked += if count_only { 0 } else { revoked };
             progress.leased += leased;
@@ -139,6 +140,7 @@ impl Mutator {
             progress.without_origin += without_origin;
             progress.queue_missing += queue_missing;
             progress.queue_full += queue_full;
+            progress.superseded += superseded;
             progress.done = next.is_none();
             run.advance(next.unwrap_or_default());
             if responses.send(Ok(progress)).await.is_err() {
@@ -190,16 +192,28 @@ impl From<Run> for Command {
     }
 }
 
-fn command(named: Named, producer: Option<ProducerSequence>, mutation: Mutation) -> Command {
-    let Named { queue, by, revoke, after } = named;
+fn command(
+    named: Named,
+    producer: Option<ProducerSequence>,
+    mutation: Mutation,
+    recall_pattern: Option<String>,
+) -> Command {
+    let Named { queue, by, revoke, after, only_failed } = named;
     let mutation = Some(mutation);
     match by {
         By::Sequences(v1::Sequences { sequences }) => {
-            Command::Mutate(Mutate { queue, sequences, revoke, mutation, producer })
+            Command::Mutate(Mutate { queue, sequences, revoke, mutation, producer, recall_pattern })
         }
-        By::MessageId(message_id) => {
-            Command::MutateById(MutateById { queue, message_id, revoke, after, mutation, producer })
-        }
+        By::MessageId(message_id) => Command::MutateById(MutateById {
+            queue,
+            message_id,
+            revoke,
+            after,
+            only_failed,
+            mutation,
+            producer,
+            recall_pattern,
+        }),
     }
 }
 
@@ -214,6 +228,7 @@ fn mutated_of(namespace: &Namespace, queue: &str, (sequence, outcome): (u64, Mut
         MutationOutcome::Expired => v1::MutationOutcome::Expired,
         MutationOutcome::Discarded => v1::MutationOutcome::Discarded,
         MutationOutcome::Revoked => v1::MutationOutcome::Revoked,
+        MutationOutcome::Routed => v1::MutationOutcome::Routed,
         MutationOutcome::Replaced => v1::MutationOutcome::Replaced,
     };
     // If the message ID was not found, there is no sequence number from which to build a message handle.

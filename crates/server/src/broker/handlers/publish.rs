@@ -118,9 +118,10 @@ impl PublishHandler {
         CallContext { caller, principal, .. }: &CallContext,
         request: v1::TransactRequest,
     ) -> Result<Vec<v1::PublishResult>, Status> {
-        let mut command = validate::transact(request, &self.limits, self.clock.now_ms()).map_err(RequestError::from)?;
+        let now_ms = self.clock.now_ms();
+        let mut command = validate::transact(request, &self.limits, now_ms).map_err(RequestError::from)?;
         command.publish.restrict_recall(|| caller.recall_pattern());
-        self.admission.check_publish(principal, &command.publish).await?;
+        self.admission.check_publish(principal, &command.acks, &command.publish, now_ms).await?;
         let admitted = self.admission.admit_transaction(size_of(&command.publish.messages));
         let in_flight = admitted.map_err(RequestError::from)?;
         let routing_keys = routing_keys(&command.publish.messages);
@@ -155,12 +156,13 @@ impl PublishHandler {
         request: v1::PublishRequest,
         is_pipelined: bool,
     ) -> Result<(Command, Vec<String>, InFlight), RequestError> {
-        let mut command = validate::publish(request, &self.limits, self.clock.now_ms())?;
+        let now_ms = self.clock.now_ms();
+        let mut command = validate::publish(request, &self.limits, now_ms)?;
         if let Some(producer) = &mut command.producer {
             producer.is_pipelined = is_pipelined;
         }
         command.restrict_recall(|| caller.recall_pattern());
-        self.admission.check_publish(principal, &command).await?;
+        self.admission.check_publish(principal, &[], &command, now_ms).await?;
         let in_flight = self.admission.admit_bytes(size_of(&command.messages))?;
         let routing_keys = routing_keys(&command.messages);
         let command = scoped_to(principal, Command::Publish(command).with_digest());

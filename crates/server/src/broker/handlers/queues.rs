@@ -75,8 +75,14 @@ impl QueuesHandler {
         _: &CallContext,
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
-        let command = validate::update_queue(request)?;
+        let mut command = validate::update_queue(request)?;
         let queue = command.queue.clone();
+        if command.settings.failed.is_some() || command.settings.dead_letter.is_some() {
+            // If a concurrent update or a policy combines the two, the dead-letter target takes precedence.
+            let view = self.describe(Consistency::Linearizable, queue.clone()).await?;
+            let own = view.policies.map_or(view.settings, |policies| policies.own_settings);
+            command.settings.failed = validate::failed_after(&command, own)?;
+        }
         self.executor.execute(Command::UpdateQueue(command)).await?;
         Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
     }
@@ -201,6 +207,7 @@ fn queue_of(queue: QueueView, problems: Vec<String>, oldest_ready_ms: Option<u64
         declared_with: queue.declared_with,
         exclusive_owner: exclusive_owner.into(),
         startable: queue.startable,
+        has_suspect: queue.has_suspect,
         history_bytes: queue.history_bytes,
         oldest_ready_at_ms: oldest_ready_ms.map_or(0, signed),
     }
@@ -213,6 +220,7 @@ pub(super) fn counts_to_proto(counts: Counts) -> v1::QueueCounts {
         ready: counts.ready,
         leased: counts.leased,
         retained: counts.retained,
+        failed: counts.failed,
         bytes: counts.bytes,
     }
 }
@@ -240,5 +248,6 @@ fn totals_to_proto(totals: Totals) -> v1::QueueTotals {
         replaced: totals.replaced,
         revoked: totals.revoked,
         snoozed: totals.snoozed,
+        failed_dropped: totals.failed_dropped,
     }
 }

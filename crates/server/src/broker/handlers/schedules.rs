@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, ControlSchedule, DeleteSchedule, Inspector, Pattern, Refusal, Reply, ScheduleControl, ScheduleDefinition,
-    ScheduleView, TimeZoneDatabase, describe_schedule,
+    Command, ControlSchedule, DeleteSchedule, Growth, Inspector, Pattern, Refusal, Reply, ScheduleControl,
+    ScheduleDefinition, ScheduleView, TimeZoneDatabase, describe_schedule,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
@@ -70,10 +70,11 @@ impl SchedulesHandler {
         let now_ms = self.clock.now_ms();
         let anchor_ms = self.anchor_ms(&request, now_ms).await?;
         let zones = self.tzdb.time_zones().await?;
-        let mut warnings = validate::cron_warnings(request.definition.as_ref());
+        let mut warnings = validate::cron_warnings(request.definition.as_ref(), &zones, now_ms);
         let command = validate::declare_schedule(request, &self.limits, &zones, now_ms, anchor_ms)?;
         self.admission.check_schedule(&command).await?;
         let (schedule, mut definition) = (command.schedule.clone(), command.definition.clone());
+        let wants_pause = command.paused;
         let command = scoped_to(&call.principal, Command::DeclareSchedule(Box::new(command)));
         let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
             return Err(RequestError::UnexpectedReply);
@@ -86,6 +87,9 @@ impl SchedulesHandler {
         // Another client may have deleted the schedule in the meantime.
         if let Some((problems, view)) = stored.await? {
             warnings.extend(problems.iter().map(ToString::to_string));
+            if wants_pause && !view.paused {
+                warnings.push("the schedule already exists and is running; to pause it, also set `replace`".into());
+            }
             next_due_ms = self.next_due_of(&view, Arc::clone(&zones), DECLARED_NEXT_MAX).await?;
             definition = view.definition;
         }
@@ -141,7 +145,7 @@ impl SchedulesHandler {
         check(&request.schedule)?;
         self.permissions.check_may_fire(&request.schedule).await?;
         // Triggering a schedule publishes a message, so the quotas and resource limits for publishing apply.
-        self.namespace.admit_publish().map_err(|reached| self.admission.over_quota(reached))?;
+        self.namespace.admit_publish(Growth::UNKNOWN).map_err(|reached| self.admission.over_quota(reached))?;
         let _in_flight = self.admission.admit_bytes(0)?;
         match self.executor.propose(control(request.schedule, ScheduleControl::Trigger)).await? {
             Reply::Triggered { firing } => Ok(v1::TriggerScheduleResponse { firing: Some(firing_to_proto(firing)) }),
@@ -214,7 +218,7 @@ impl SchedulesHandler {
     ) -> Result<v1::PreviewScheduleResponse, RequestError> {
         let now_ms = self.clock.now_ms();
         let zones = self.tzdb.time_zones().await?;
-        let warnings = validate::cron_warnings(request.definition.as_ref());
+        let warnings = validate::cron_warnings(request.definition.as_ref(), &zones, now_ms);
         let (definition, next_max) = validate::preview(request, &zones, now_ms)?;
         let next_due_ms = self.due_after(definition.clone(), Arc::clone(&zones), now_ms, next_max).await?;
         Ok(v1::PreviewScheduleResponse {

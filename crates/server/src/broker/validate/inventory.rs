@@ -25,6 +25,8 @@ pub struct Named {
     pub revoke: bool,
     /// The pagination cursor for a lookup by message ID. Only messages with a higher sequence number are included.
     pub after: u64,
+    /// Whether a lookup by message ID includes only failed messages.
+    pub only_failed: bool,
 }
 
 /// A selection of messages, specified by a queue and a filter.
@@ -63,12 +65,13 @@ fn checked_target(target: v1::Target) -> Checked<Named> {
     name("queue", &target.queue)?;
     let Some(by) = target.by else { return invalid("by", "must specify either `sequences` or `message_id`") };
     match &by {
+        By::Sequences(_) if target.only_failed => return invalid("only_failed", "requires `message_id`"),
         By::Sequences(named) => count("sequences.sequences", named.sequences.len(), 1, MUTATE_HANDLES_MAX)?,
         // Do not restrict the characters in the message ID, because publish requests do not restrict them either.
         By::MessageId(id) if id.is_empty() => return invalid("message_id", "must not be empty"),
         By::MessageId(id) => super::text("message_id", id)?,
     }
-    Ok(Named { queue: target.queue, by, revoke: target.revoke, after: target.after })
+    Ok(Named { queue: target.queue, by, revoke: target.revoke, after: target.after, only_failed: target.only_failed })
 }
 
 /// Validates the queue and filter of a bulk operation or dry run.
@@ -115,17 +118,19 @@ pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(mac
     if to == queue {
         return invalid("to_queue", "must differ from the source queue");
     }
-    let names_a_state = filter.scheduled || filter.ready || filter.leased || filter.retained;
+    let names_a_state = filter.scheduled || filter.ready || filter.leased || filter.retained || filter.failed;
     filter.ready |= !names_a_state;
     Ok((machine::RedriveMatching { queue, filter, cursor: Default::default(), to }, count_only))
 }
 
 /// Returns `true` unless the filter matches every possible message.
 fn leaves_out(filter: &machine::Filter) -> bool {
-    let machine::Filter { scheduled, ready, leased, retained, .. } = filter;
-    // Omitting only the retained state is not a condition, because such a filter still empties a healthy queue.
-    let is_any_state =
-        matches!((scheduled, ready, leased, retained), (true, true, true, _) | (false, false, false, false));
+    let machine::Filter { scheduled, ready, leased, retained, failed, .. } = filter;
+    // Omitting only retained or failed messages is not a condition, because that still empties a healthy queue.
+    let is_any_state = matches!(
+        (scheduled, ready, leased, *retained || *failed),
+        (true, true, true, _) | (false, false, false, false)
+    );
     let is_any_time = filter.due_from_ms == 0 && filter.due_before_ms == 0;
     let is_any_priority = filter.priority_min == 0 && filter.priority_max.is_none_or(|max| max >= u8::MAX.into());
     !(is_any_state && !filter.has_header_condition() && is_any_time && is_any_priority)
@@ -151,6 +156,7 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
             machine::MessageState::Ready => checked.ready = true,
             machine::MessageState::Leased => checked.leased = true,
             machine::MessageState::Retained => checked.retained = true,
+            machine::MessageState::Failed => checked.failed = true,
         }
     }
     Ok(checked)
@@ -162,8 +168,9 @@ fn state(field: &str, state: i32) -> Checked<machine::MessageState> {
         Ok(v1::MessageState::Ready) => Ok(machine::MessageState::Ready),
         Ok(v1::MessageState::Leased) => Ok(machine::MessageState::Leased),
         Ok(v1::MessageState::Retained) => Ok(machine::MessageState::Retained),
+        Ok(v1::MessageState::Failed) => Ok(machine::MessageState::Failed),
         Ok(v1::MessageState::Unspecified) | Err(_) => {
-            invalid(field, format!("must be scheduled, ready, leased or retained (got {state})"))
+            invalid(field, format!("must be scheduled, ready, leased, retained or failed (got {state})"))
         }
     }
 }
@@ -249,7 +256,8 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     fn target_by(by: Option<By>) -> Result<Named, String> {
-        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0 })).map_err(|error| error.to_string())
+        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0, only_failed: false }))
+            .map_err(|error| error.to_string())
     }
 
     fn filtered(filter: v1::Filter) -> Result<machine::Filter, String> {
@@ -284,7 +292,7 @@ mod tests {
         assert_eq!((filter.scheduled, filter.ready, filter.leased), (true, false, true));
         for (wrong, field) in [
             (v1::Filter { states: vec![0], ..none() }, "`selection.filter.states`"),
-            (v1::Filter { states: vec![5], ..none() }, "`selection.filter.states`"),
+            (v1::Filter { states: vec![6], ..none() }, "`selection.filter.states`"),
             (v1::Filter { due_from_ms: Some(1_800_000_000), ..none() }, "`selection.filter.due_from_ms`"),
             (v1::Filter { due_before_ms: Some(0), ..none() }, "`selection.filter.due_before_ms`"),
             (v1::Filter { absent_headers: vec![String::new()], ..none() }, "`selection.filter.absent_headers`"),
@@ -329,6 +337,7 @@ mod tests {
             v1::Filter { absent_headers: vec!["trace".into()], ..none() },
             v1::Filter { states: vec![1, 2], ..none() },
             v1::Filter { states: vec![4], ..none() },
+            v1::Filter { states: vec![5], ..none() },
             v1::Filter { due_from_ms: time_ms, ..none() },
             v1::Filter { due_before_ms: time_ms, ..none() },
             v1::Filter { priority_min: 1, ..none() },
@@ -428,8 +437,11 @@ mod tests {
         for (state, states) in [(2, &[][..]), (2, &[2]), (0, &[2])] {
             assert_eq!(show(state, states), Ok((machine::MessageState::Ready, 100)));
         }
-        assert_eq!(show(0, &[]).unwrap_err(), "`state` must be scheduled, ready, leased or retained (got 0)");
-        assert_eq!(show(0, &[5]).unwrap_err(), "`filter.states` must be scheduled, ready, leased or retained (got 5)");
+        assert_eq!(show(0, &[]).unwrap_err(), "`state` must be scheduled, ready, leased, retained or failed (got 0)");
+        assert_eq!(
+            show(0, &[6]).unwrap_err(),
+            "`filter.states` must be scheduled, ready, leased, retained or failed (got 6)"
+        );
         let several = "`filter.states` must contain exactly one state when browsing";
         assert_eq!(show(0, &[1, 2]).unwrap_err(), several);
         for states in [&[1][..], &[1, 2]] {

@@ -12,6 +12,7 @@ use super::{
     within,
 };
 use super::{conflict, settle, under};
+use crate::admission::units::format_duration;
 
 /// Validates a publish request and converts it to a command.
 pub fn publish(request: v1::PublishRequest, limits: &Limits, now_ms: u64) -> Checked<machine::Publish> {
@@ -118,6 +119,25 @@ pub(super) fn publish_message(
     Ok(checked)
 }
 
+/// Checks that a message does not expire before the due time that it requests. Without such a time, a deadline that has
+/// passed in transit is not the publisher's mistake, and the message simply expires.
+#[inline]
+pub fn expiry(message: &machine::PublishMessage, now_ms: u64) -> Checked<()> {
+    let (field, due_ms) = match (message.deliver_at_ms, message.delay_ms) {
+        _ if message.expire_at_ms == 0 => return Ok(()),
+        (0, delay_ms) if delay_ms == 0 || message.from_x_delay => return Ok(()),
+        (0, delay_ms) => ("timing.delay_ms", now_ms + delay_ms),
+        (at_ms, _) => ("timing.deliver_at_ms", at_ms),
+    };
+    let got = match due_ms.checked_sub(message.expire_at_ms) {
+        None => return Ok(()),
+        Some(0) => "the same time".to_owned(),
+        Some(early_ms) => format!("{} earlier", format_duration(early_ms)),
+    };
+    let remedy = "set a later expiry, or a TTL, which starts at the due time";
+    invalid("timing.expire_at_ms", format!("must be after the due time that `{field}` sets (got {got}); {remedy}"))
+}
+
 /// Validates a routing key. If `names_queues` is set, the key must be a valid queue name.
 fn key(field: &str, names_queues: bool, key: &str) -> Checked<()> {
     if names_queues { name(field, key) } else { text(field, key) }
@@ -204,6 +224,17 @@ mod tests {
         assert!(one(timed(Visible::DeliverAtMs(1_800_000_000))).is_err());
         assert!(one(timed(Visible::DeliverAtMs((NOW_MS + HORIZON_MS + 1) as i64))).is_err());
         assert!(one(timed(Visible::DeliverAtMs(i64::MAX))).is_err());
+    }
+
+    #[test]
+    fn a_message_must_expire_after_its_due_time() {
+        let check =
+            |message, expire_at_ms| expiry(&machine::PublishMessage { expire_at_ms, ..one(message).unwrap() }, NOW_MS);
+        for visible in [Visible::DelayMs(1000), Visible::DeliverAtMs(NOW_MS as i64 + 1000)] {
+            let are_valid = [0, NOW_MS, NOW_MS + 1000, NOW_MS + 1001].map(|at_ms| check(timed(visible), at_ms).is_ok());
+            assert_eq!(are_valid, [true, false, false, true]);
+        }
+        assert_eq!(check(to_queue(), NOW_MS - 1), Ok(()));
     }
 
     #[test]

@@ -105,15 +105,27 @@ fn as_bind(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Named { queue, by, revoke, after } = target(request.target)?;
+    let Named { queue, by, revoke, after, only_failed } = target(request.target)?;
     let producer = super::producer(request.producer)?;
     Ok(Some(match by {
-        v1::target::By::Sequences(v1::Sequences { sequences }) => {
-            Command::Mutate(dwell_machine::Mutate { queue, sequences, revoke, mutation, producer })
-        }
-        v1::target::By::MessageId(message_id) => {
-            Command::MutateById(dwell_machine::MutateById { queue, message_id, revoke, after, mutation, producer })
-        }
+        v1::target::By::Sequences(v1::Sequences { sequences }) => Command::Mutate(dwell_machine::Mutate {
+            queue,
+            sequences,
+            revoke,
+            mutation,
+            producer,
+            recall_pattern: None,
+        }),
+        v1::target::By::MessageId(message_id) => Command::MutateById(dwell_machine::MutateById {
+            queue,
+            message_id,
+            revoke,
+            after,
+            only_failed,
+            mutation,
+            producer,
+            recall_pattern: None,
+        }),
     }))
 }
 
@@ -121,7 +133,8 @@ fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleMatchingRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
     let Selected { queue, filter, revoke, count_only } = selection(request.selection, request.count_only, NOW_MS)?;
-    let command = dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation };
+    let command =
+        dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None };
     if count_only {
         let (machine, store) = with_a_queue();
         machine.count_matching(&store, &command, NOW_MS).unwrap();
@@ -359,7 +372,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         v1::target::By::Sequences(v1::Sequences { sequences: vec![1, 2, 300] }),
         v1::target::By::MessageId("m".to_owned()),
     ] {
-        let target = Some(v1::Target { queue: queue(), by: Some(by), revoke: true, after: 1 });
+        let target = Some(v1::Target { queue: queue(), by: Some(by), revoke: true, after: 1, only_failed: false });
         add(v1::RescheduleRequest { target, time: time(), ..Default::default() }.encode_to_vec(), as_reschedule);
     }
     let filter = v1::Filter {
@@ -404,7 +417,8 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         let previewed = v1::PreviewScheduleRequest { definition: definition.clone(), next_max: 5 };
         add(previewed.encode_to_vec(), as_preview);
         let schedule = "s".to_owned();
-        let declared = v1::DeclareScheduleRequest { schedule, definition, replace: true, if_revision: Some(1) };
+        let declared =
+            v1::DeclareScheduleRequest { schedule, definition, replace: true, if_revision: Some(1), paused: true };
         add(declared.encode_to_vec(), as_declare_schedule);
     }
     let member = v1::AddMemberRequest {

@@ -45,6 +45,7 @@ pub fn declare_schedule(
         schedule: request.schedule,
         definition,
         replace: request.replace,
+        paused: request.paused,
         if_revision: request.if_revision,
         ..Default::default()
     })
@@ -154,11 +155,15 @@ fn check_recurrence(
 }
 
 /// Returns the warnings about a definition's cron expression. An invalid expression has none.
-pub fn cron_warnings(definition: Option<&v1::ScheduleDefinition>) -> Vec<String> {
-    match definition.and_then(|definition| definition.recurrence.as_ref()) {
-        Some(Recurrence::Cron(cron)) => translate(cron).map(|translation| translation.warnings).unwrap_or_default(),
-        _ => Vec::new(),
-    }
+pub fn cron_warnings(
+    definition: Option<&v1::ScheduleDefinition>,
+    zones: &machine::TimeZoneDatabase,
+    now_ms: u64,
+) -> Vec<String> {
+    let Some(Recurrence::Cron(given)) = definition.and_then(|it| it.recurrence.as_ref()) else { return Vec::new() };
+    let Ok(translation) = translate(given) else { return Vec::new() };
+    let applies = |_: &String| cron(given.clone()).is_ok_and(|cron| machine::meets_transition(&cron, zones, now_ms));
+    translation.transition_warning.filter(applies).into_iter().chain(translation.warnings).collect()
 }
 
 fn translate(given: &v1::Cron) -> Checked<machine::CronTranslation> {

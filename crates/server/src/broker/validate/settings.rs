@@ -8,15 +8,17 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 
 use super::delivery_limits::{concurrency, group_concurrency, rate_limit};
+use super::failed::{failed_in, failed_settings};
 use super::history::history_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
 
 /// The number of queue settings that an update can name.
-const SETTINGS: usize = 27;
+const SETTINGS: usize = 28;
 
 /// Validates queue settings and fills in the defaults.
 pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::QueueSettings> {
-    under("settings", all(settings.unwrap_or_default()))
+    let settings = under("settings", all(settings.unwrap_or_default()))?;
+    Ok(machine::QueueSettings { failed: failed_in(&settings)?, ..settings })
 }
 
 /// Validates a queue update and converts it to a command. Settings that are not listed in `fields` are ignored.
@@ -35,7 +37,7 @@ pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQ
     }
     let machine_name = |field: String| if field == "attempts_max" { "delivery_limit".to_owned() } else { field };
     let fields = request.fields.into_iter().map(machine_name).collect();
-    Ok(machine::UpdateQueue { queue: request.queue, settings: queue_settings(Some(named))?, fields })
+    Ok(machine::UpdateQueue { queue: request.queue, settings: under("settings", all(named))?, fields })
 }
 
 /// Copies the setting named `field`. Returns `false` if there is no such setting.
@@ -68,6 +70,7 @@ fn copy(field: &str, from: &v1::QueueSettings, to: &mut v1::QueueSettings) -> bo
         "group_concurrency_max" => to.group_concurrency_max = from.group_concurrency_max,
         "round_robin" => to.round_robin = from.round_robin,
         "history" => to.history = from.history,
+        "failed" => to.failed = from.failed,
         _ => return false,
     }
     true
@@ -110,6 +113,7 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         group_concurrency_max: group_concurrency("group_concurrency_max", settings.group_concurrency_max)?,
         round_robin: settings.round_robin,
         history: under("history", history_settings(settings.history.unwrap_or_default()))?,
+        failed: settings.failed.map(|given| under("failed", failed_settings(given))).transpose()?,
     })
 }
 
@@ -381,7 +385,7 @@ mod tests {
     #[test]
     fn an_update_rejects_an_empty_field_list_and_unknown_fields() {
         let none = v1::QueueSettings::default;
-        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 27 entries (got 0)");
+        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 28 entries (got 0)");
         assert_eq!(
             updated(none(), &["paused", "color"]).unwrap_err(),
             "`fields[1]` must name a queue setting (got `color`)"

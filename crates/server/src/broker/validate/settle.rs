@@ -24,7 +24,8 @@ pub fn ack(queue: String, named: Vec<v1::Lease>) -> Checked<machine::Ack> {
 
 /// Validates a negative acknowledgement and converts it to a command.
 pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
-    let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, skip_delivery_count } = nack;
+    let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, skip_delivery_count, abandoned } =
+        nack;
     name("queue", &queue)?;
     text("reason", &reason)?;
     if skip_delivery_count && !reason.is_empty() {
@@ -38,7 +39,7 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     }
     let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
     Ok(machine::Nack {
-        abandoned: 0,
+        abandoned,
         queue,
         leases: leases(named)?,
         delay_ms: delay.unwrap_or(0),

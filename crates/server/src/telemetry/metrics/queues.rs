@@ -47,7 +47,7 @@ pub fn record_ages(exported: &[ExportedQueues<'_>], now_ms: u64, scrape: &Regist
 type ReadQueue = fn(&QueueView) -> u64;
 
 /// The per-queue counters. They are replicated, so they survive a failover and are the same on every node.
-const TOTALS: [(&str, &str, ReadQueue); 21] = [
+const TOTALS: [(&str, &str, ReadQueue); 22] = [
     ("dwell_queue_published_total", "Messages published to the queue and stored.", |queue| queue.totals.published),
     ("dwell_queue_delivered_total", "Deliveries (leases granted), including redeliveries.", |queue| {
         queue.totals.delivered
@@ -59,11 +59,7 @@ const TOTALS: [(&str, &str, ReadQueue); 21] = [
     ("dwell_queue_expired_total", "Messages removed from the queue because they expired.", |queue| {
         queue.totals.expired
     }),
-    (
-        "dwell_queue_exhausted_total",
-        "Messages removed from the queue because they exceeded its delivery limit.",
-        |queue| queue.totals.exhausted,
-    ),
+    ("dwell_queue_exhausted_total", "Messages that used their last delivery attempt.", |queue| queue.totals.exhausted),
     ("dwell_queue_rejected_total", "Messages that a consumer rejected.", |queue| queue.totals.rejected),
     ("dwell_queue_overflowed_total", "Messages evicted from the full queue to make room for new ones.", |queue| {
         queue.totals.overflowed
@@ -115,6 +111,9 @@ const TOTALS: [(&str, &str, ReadQueue); 21] = [
     ("dwell_queue_snoozed_total", "Deliveries that a consumer postponed without using an attempt.", |queue| {
         queue.totals.snoozed
     }),
+    ("dwell_queue_failed_dropped_total", "Failed messages dropped because of their age or size limit.", |queue| {
+        queue.totals.failed_dropped
+    }),
 ];
 
 /// Records the gauges and counters of each exported queue.
@@ -124,7 +123,7 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
     let by_state = scrape.add(GaugeVec::new(
         Opts::new(
             "dwell_queue_messages",
-            "Messages in the queue, by state: `scheduled`, `ready`, `leased` or `retained`.",
+            "Messages in the queue, by state: `scheduled`, `ready`, `leased`, `retained` or `failed`.",
         ),
         &["namespace", "queue", "state"],
     )?)?;
@@ -134,15 +133,21 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
             ("ready", counts.ready),
             ("leased", counts.leased),
             ("retained", counts.retained),
+            ("failed", counts.failed),
         ] {
             by_state.with_label_values(&[namespace, name, state]).set(count as f64);
         }
     }
-    let gauges: [(&str, &str, ReadQueue); 4] = [
+    let gauges: [(&str, &str, ReadQueue); 5] = [
         (
             "dwell_queue_startable_messages",
             "Ready messages that additional workers could start, given the queue's limits and groups.",
             |queue| queue.startable,
+        ),
+        (
+            "dwell_queue_suspect_waiting",
+            "1 if a message that may have crashed a consumer waits for an idle consumer, and otherwise 0.",
+            |queue| queue.has_suspect.into(),
         ),
         ("dwell_queue_history_bytes", "Size of the queue's message history.", |queue| queue.history_bytes),
         ("dwell_queue_bytes", "Total size of the message bodies in the queue.", |queue| queue.counts.bytes),

@@ -28,6 +28,9 @@ pub(super) struct Attached {
     pub(super) on_demand: bool,
 }
 
+/// The error for a detach that may not have been applied. The consumer then keeps its leases under the next leader.
+pub(super) struct LeadershipLost;
+
 /// The reason why a consumer is detached from its stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum DetachReason {
@@ -55,7 +58,7 @@ pub(super) struct Attachment {
     highest_credit: u32,
     /// The task that attaches and later detaches the consumer. A separate task is needed because the consumer must be
     /// detached even if the stream is dropped.
-    task: JoinHandle<()>,
+    task: JoinHandle<Result<(), LeadershipLost>>,
 }
 
 impl Attachment {
@@ -66,10 +69,10 @@ impl Attachment {
     }
 
     /// Detaches the consumer. The returned future resolves when the detach completes.
-    pub(super) fn leave(self, reason: DetachReason) -> impl Future<Output = ()> {
+    pub(super) fn leave(self, reason: DetachReason) -> impl Future<Output = Result<(), LeadershipLost>> {
         // Ignore send errors. If the consumer was never attached, the task has already exited.
         let _ = self.leave.send((reason, self.highest_credit));
-        self.task.map(drop)
+        self.task.map(|result| result.unwrap_or(Err(LeadershipLost)))
     }
 }
 
@@ -112,11 +115,11 @@ impl ConsumeHandler {
         exclusive_owner_id: String,
         answer: oneshot::Sender<Result<Attached, RequestError>>,
         leaving: oneshot::Receiver<(DetachReason, u32)>,
-    ) {
+    ) -> Result<(), LeadershipLost> {
         // Box the future, because it would otherwise add to the size of every consumer's task.
         if let Err(error) = Box::pin(self.check_exclusive_owner(&attach.queue, exclusive_owner_id)).await {
             let _ = answer.send(Err(error));
-            return;
+            return Ok(());
         }
         let attachment = attach.attachment;
         let command = scoped_to(&principal, Command::Attach(attach));
@@ -133,9 +136,9 @@ impl ConsumeHandler {
                 // The attach command may still be applied after the stream has stopped waiting for it. In that case,
                 // undo it by detaching the consumer.
                 if attaching.is_terminated() {
-                    return;
+                    return Ok(());
                 }
-                let Ok(Reply::Attached { consumer, resumed, .. }) = attaching.await else { return };
+                let Ok(Reply::Attached { consumer, resumed, .. }) = attaching.await else { return Ok(()) };
                 (consumer, resumed)
             }
         };
@@ -150,7 +153,7 @@ impl ConsumeHandler {
         // credit on its previous stream.
         let held_max = if resumed { CREDIT_MAX } else { credit };
         let returned_max = if detach.close { held_max as usize } else { 0 };
-        self.detach(detach, returned_max, term).await;
+        self.detach(detach, returned_max, term).await
     }
 
     /// Detaches a consumer that was attached in Raft term `term` or earlier. Retries until the command succeeds or
@@ -159,7 +162,7 @@ impl ConsumeHandler {
     /// A leader without a quorum rejects the command but may recover within the same term. Without a retry, that leader
     /// would keep leasing messages to a consumer that has no stream. No retry is needed after an election, because a
     /// new leader detaches all consumers.
-    async fn detach(&self, detach: Detach, returned_max: usize, term: u64) {
+    async fn detach(&self, detach: Detach, returned_max: usize, term: u64) -> Result<(), LeadershipLost> {
         let mut leadership = self.executor.group().leadership.clone();
         let own_id = self.executor.group().node_id;
         let is_another = |now: &Leadership| {
@@ -175,8 +178,9 @@ impl ConsumeHandler {
         {
             // If the Raft group has stopped, `wait_for` returns an error, which also ends the wait.
             if tokio::time::timeout(DETACH_RETRY_PAUSE, leadership.wait_for(is_another)).await.is_ok() {
-                return;
+                return Err(LeadershipLost);
             }
         }
+        Ok(())
     }
 }

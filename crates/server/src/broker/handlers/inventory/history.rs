@@ -2,7 +2,7 @@
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::limits::HISTORY_EVENTS_MAX;
-use dwell_machine::{HistoryEvent, HistoryEventKind, HistoryPage, Refusal};
+use dwell_machine::{Disposition, HistoryEvent, HistoryEventKind, HistoryPage, Refusal};
 use dwell_proto::v1;
 
 use crate::broker::convert::signed;
@@ -49,12 +49,22 @@ async fn read_page(
 fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
     v1::HistoryEvent {
         kind: kind_to_proto(event.kind()).into(),
+        disposition: disposition_to_proto(event.disposition()).into(),
         at_ms: signed(event.at_ms),
         sequence: event.sequence,
         attempt: event.attempt,
         due_at_ms: signed(event.due_at_ms),
         reason: event.reason,
-        dead_lettered: event.dead_lettered,
+    }
+}
+
+fn disposition_to_proto(disposition: Disposition) -> v1::Disposition {
+    match disposition {
+        Disposition::None => v1::Disposition::Unspecified,
+        Disposition::DeadLettered => v1::Disposition::DeadLettered,
+        Disposition::Retained => v1::Disposition::Retained,
+        Disposition::Lost => v1::Disposition::Lost,
+        Disposition::Failed => v1::Disposition::Failed,
     }
 }
 
@@ -78,5 +88,7 @@ fn kind_to_proto(kind: HistoryEventKind) -> v1::HistoryEventKind {
         HistoryEventKind::Evicted => v1::HistoryEventKind::Evicted,
         HistoryEventKind::Redriven => v1::HistoryEventKind::Redriven,
         HistoryEventKind::Routed => v1::HistoryEventKind::Routed,
+        HistoryEventKind::Unroutable => v1::HistoryEventKind::Unroutable,
+        HistoryEventKind::Dropped => v1::HistoryEventKind::Dropped,
     }
 }

@@ -47,6 +47,7 @@ fn to_proto(timeline: Timeline, now_ms: u64) -> v1::GetTimelineResponse {
         buckets: buckets.collect(),
         queues: timeline.queues.into_iter().map(|(name, messages)| v1::TimelineQueue { name, messages }).collect(),
         counts: Some(counts_to_proto(timeline.counts)),
+        messages_estimated: timeline.messages_estimated,
         firings_estimated: timeline.firings_estimated,
         truncated: timeline.truncated,
     }

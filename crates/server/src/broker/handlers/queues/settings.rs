@@ -2,8 +2,8 @@
 
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
 use dwell_machine::{
-    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, DeadLetterStrategy, HistorySettings, Overflow,
-    QueueSettings, QueueType, RateLimit,
+    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, DeadLetterStrategy, FailedSettings, HistorySettings,
+    Overflow, QueueSettings, QueueType, RateLimit,
 };
 use dwell_proto::v1;
 
@@ -46,6 +46,7 @@ pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
         group_concurrency_max: settings.group_concurrency_max,
         round_robin: settings.round_robin,
         history: settings.history.map(history_to_proto),
+        failed: settings.failed.map(failed_to_proto),
     }
 }
 
@@ -119,6 +120,11 @@ fn history_to_proto(history: HistorySettings) -> v1::HistorySettings {
     v1::HistorySettings { disabled, retention_ms: signed(retention_ms), bytes_max, all_messages }
 }
 
+fn failed_to_proto(failed: FailedSettings) -> v1::FailedSettings {
+    let FailedSettings { discard, retention_ms, bytes_max } = failed;
+    v1::FailedSettings { discard, retention_ms: signed(retention_ms), bytes_max }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,8 +195,12 @@ mod tests {
                 bytes_max: 24_000,
                 all_messages: true,
             }),
+            failed: None,
         };
         assert_eq!(shown_as_declared(settings.clone()), settings);
+        let failed = Some(v1::FailedSettings { discard: true, retention_ms: 2500, bytes_max: 26_000 });
+        assert!(queue_settings(Some(v1::QueueSettings { failed, ..settings.clone() })).is_err());
+        assert_eq!(shown_as_declared(v1::QueueSettings { failed, dead_letter: None, ..settings }).failed, failed);
     }
 
     #[test]

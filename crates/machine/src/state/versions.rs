@@ -1,0 +1,120 @@
+//! Decides whether a message that arrives from elsewhere is older than one that a queue has already seen.
+//!
+//! A message keeps its [version](MessageRecord::version) wherever it moves. While it is held by a delayed exchange,
+//! dead-lettered or parked, its ID is *tracked*: the ID has a row in [`Table::Versions`], in which queues note the newer
+//! versions that they finish. The row is deleted with the last such message, so it needs no limit of its own.
+
+use super::meta::Meta;
+use super::queue::Queue;
+use super::queues::Queues;
+use super::recall_patterns::RecallPatterns;
+use super::{id_index, message_records, messages};
+use crate::command::ConflictAction;
+use crate::limits::CONFLICTS_MAX;
+use crate::record::{MessageRecord, VersionsRecord};
+use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, key};
+
+/// The minimum charge for reading one message, in bytes.
+const LOOKUP_BYTES: u64 = 4096;
+
+/// Adds a reason to track the ID with this hash. Does nothing for 0, which stands for no ID.
+pub fn track(store: &mut impl Store, meta: &mut Meta, hash: u64) -> StoreResult<()> {
+    if hash != 0 {
+        let row = read(store, hash)?.unwrap_or_default();
+        meta.adjust_tracked_ids((row.references == 0).into());
+        store.put_record(Table::Versions, &key::id(hash), &VersionsRecord { references: row.references + 1, ..row });
+    }
+    Ok(())
+}
+
+/// Reverts one call of [`track`].
+pub fn untrack(store: &mut impl Store, meta: &mut Meta, hash: u64) -> StoreResult<()> {
+    match read(store, hash)? {
+        Some(row) if row.references > 1 => {
+            store.put_record(
+                Table::Versions,
+                &key::id(hash),
+                &VersionsRecord { references: row.references - 1, ..row },
+            );
+        }
+        Some(_) => {
+            store.delete(Table::Versions, &key::id(hash));
+            meta.adjust_tracked_ids(-1);
+        }
+        None => {}
+    }
+    Ok(())
+}
+
+/// Returns the row of an ID, if it is tracked.
+pub fn read(store: &impl StoreRead, hash: u64) -> StoreResult<Option<VersionsRecord>> {
+    if hash == 0 { Ok(None) } else { store.get_record(Table::Versions, &key::id(hash)) }
+}
+
+/// Notes that no message with this ID and a lower version may arrive in a queue. Does nothing unless the ID is tracked.
+pub fn finish(store: &mut impl Store, queues: &Queues, queue_id: u64, hash: u64, version: u64) -> StoreResult<()> {
+    if let Some(mut row) = read(store, hash)?.filter(|row| row.finished.get(&queue_id) < Some(&version)) {
+        row.finished.retain(|id, _| queues.live(*id).is_some());
+        row.finished.insert(queue_id, version);
+        store.put_record(Table::Versions, &key::id(hash), &row);
+    }
+    Ok(())
+}
+
+/// A message that is about to arrive in a queue from elsewhere, or to be revived there.
+pub(crate) struct Arrival<'a> {
+    pub queue: &'a Queue,
+    pub row: &'a MessageRecord,
+    pub version: u64,
+    pub now_ms: u64,
+}
+
+impl Arrival<'_> {
+    /// Returns whether the message must not be stored, because the queue has finished or holds a newer one. Adds the
+    /// size of the messages that it reads to `bytes_read`.
+    pub fn is_superseded(
+        &self,
+        store: &impl StoreRead,
+        patterns: &mut RecallPatterns,
+        bytes_read: &mut u64,
+    ) -> StoreResult<bool> {
+        let Arrival { queue, row, version, .. } = *self;
+        let has_action = row.on_conflict_in(queue.id).is_some();
+        // A dead-letter queue keeps every failure.
+        let is_new_letter = !row.deaths.is_empty() && row.deaths.iter().all(|death| death.queue != queue.name);
+        if row.content.message_id.is_empty() || is_new_letter && !has_action {
+            return Ok(false);
+        }
+        let hash = key::hash(&row.content.message_id);
+        if read(store, hash)?.is_some_and(|tracked| tracked.finished.get(&queue.id) > Some(&version)) {
+            return Ok(true);
+        }
+        if !has_action && queue.newest_version <= version {
+            return Ok(false);
+        }
+        // Without the recall permission, a publisher supersedes only messages that asked to be discarded.
+        let keeps = row.conflict_action == Some(ConflictAction::Keep.into());
+        *bytes_read += LOOKUP_BYTES;
+        for sequence in id_index::scan(store, queue.id, hash, version, CONFLICTS_MAX)? {
+            let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
+            *bytes_read += LOOKUP_BYTES.max(other.content.size() as u64);
+            if other.content.message_id == row.content.message_id
+                && other.version_or(sequence) > version
+                && (has_action || other.replaces_in(queue.id))
+                && (keeps || patterns.allows(other.recall_pattern.as_deref(), &queue.name))
+                && self.can_run_instead(store, sequence, &other)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn can_run_instead(&self, store: &impl StoreRead, sequence: u64, other: &MessageRecord) -> StoreResult<bool> {
+        Ok(self.queue.leases.get(sequence).is_some()
+            || messages::locate_unleased(store, self.queue, sequence, other)?.is_some_and(|found| {
+                !found.ticket.is_expired(found.position.ready_at_ms.max(self.now_ms))
+                    && (!found.ticket.routes_due || other.routing_key == self.row.routing_key)
+            }))
+    }
+}
