@@ -9,6 +9,7 @@ mod limits;
 mod malformed_input;
 mod model;
 mod policies;
+mod promises;
 mod restore;
 mod scale;
 mod schedules;

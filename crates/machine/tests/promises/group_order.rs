@@ -1,0 +1,57 @@
+//! Within a priority, a group keeps its order: by due time, and then by arrival. A new body and a retry keep their place.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dwell_machine::{HistoryEvent, HistoryEventKind, MessageState};
+
+use super::eligibility::Eligibility;
+use super::trace::{Checked, Message, Trace, ensure};
+
+pub fn check(trace: &Trace) -> Checked {
+    let (mut eligibility, mut arrivals) = (Eligibility::default(), BTreeMap::new());
+    // The messages that have started in an ordered group, and that nobody has rescheduled since.
+    let mut unfinished = BTreeSet::new();
+    let is_replaced = |event: &HistoryEvent| event.kind() == HistoryEventKind::Replaced;
+    for (before, step) in trace.transitions() {
+        eligibility.observe_endings(before, step);
+        for new in step.queued().filter(|it| before.find(it.sequence).is_none_or(|old| old.place != it.place)) {
+            let old = before.queued().filter(|it| it.shares_id(new) && it.is_waiting() && !step.has_job(it.job)).last();
+            let old = old.filter(|it| {
+                it.shares_group(new)
+                    && it.due_ms == new.due_ms
+                    && trace.events_at(it.sequence, step.now_ms).any(is_replaced)
+            });
+            arrivals.insert(new.sequence, old.map_or(new.sequence, |old| arrivals[&old.sequence]));
+            if old.is_some_and(|old| unfinished.contains(&old.sequence)) {
+                unfinished.insert(new.sequence);
+            }
+        }
+        let is_ordered = step.view.settings.group_concurrency_max <= 1;
+        unfinished.retain(|sequence| {
+            let Some(new) = step.find(*sequence).filter(|it| is_ordered && !it.state.is_parked()) else { return false };
+            before.find(*sequence).is_none_or(|old| {
+                step.mutation_of(old).is_none() && (old.state == MessageState::Leased || old.due_ms == new.due_ms)
+            })
+        });
+        let place = |it: &Message| (it.due_ms, arrivals[&it.sequence]);
+        for start in &step.starts {
+            for other in
+                step.queued().filter(|it| it.shares_group(start) && it.is_waiting() && !it.is_expired(step.now_ms))
+            {
+                ensure!(step, !unfinished.contains(&other.sequence), "{start:?} overtook the retry {other:?}");
+                // A successor waits for the lease of its ID. A lease can also end later in the same step.
+                let was_blocked =
+                    before.leased().chain(step.leased()).any(|it| it.shares_id(other) || it.job == other.job);
+                let came_later = other.sequence > start.sequence.max(before.last_sequence);
+                let is_exempt = was_blocked
+                    || came_later
+                    || other.priority != start.priority
+                    || eligibility.retries.contains(&start.sequence);
+                ensure!(step, is_exempt || place(start) < place(other), "{start:?} overtook {other:?}");
+            }
+            unfinished.extend(is_ordered.then_some(start.sequence));
+        }
+        eligibility.observe_starts(step);
+    }
+    Ok(())
+}

@@ -1,0 +1,39 @@
+//! A recall that says `done` means that no handler is running or will run.
+
+use std::collections::BTreeSet;
+
+use dwell_machine::{Command, Mutation, MutationOutcome, Reply};
+
+use super::trace::{Checked, Place, Trace, ensure};
+
+pub fn check(trace: &Trace) -> Checked {
+    // `open` holds the jobs that a recall by ID answers for. After an ack or a recall, the ID names a new piece of work.
+    let (mut open, mut recalled) = (BTreeSet::new(), BTreeSet::new());
+    let mut is_bound = true;
+    for (before, step) in trace.transitions() {
+        is_bound = matches!(step.command, Command::Bind(_)) || is_bound && !matches!(step.command, Command::Unbind(_));
+        open.extend(step.published);
+        let selected = before.messages.iter().filter(|it| matches!(step.mutation_of(it), Some(Mutation::Recall(_))));
+        let missed = selected
+            .clone()
+            .find(|it| step.has_job(it.job) && (is_bound && it.is_waiting() || it.place == Place::Queue));
+        ensure!(step, missed.is_none(), "the recall missed {missed:?}");
+        let removed: Vec<usize> = selected.map(|it| it.job).filter(|job| !step.has_job(*job)).collect();
+        let is_done = match &step.reply {
+            Reply::Mutated { outcomes, .. } => outcomes.iter().all(|it| it.1 == MutationOutcome::Done),
+            reply => matches!(reply, Reply::MutatedMatching { revoked: 0, .. }),
+        };
+        if is_done {
+            recalled.extend(removed.iter().copied());
+            if let Some((id, _)) = step.recalled_id() {
+                recalled.extend(open.iter().copied().filter(|job| trace.jobs[*job].id == id));
+            }
+        }
+        for ended in removed.into_iter().chain(step.acked().and_then(|it| before.find(it)).map(|it| it.job)) {
+            open.retain(|job| trace.jobs[*job].id != trace.jobs[ended].id || step.has_job(*job));
+        }
+        let running = step.running.iter().find(|job| recalled.contains(*job));
+        ensure!(step, running.is_none(), "job {running:?} runs although its recall was done");
+    }
+    Ok(())
+}

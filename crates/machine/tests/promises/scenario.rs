@@ -1,0 +1,235 @@
+//! Random settings, workers and operations, within what the server's validation accepts.
+
+use std::fmt::Debug;
+
+use dwell_machine::*;
+use proptest::bool::weighted;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+
+pub const QUEUE: &str = "jobs";
+/// The queue that returns dead letters to [`QUEUE`].
+pub const WAIT: &str = "wait";
+pub const EXCHANGE: &str = "later";
+const IDS: [&str; 3] = ["x", "y", "z"];
+const UPDATABLE: &str = "delivery_limit default_delay_ms message_ttl_ms messages_max bytes_max overflow paused \
+    backoff aging_ms work_timeout_ms rate_limit concurrency_max group_rate_limit group_concurrency_max round_robin failed";
+
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    pub settings: QueueSettings,
+    /// The kind of each worker, and its number of handlers.
+    pub workers: Vec<(Kind, usize)>,
+    pub ops: Vec<Op>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Prefetch,
+    OnDemand,
+    Receive,
+    Amqp,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Job {
+    pub id: &'static str,
+    pub group: &'static str,
+    pub priority: u32,
+    pub delay_ms: u64,
+    pub ttl_ms: u64,
+    pub expires_in_ms: u64,
+    pub action: Option<ConflictAction>,
+    pub max_wait_ms: u64,
+    pub via_exchange: bool,
+    /// Whether the job crashes the worker that runs it.
+    pub is_poison: bool,
+}
+
+impl Job {
+    pub fn replaces_body(&self) -> bool {
+        matches!(self.action, Some(ConflictAction::Replace | ConflictAction::ReplaceBody))
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Verdict {
+    Ack,
+    Fail(u64),
+    Snooze(u64),
+    Reject,
+}
+
+/// An operation. The index of a worker or handler wraps around.
+#[derive(Debug, Clone)]
+pub enum Op {
+    /// Publishes a job this many times.
+    Publish(Job, usize),
+    Finish(usize, Verdict),
+    /// Advances the clock with punctual ticks.
+    Wait(u64),
+    /// Advances the clock without ticks.
+    Stall(u64),
+    Connect(usize),
+    /// Breaks a worker's connection while its handlers keep running.
+    Disconnect(usize),
+    Crash(usize),
+    Failover,
+    Reopen,
+    /// Tests the autoscaling metric with this lead time.
+    Measure(u64),
+    Send(Box<Command>),
+}
+
+/// Returns the default value most of the time, and shrinks toward it.
+fn sometimes<T: Clone + Debug + Default + 'static>(values: &[T]) -> impl Strategy<Value = T> + use<T> {
+    (weighted(0.3), select(values.to_vec())).prop_map(|(is_set, value)| if is_set { value } else { T::default() })
+}
+
+fn delivery_settings() -> impl Strategy<Value = QueueSettings> {
+    let rates = [(1, 1000, 1), (5, 1000, 1), (2, 1000, 3), (50, 1000, 1)]
+        .map(|(count, interval_ms, burst)| Some(RateLimit { count, interval_ms, burst }));
+    let limits = (sometimes(&rates), sometimes(&rates), sometimes(&[1, 3]), sometimes(&[2, 3]));
+    let order = (any::<bool>(), sometimes(&[1000]), sometimes(&[Some(1)]), sometimes(&[0, 200]));
+    (limits, order, weighted(0.1), weighted(0.1)).prop_map(|(limits, order, single_active_consumer, paused)| {
+        let mut it = QueueSettings { single_active_consumer, paused, lease_timeout_ms: 2000, ..Default::default() };
+        (it.rate_limit, it.group_rate_limit, it.concurrency_max, it.group_concurrency_max) = limits;
+        (it.round_robin, it.aging_ms, it.priority_max, it.default_delay_ms) = order;
+        it.history = Some(HistorySettings { all_messages: true, ..Default::default() });
+        it
+    })
+}
+
+fn settings() -> impl Strategy<Value = QueueSettings> {
+    let backoffs = [(0, 0), (1, 0), (2, 50)]
+        .map(|(kind, jitter_percent)| Some(Backoff { kind, base_ms: 400, cap_ms: 3000, jitter_percent }));
+    let retries = (select(vec![0, QueueSettings::TRIED_ONCE, 1, 2]), sometimes(&backoffs), sometimes(&[1000]));
+    let targets = [WAIT, WAIT, WAIT, "missing"]
+        .map(|queue| Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) }));
+    let failed = [(true, 0, 0), (false, 2000, 0), (false, 0, 4096)]
+        .map(|(discard, retention_ms, bytes_max)| Some(FailedSettings { discard, retention_ms, bytes_max }));
+    let failures = (sometimes(&targets), sometimes(&[1, 2]), sometimes(&failed), sometimes(&[1000, 5000]));
+    let length = (sometimes(&[2, 6]), sometimes(&[0, 0, 40]), sometimes(&[0, 0, 24]), 0..3, weighted(0.2));
+    let amqp = (sometimes(&[QueueType::Classic, QueueType::Quorum]), weighted(0.3), any::<bool>());
+    (delivery_settings(), retries, failures, length, amqp).prop_map(|(mut it, retries, failures, length, amqp)| {
+        (it.delivery_limit, it.backoff, it.work_timeout_ms) = retries;
+        (it.dead_letter, it.dead_letter_strategy, it.failed, it.message_ttl_ms) = failures;
+        it.failed = it.failed.filter(|_| it.dead_letter.is_none());
+        (it.messages_max, it.bytes_max, it.ready_bytes_max, it.overflow, it.limits_ready) = length;
+        if let (queue_type @ (QueueType::Classic | QueueType::Quorum), ignores_priority, dead_letters) = amqp {
+            let overflow = match it.overflow() {
+                Overflow::Reject if dead_letters => AmqpOverflow::RejectPublishDlx,
+                Overflow::Reject => AmqpOverflow::RejectPublish,
+                _ => AmqpOverflow::DropHead,
+            };
+            let (queue_type, overflow) = (queue_type.into(), overflow.into());
+            it.amqp = Some(AmqpSettings { queue_type, overflow, ignores_priority, ..Default::default() });
+            it.limits_ready = true;
+        }
+        it
+    })
+}
+
+fn job() -> impl Strategy<Value = Job> {
+    use ConflictAction::*;
+    let action = select(vec![None, Some(Replace), Some(Replace), Some(ReplaceBody), Some(ReplaceDueTime), Some(Keep)]);
+    let identity = (select(vec!["", "", "", "x", "x", "y", "z"]), select(vec!["", "a", "a", "b", "c"]));
+    let times = (sometimes(&[100, 1000, 3000]), sometimes(&[0, 0, 500]), sometimes(&[0, 0, 2000]));
+    let traits = (sometimes(&[1, 2]), weighted(0.2), weighted(0.1));
+    (identity, times, traits, action, any::<bool>()).prop_map(|((id, group), times, traits, action, is_bounded)| {
+        let mut it = Job { id, group, action: action.filter(|_| !id.is_empty()), ..Job::default() };
+        (it.delay_ms, it.ttl_ms, it.expires_in_ms) = times;
+        (it.priority, it.via_exchange, it.is_poison) = traits;
+        if is_bounded && matches!(it.action, Some(Replace | ReplaceDueTime)) {
+            it.max_wait_ms = it.delay_ms + 50;
+        }
+        it
+    })
+}
+
+/// Returns a command that an operator sends.
+fn command() -> impl Strategy<Value = Command> {
+    let [now, soon] = [0, 700].map(|delay_ms| Mutation::Reschedule(Reschedule { delay_ms, deliver_at_ms: 0 }));
+    let recall = Mutation::Recall(Recall {});
+    let mutation = || select([recall, recall, now, now, soon, Mutation::ExpireNow(ExpireNow {})].map(Some).to_vec());
+    let filter = (0..5, sometimes(&[1])).prop_map(|(state, priority_min)| {
+        let (scheduled, ready, failed) = (state == 1, state == 2, state == 3);
+        Filter { scheduled, ready, failed, retained: failed, priority_min, ..Filter::default() }
+    });
+    let binding = Binding {
+        exchange: EXCHANGE.into(),
+        destination: QUEUE.into(),
+        routing_key: QUEUE.into(),
+        ..Default::default()
+    };
+    let fields = subsequence(UPDATABLE.split(' ').map(String::from).collect::<Vec<_>>(), 1..8);
+    prop_oneof![
+        6 => (select(IDS.to_vec()), mutation(), weighted(0.3), weighted(0.15)).prop_map(|(id, mutation, revoke, only_failed)| {
+            let (queue, message_id) = (QUEUE.into(), id.into());
+            Command::MutateById(MutateById { queue, message_id, mutation, revoke, only_failed, ..Default::default() })
+        }),
+        2 => (filter, mutation(), weighted(0.3)).prop_map(|(filter, mutation, revoke)| {
+            let queue = QUEUE.into();
+            Command::MutateMatching(MutateMatching { queue, filter, mutation, revoke, ..Default::default() })
+        }),
+        2 => select(vec![QUEUE, WAIT]).prop_map(|queue| {
+            let filter = Filter { failed: true, retained: queue == QUEUE, ready: queue == WAIT, ..Filter::default() };
+            Command::RedriveMatching(RedriveMatching { queue: queue.into(), filter, ..Default::default() })
+        }),
+        2 => (settings().boxed(), fields).prop_map(|(settings, mut fields)| {
+            // These two settings exclude each other, so they change together.
+            fields.extend(fields.contains(&"failed".into()).then(|| "dead_letter".into()));
+            Command::UpdateQueue(UpdateQueue { queue: QUEUE.into(), settings, fields })
+        }),
+        1 => select(vec![Command::Bind(binding.clone()), Command::Unbind(Unbind { binding })]),
+        1 => Just(Command::Release(Release { limit: 1 })),
+    ]
+}
+
+fn op() -> impl Strategy<Value = Op> {
+    use Verdict::*;
+    let verdict = select(vec![Ack, Ack, Ack, Fail(0), Fail(0), Fail(600), Snooze(0), Snooze(1500), Reject]);
+    prop_oneof![
+        1 => Just(Op::Reopen),
+        14 => (job().boxed(), sometimes(&[1, 3])).prop_map(|(job, more)| Op::Publish(job, more + 1)),
+        14 => (0..6_usize, verdict).prop_map(|(handler, verdict)| Op::Finish(handler, verdict)),
+        7 => select(vec![1, 100, 100, 400, 400, 1000, 1000, 2500, 21_000]).prop_map(Op::Wait),
+        2 => select(vec![1, 150, 1100]).prop_map(Op::Stall),
+        4 => (0..3_usize).prop_map(Op::Connect),
+        1 => (0..3_usize).prop_map(Op::Disconnect),
+        1 => (0..3_usize).prop_map(Op::Crash),
+        1 => Just(Op::Failover),
+        3 => select(vec![0, 100, 900, 3000]).prop_map(Op::Measure),
+        7 => command().boxed().prop_map(|command| Op::Send(Box::new(command))),
+    ]
+}
+
+pub fn any_scenario() -> impl Strategy<Value = Scenario> {
+    let worker = (select(vec![Kind::Prefetch, Kind::OnDemand, Kind::Receive, Kind::Amqp]), 1..4_usize);
+    let focus = (weighted(0.35), weighted(0.25), weighted(0.2));
+    (vec(op(), 1..100), vec(worker, 1..4), settings(), focus).prop_map(|(mut ops, workers, settings, focus)| {
+        ops.iter_mut().for_each(|op| concentrate(op, focus));
+        Scenario { settings, workers, ops }
+    })
+}
+
+/// Directs an operation at one ID or one group, or makes its ticks late. Rules rarely meet in a uniform mix.
+fn concentrate(op: &mut Op, (one_id, one_group, is_late): (bool, bool, bool)) {
+    match op {
+        Op::Publish(job, _) => {
+            if one_id && job.id.is_empty() {
+                job.action = Some(ConflictAction::Replace);
+            }
+            job.id = if one_id { IDS[0] } else { job.id };
+            job.group = if one_group { "a" } else { job.group };
+        }
+        Op::Send(command) if one_id => {
+            if let Command::MutateById(it) = &mut **command {
+                it.message_id = IDS[0].into();
+            }
+        }
+        Op::Wait(duration_ms @ ..1000) if is_late => *op = Op::Stall(*duration_ms),
+        _ => {}
+    }
+}
