@@ -52,6 +52,7 @@ type Consumer struct {
 	requestID  uint64
 	stopped    bool // no more messages are handed out
 	closing    bool
+	closeErr   error // set if closing failed while messages were leased
 	err        error // set when the consumer has ended
 }
 
@@ -162,7 +163,7 @@ func (c *Consumer) Close() error {
 	c.notify()
 	select {
 	case <-c.done:
-		return nil
+		return c.closeErr
 	case <-time.After(c.queue.client.pool.timeout):
 		c.abort()
 		<-c.done
@@ -183,6 +184,9 @@ func (c *Consumer) end(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.err = cmp.Or[error](err, newError(ErrClosed, "the consumer is closed"))
+	if c.closing && len(c.held) > 0 && err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrDisplaced) {
+		c.closeErr = newError(ErrOutcomeUnknown, "could not close the consumer of queue %q: %v", c.queue.name, err).because(err)
+	}
 	c.resendSettlements()
 	for _, s := range c.unsent {
 		c.finish(s, c.endedError(s.message))

@@ -11,9 +11,10 @@ type flow struct {
 	demand   int  // requested but not yet delivered
 	idle     bool // there is demand, but no caller
 	paused   bool
+	window   demandWindow
 }
 
-// requests returns the requests that make the server send wanted more messages, and records them as sent.
+// requests returns the requests that make the server send up to wanted more messages, and records them as sent.
 func (f *flow) requests(wanted, prefetch int, stopped bool) (requests []*pb.ConsumeRequest) {
 	f.idle = f.idle && wanted <= 0
 	if pause := stopped || f.idle; pause != f.paused {
@@ -24,7 +25,7 @@ func (f *flow) requests(wanted, prefetch int, stopped bool) (requests []*pb.Cons
 		}
 		requests = append(requests, &pb.ConsumeRequest{Request: &pb.ConsumeRequest_Credit{Credit: credit}})
 	}
-	if count := min(wanted, prefetch) - f.demand; f.onDemand && !f.paused && count > 0 {
+	if count := min(wanted, prefetch, f.window.size()) - f.demand; f.onDemand && !f.paused && count > 0 {
 		f.demand += count
 		requests = append(requests, &pb.ConsumeRequest{Request: &pb.ConsumeRequest_Demand{Demand: &pb.Demand{Count: uint32(count)}}})
 	}

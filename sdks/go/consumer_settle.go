@@ -101,6 +101,7 @@ func (c *Consumer) settlementRequests() (requests []*pb.ConsumeRequest) {
 	for _, a := range order {
 		for group := range slices.Chunk(groups[a], prefetchMax) {
 			c.requestID++
+			c.flow.window.onSettling(c.requestID, time.Now())
 			c.sent[c.requestID] = group
 			leases := make([]*pb.Lease, len(group))
 			for i, s := range group {
@@ -123,6 +124,7 @@ func (c *Consumer) settlementRequests() (requests []*pb.ConsumeRequest) {
 
 // onSettled returns a *failure if the request must be resent on a new stream. It requires c.mu.
 func (c *Consumer) onSettled(settled *pb.Settled) error {
+	c.flow.window.onSettled(settled.RequestId, time.Now())
 	var refused error
 	if settled.Refused != nil {
 		s := status.New(codes.Code(settled.Refused.Code), settled.Refused.Message)

@@ -20,6 +20,8 @@ const (
 	// strayAttachWindow is the assumed maximum network delay of an unanswered attach request. If such a request arrives
 	// late, it displaces the consumer's newer stream.
 	strayAttachWindow = 10 * time.Second
+	// failoverTime is the outage that a closing consumer without messages waits out, in case a delivery was lost in transit.
+	failoverTime = 3 * time.Second
 )
 
 // errStreamClosed reports that the server confirmed closing the consumer.
@@ -29,7 +31,7 @@ var errStreamClosed = errors.New("stream closed")
 func (c *Consumer) stayAttached(ctx context.Context, persistent bool) error {
 	p := c.queue.client.pool
 	retry, deadline, warned := newBackoff(), time.Now().Add(p.timeout), false
-	var strayUntil time.Time
+	var strayUntil, failoverUntil time.Time
 	var series reconnects
 	onAttached := sync.OnceFunc(func() { close(c.attached) })
 	for {
@@ -46,7 +48,7 @@ func (c *Consumer) stayAttached(ctx context.Context, persistent bool) error {
 			attached, persistent, warned = true, true, false
 		})
 		if attached {
-			retry = newBackoff()
+			retry, failoverUntil = newBackoff(), time.Now().Add(min(failoverTime, p.timeout/2))
 		}
 		if errors.Is(err, ErrDisplaced) && time.Now().Before(strayUntil) {
 			err = &failure{reason: "displaced by its own delayed attach request"}
@@ -66,7 +68,7 @@ func (c *Consumer) stayAttached(ctx context.Context, persistent bool) error {
 		}
 		c.mu.Lock()
 		c.resendSettlements()
-		finished := c.closing && len(c.held)+len(c.unsent) == 0
+		finished := c.closing && len(c.held)+len(c.unsent) == 0 && time.Now().After(failoverUntil)
 		c.mu.Unlock()
 		if retry.shouldWarn() {
 			warned = true
@@ -110,6 +112,7 @@ func (c *Consumer) runStream(ctx context.Context, connectTimeout time.Duration, 
 	if err != nil {
 		return p.classify(conn, status.Convert(err), nil, false)
 	}
+	openedAt := time.Now()
 	// After io.EOF, Recv reports the cause.
 	if err := stream.Send(c.attachRequest()); err != nil && err != io.EOF {
 		return p.classify(conn, status.Convert(err), nil, true)
@@ -131,7 +134,7 @@ func (c *Consumer) runStream(ctx context.Context, connectTimeout time.Duration, 
 			// Responses that queued up while the process was suspended do not prove that the session is alive.
 			return &failure{reason: "the process was stalled", sent: true}
 		}
-		if err := c.onResponse(response); err != nil {
+		if err := c.onResponse(response, openedAt); err != nil {
 			return err
 		}
 		if response.GetAttached() != nil {
@@ -193,13 +196,13 @@ func (c *Consumer) write(ctx context.Context, stream pb.Messages_ConsumeClient) 
 	}
 }
 
-func (c *Consumer) onResponse(response *pb.ConsumeResponse) error {
+func (c *Consumer) onResponse(response *pb.ConsumeResponse, openedAt time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch r := response.Response.(type) {
 	case *pb.ConsumeResponse_Attached:
 		c.dropLeases(r.Attached.Lost, "its lease ended while the consumer was disconnected")
-		c.flow.paused = false
+		c.flow = flow{window: demandWindow{roundTrip: time.Since(openedAt)}}
 		c.setMode(r.Attached.OnDemand)
 	case *pb.ConsumeResponse_FlowChanged:
 		c.setMode(r.FlowChanged.OnDemand)
@@ -226,7 +229,7 @@ func (c *Consumer) onResponse(response *pb.ConsumeResponse) error {
 
 // setMode requires c.mu. The server resets the demand whenever it reports the mode.
 func (c *Consumer) setMode(onDemand bool) {
-	if c.flow = (flow{onDemand: onDemand, paused: c.flow.paused}); onDemand {
+	if c.flow = (flow{onDemand: onDemand, paused: c.flow.paused, window: c.flow.window}); onDemand {
 		c.requeueBuffer()
 	}
 	c.notify()
@@ -235,6 +238,9 @@ func (c *Consumer) setMode(onDemand bool) {
 // onDeliveries requires c.mu.
 func (c *Consumer) onDeliveries(deliveries []*pb.Delivery) {
 	c.flow.demand = max(c.flow.demand-len(deliveries), 0)
+	if c.flow.onDemand {
+		c.flow.window.onDeliveries(len(deliveries), time.Now())
+	}
 	for _, delivery := range deliveries {
 		m := newMessage(c.queue, c, delivery)
 		if previous := c.held[m.lease.sequence]; previous != nil {

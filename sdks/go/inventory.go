@@ -52,6 +52,7 @@ const (
 	OutcomeAcknowledged Outcome = "acknowledged" // The message was already acknowledged.
 	OutcomeExpired      Outcome = "expired"      // The message has already expired.
 	OutcomeDiscarded    Outcome = "discarded"    // The message was already dead-lettered or dropped.
+	OutcomeRouted       Outcome = "routed"       // The message has already left its delayed exchange.
 	OutcomeGone         Outcome = "gone"         // The message was removed, and the reason is no longer known.
 	OutcomeNoRecord     Outcome = "unknown"      // The queue has no record of the message.
 )
@@ -82,6 +83,15 @@ func (q *Queue) Recall(ctx context.Context, target Target, opts ...MutationOptio
 func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: due.newTime(), Producer: p})
+	})
+}
+
+// Retry makes the failed messages with an ID ready again, with all their attempts. The outcome is [OutcomeNoRecord] if
+// there are none.
+func (q *Queue) Retry(ctx context.Context, id ID) (Mutation, error) {
+	return q.mutate(id, nil, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		t.OnlyFailed = true
+		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: Delay(0).newTime(), Producer: p})
 	})
 }
 
@@ -131,13 +141,15 @@ type History struct {
 
 // Event is an entry in a [History].
 type Event struct {
-	Kind         string // such as "published", "delivered", "failed" or "acknowledged"
-	At           time.Time
-	Sequence     uint64    // distinguishes messages with the same ID
-	Attempt      int       // starts at 1; 0 if the event does not concern a delivery
-	DueAt        time.Time // the new due time, if the event set one
-	Reason       string    // the consumer's explanation of a failure
-	DeadLettered bool
+	Kind     string // such as "published", "delivered", "failed" or "acknowledged"
+	At       time.Time
+	Sequence uint64    // distinguishes messages with the same ID
+	Attempt  int       // starts at 1; 0 if the event does not concern a delivery
+	DueAt    time.Time // the new due time, if the event set one
+	Reason   string    // the consumer's explanation of a failure
+	// Disposition is "dead_lettered", "lost" (the message reached no queue), "retained", "failed" or empty. After
+	// "retained" or "failed", the message is still in the queue.
+	Disposition string
 }
 
 // History returns the events of messages, even if they have left the queue. By default, only messages with an [ID] have
@@ -157,9 +169,13 @@ func (q *Queue) History(ctx context.Context, target Target) (History, error) {
 	}
 	history := History{Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceAtMs)}
 	for _, e := range r.Events {
+		disposition := ""
+		if e.Disposition != pb.Disposition_DISPOSITION_UNSPECIFIED {
+			disposition = enumName(e.Disposition, "DISPOSITION_")
+		}
 		history.Events = append(history.Events, Event{
 			Kind: enumName(e.Kind, "HISTORY_EVENT_KIND_"), At: fromMillis(e.AtMs), Sequence: e.Sequence,
-			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Reason: e.Reason, DeadLettered: e.DeadLettered,
+			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Reason: e.Reason, Disposition: disposition,
 		})
 	}
 	return history, nil

@@ -105,7 +105,7 @@ func (m *Message) NackAfter(ctx context.Context, delay time.Duration, reason str
 	return m.settle(ctx, action{delayed: true, delay: delay, reason: truncate(reason)})
 }
 
-// Reject dead-letters the message without further attempts. The reason is truncated to 255 bytes.
+// Reject fails the message for good; see [KeepFailed] and [DeadLetters]. The reason is truncated to 255 bytes.
 func (m *Message) Reject(ctx context.Context, reason string) error {
 	return m.settle(ctx, action{reject: true, reason: truncate(reason)})
 }

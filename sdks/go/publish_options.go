@@ -59,7 +59,8 @@ func TTL(d time.Duration) PublishOption {
 	return publishOption(func(m *pb.PublishMessage) { m.Timing.TtlMs = new(millis(d)) })
 }
 
-// ExpireAt expires the message at t, which must be within 10 years of now, unless it is leased.
+// ExpireAt expires the message at t, which must be within 10 years of now, unless it is leased. It must be after the
+// due time that [Delay] or [At] sets.
 func ExpireAt(t time.Time) PublishOption {
 	return publishOption(func(m *pb.PublishMessage) { m.Timing.ExpireAtMs = new(t.UnixMilli()) })
 }

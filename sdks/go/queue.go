@@ -63,6 +63,8 @@ func (q *Queue) Delete(ctx context.Context, conditions ...DeleteCondition) (int,
 type QueueInfo struct {
 	// Scheduled, Ready and Leased count the messages that wait for their due time, wait for a consumer, or have one.
 	Scheduled, Ready, Leased int
+	// Failed counts the rejected and exhausted messages that are kept for [Queue.Retry].
+	Failed int
 	// Consumers includes disconnected consumers whose sessions have not timed out.
 	Consumers int
 	// Details is the server's full description, including the settings and cumulative counters.
@@ -76,6 +78,6 @@ func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 	counts := queue.GetCounts()
 	return QueueInfo{
 		Scheduled: int(counts.GetScheduled()), Ready: int(counts.GetReady()), Leased: int(counts.GetLeased()),
-		Consumers: int(queue.GetConsumers()), Details: queue,
+		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Details: queue,
 	}, err
 }

@@ -37,6 +37,8 @@ type ScheduleDefinition struct {
 	SkipOverlap bool
 	// Replace allows Declare to change an existing schedule.
 	Replace bool
+	// Paused creates the schedule paused. With Replace, it also pauses an existing one. Declare never resumes a schedule.
+	Paused bool
 }
 
 // Declare creates the schedule unless it exists. It returns [ErrAlreadyExists] if the schedule has a different
@@ -63,7 +65,7 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 		definition.Overlap = pb.Overlap_OVERLAP_SKIP
 	}
 	response, err := pb.NewSchedulesClient(s.client.caller(creates)).DeclareSchedule(ctx,
-		&pb.DeclareScheduleRequest{Schedule: s.name, Definition: definition, Replace: d.Replace})
+		&pb.DeclareScheduleRequest{Schedule: s.name, Definition: definition, Replace: d.Replace, Paused: d.Paused})
 	s.client.warn(ctx, "schedule", s.name, response.GetWarnings())
 	return err
 }
@@ -83,6 +85,18 @@ func (s *Schedule) Trigger(ctx context.Context) (Firing, error) {
 		&pb.TriggerScheduleRequest{Schedule: s.name})
 	firing := response.GetFiring()
 	return Firing{enumName(firing.GetOutcome(), "FIRING_OUTCOME_"), firing.GetProblem()}, err
+}
+
+// Pause stops the schedule from firing. It returns [ErrNotFound] if the schedule does not exist.
+func (s *Schedule) Pause(ctx context.Context) error {
+	_, err := pb.NewSchedulesClient(s.client.caller(idempotent)).PauseSchedule(ctx, &pb.PauseScheduleRequest{Schedule: s.name})
+	return err
+}
+
+// Resume continues from the next due time. It returns [ErrNotFound] if the schedule does not exist.
+func (s *Schedule) Resume(ctx context.Context) error {
+	_, err := pb.NewSchedulesClient(s.client.caller(idempotent)).ResumeSchedule(ctx, &pb.ResumeScheduleRequest{Schedule: s.name})
+	return err
 }
 
 // Delete deletes the schedule. It returns [ErrNotFound] if the schedule does not exist.

@@ -42,7 +42,7 @@ type verdict struct {
 func (v *verdict) Error() string { return v.err.Error() }
 func (v *verdict) Unwrap() error { return v.err }
 
-// Reject returns an error that makes a worker dead-letter the message without further attempts, with err as the reason.
+// Reject returns an error that makes a worker fail the message without further attempts, with err as the reason.
 func Reject(err error) error {
 	err = cmp.Or(err, errors.New("rejected"))
 	return &verdict{action{reject: true, reason: describe(err)}, err}

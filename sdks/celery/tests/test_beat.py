@@ -50,13 +50,13 @@ def test_crontab_due_times_match_celery(client: dwell.Client) -> None:
     start_beat(
         viennese,
         workdays={"task": "report", "schedule": crontab("*/20", "8-9", day_of_week="mon-fri")},
-        second_monday={"task": "report", "schedule": crontab(0, 9, day_of_week=1, day_of_month="8-14")},
+        wednesday={"task": "report", "schedule": crontab(0, 9, day_of_week="wed", day_of_month="2-8")},
     )
     cron = {name: info.definition.cron for name, info in kept(client, viennese).items()}
     assert {name: (one.expression, one.time_zone) for name, one in cron.items()} == {
         "celery.backend_cleanup": ("0 4 * * *", "Europe/Vienna"),
         "workdays": ("0,20,40 8,9 * * MON,TUE,WED,THU,FRI", "Europe/Vienna"),
-        "second_monday": ("0 9 * * MON#2", "Europe/Vienna"),
+        "wednesday": ("0 9 2,3,4,5,6,7,8 * +WED", "Europe/Vienna"),
     }
 
 
@@ -69,12 +69,13 @@ def test_time_options_are_relative_to_firing(client: dwell.Client) -> None:
     start_beat()
 
 
-def test_unsupported_entries_are_reported_without_changes(client: dwell.Client) -> None:
-    start_beat(one={"task": "tasks.record_id", "schedule": 3600})
-    for unsupported in (Sunset(), crontab(0, 0, day_of_month=13, day_of_week="fri"), 0.05):
+def test_unsupported_entry_is_reported_and_the_others_are_synchronized(client: dwell.Client) -> None:
+    hourly = {"task": "tasks.record_id", "schedule": 3600}
+    for unsupported in (Sunset(), timedelta(days=9999), 0.05):
+        start_beat(evening=hourly, removed=hourly)
         with pytest.raises(ImproperlyConfigured, match="'evening'"):
-            start_beat(evening={"task": "tasks.record_id", "schedule": unsupported})
-        assert "one" in kept(client)
+            start_beat(evening=hourly | {"schedule": unsupported}, added=hourly)
+        assert kept(client).keys() & {"evening", "added", "removed"} == {"evening", "added"}
     start_beat()
 
 

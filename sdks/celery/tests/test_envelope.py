@@ -35,6 +35,12 @@ def test_expiry_is_set_unless_out_of_range() -> None:
     assert "expire_at" not in options(task(expires="2999-01-01T00:00:00+00:00"))
 
 
+def test_task_that_expires_before_its_eta_expires_on_arrival() -> None:
+    found = options(task(eta=(NOW + HOUR).isoformat(), expires=(NOW + HOUR).isoformat()))
+    assert "at" not in found
+    assert found["expire_at"] < NOW
+
+
 def test_task_id_and_string_headers_are_preserved() -> None:
     found = options(task(root_id="6", retries=0))
     assert found["id"] == "7"

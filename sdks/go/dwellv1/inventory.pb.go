@@ -29,7 +29,7 @@ type MutationOutcome int32
 const (
 	// Not specified.
 	MutationOutcome_MUTATION_OUTCOME_UNSPECIFIED MutationOutcome = 0
-	// The operation succeeded. The message was scheduled, ready or retained.
+	// The operation succeeded. The message was scheduled, ready, retained or failed.
 	MutationOutcome_MUTATION_OUTCOME_DONE MutationOutcome = 1
 	// The message is leased to a consumer and was not changed.
 	MutationOutcome_MUTATION_OUTCOME_LEASED MutationOutcome = 2
@@ -54,6 +54,8 @@ const (
 	MutationOutcome_MUTATION_OUTCOME_REVOKED MutationOutcome = 9
 	// The message was replaced by a newer message with the same ID.
 	MutationOutcome_MUTATION_OUTCOME_REPLACED MutationOutcome = 10
+	// The message has already left its delayed exchange. Select it by message ID in its destination queue.
+	MutationOutcome_MUTATION_OUTCOME_ROUTED MutationOutcome = 11
 )
 
 // Enum value maps for MutationOutcome.
@@ -70,6 +72,7 @@ var (
 		8:  "MUTATION_OUTCOME_DISCARDED",
 		9:  "MUTATION_OUTCOME_REVOKED",
 		10: "MUTATION_OUTCOME_REPLACED",
+		11: "MUTATION_OUTCOME_ROUTED",
 	}
 	MutationOutcome_value = map[string]int32{
 		"MUTATION_OUTCOME_UNSPECIFIED":  0,
@@ -83,6 +86,7 @@ var (
 		"MUTATION_OUTCOME_DISCARDED":    8,
 		"MUTATION_OUTCOME_REVOKED":      9,
 		"MUTATION_OUTCOME_REPLACED":     10,
+		"MUTATION_OUTCOME_ROUTED":       11,
 	}
 )
 
@@ -113,7 +117,69 @@ func (MutationOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{0}
 }
 
-// The kind of a history event. `HISTORY_EVENT_KIND_ACKNOWLEDGED` and the kinds after it are final, except as noted.
+// What became of a message after a history event.
+type Disposition int32
+
+const (
+	// The kind of the event describes the outcome.
+	Disposition_DISPOSITION_UNSPECIFIED Disposition = 0
+	// The message was passed to the queue's dead-letter destination.
+	Disposition_DISPOSITION_DEAD_LETTERED Disposition = 1
+	// The message could not be routed, and stays in the queue. The event is not final.
+	Disposition_DISPOSITION_RETAINED Disposition = 2
+	// The message was dropped, because no destination queue existed or accepted it.
+	Disposition_DISPOSITION_LOST Disposition = 3
+	// The message stays in the queue as failed. The event is not final.
+	Disposition_DISPOSITION_FAILED Disposition = 4
+)
+
+// Enum value maps for Disposition.
+var (
+	Disposition_name = map[int32]string{
+		0: "DISPOSITION_UNSPECIFIED",
+		1: "DISPOSITION_DEAD_LETTERED",
+		2: "DISPOSITION_RETAINED",
+		3: "DISPOSITION_LOST",
+		4: "DISPOSITION_FAILED",
+	}
+	Disposition_value = map[string]int32{
+		"DISPOSITION_UNSPECIFIED":   0,
+		"DISPOSITION_DEAD_LETTERED": 1,
+		"DISPOSITION_RETAINED":      2,
+		"DISPOSITION_LOST":          3,
+		"DISPOSITION_FAILED":        4,
+	}
+)
+
+func (x Disposition) Enum() *Disposition {
+	p := new(Disposition)
+	*p = x
+	return p
+}
+
+func (x Disposition) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Disposition) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_inventory_proto_enumTypes[1].Descriptor()
+}
+
+func (Disposition) Type() protoreflect.EnumType {
+	return &file_dwell_v1_inventory_proto_enumTypes[1]
+}
+
+func (x Disposition) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Disposition.Descriptor instead.
+func (Disposition) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{1}
+}
+
+// The kind of a history event. `HISTORY_EVENT_KIND_ACKNOWLEDGED` and the kinds after it are final, except as noted
+// here and in `Disposition`.
 type HistoryEventKind int32
 
 const (
@@ -142,7 +208,8 @@ const (
 	// The message was recalled while a handler may have been running. If `attempt` is set, the event is not final: a
 	// reschedule or expiry revoked that lease.
 	HistoryEventKind_HISTORY_EVENT_KIND_REVOKED HistoryEventKind = 11
-	// The message was replaced by a newer message with the same ID.
+	// The message was replaced by a newer message with the same ID. For a dead letter or a message from a delayed
+	// exchange that arrived after the newer one, this is the only event.
 	HistoryEventKind_HISTORY_EVENT_KIND_REPLACED HistoryEventKind = 12
 	// The message expired.
 	HistoryEventKind_HISTORY_EVENT_KIND_EXPIRED HistoryEventKind = 13
@@ -156,6 +223,10 @@ const (
 	HistoryEventKind_HISTORY_EVENT_KIND_REDRIVEN HistoryEventKind = 17
 	// The message became due and left the holding queue of a delayed exchange.
 	HistoryEventKind_HISTORY_EVENT_KIND_ROUTED HistoryEventKind = 18
+	// The message became due in a delayed exchange and matched no queue.
+	HistoryEventKind_HISTORY_EVENT_KIND_UNROUTABLE HistoryEventKind = 19
+	// The failed message exceeded the age or size limit in `QueueSettings.failed`.
+	HistoryEventKind_HISTORY_EVENT_KIND_DROPPED HistoryEventKind = 20
 )
 
 // Enum value maps for HistoryEventKind.
@@ -180,6 +251,8 @@ var (
 		16: "HISTORY_EVENT_KIND_EVICTED",
 		17: "HISTORY_EVENT_KIND_REDRIVEN",
 		18: "HISTORY_EVENT_KIND_ROUTED",
+		19: "HISTORY_EVENT_KIND_UNROUTABLE",
+		20: "HISTORY_EVENT_KIND_DROPPED",
 	}
 	HistoryEventKind_value = map[string]int32{
 		"HISTORY_EVENT_KIND_UNSPECIFIED":   0,
@@ -201,6 +274,8 @@ var (
 		"HISTORY_EVENT_KIND_EVICTED":       16,
 		"HISTORY_EVENT_KIND_REDRIVEN":      17,
 		"HISTORY_EVENT_KIND_ROUTED":        18,
+		"HISTORY_EVENT_KIND_UNROUTABLE":    19,
+		"HISTORY_EVENT_KIND_DROPPED":       20,
 	}
 )
 
@@ -215,11 +290,11 @@ func (x HistoryEventKind) String() string {
 }
 
 func (HistoryEventKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_inventory_proto_enumTypes[1].Descriptor()
+	return file_dwell_v1_inventory_proto_enumTypes[2].Descriptor()
 }
 
 func (HistoryEventKind) Type() protoreflect.EnumType {
-	return &file_dwell_v1_inventory_proto_enumTypes[1]
+	return &file_dwell_v1_inventory_proto_enumTypes[2]
 }
 
 func (x HistoryEventKind) Number() protoreflect.EnumNumber {
@@ -228,7 +303,7 @@ func (x HistoryEventKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HistoryEventKind.Descriptor instead.
 func (HistoryEventKind) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{1}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{2}
 }
 
 // A set of messages in one queue, identified by sequence number or message ID.
@@ -248,7 +323,11 @@ type Target struct {
 	Revoke bool `protobuf:"varint,4,opt,name=revoke,proto3" json:"revoke,omitempty"`
 	// A pagination cursor for use with `message_id`. Only messages with a sequence number above this value match. If a
 	// response has `has_more` set, pass the sequence number of its last message to continue.
-	After         uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
+	After uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
+	// If true, only failed messages match, and `MUTATION_OUTCOME_UNKNOWN` means that none has the ID. Requires
+	// `message_id`. To retry a failed message, set this in a reschedule with a delay of 0. Without it, a reschedule
+	// selects failed messages only if the ID has no others.
+	OnlyFailed    bool `protobuf:"varint,6,opt,name=only_failed,json=onlyFailed,proto3" json:"only_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,6 +406,13 @@ func (x *Target) GetAfter() uint64 {
 		return x.After
 	}
 	return 0
+}
+
+func (x *Target) GetOnlyFailed() bool {
+	if x != nil {
+		return x.OnlyFailed
+	}
+	return false
 }
 
 type isTarget_By interface {
@@ -476,8 +562,8 @@ func (x *Selection) GetAll() bool {
 // A message filter. A message matches if it meets all conditions.
 type Filter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The states to match. If empty, all states match, except that bulk operations other than a recall skip retained dead
-	// letters.
+	// The states to match. If empty, all states match, except that bulk operations other than a recall skip retained and
+	// failed messages.
 	States []MessageState `protobuf:"varint,1,rep,packed,name=states,proto3,enum=dwell.v1.MessageState" json:"states,omitempty"`
 	// The headers that a message must have, with exactly these values.
 	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1021,7 +1107,7 @@ type RedriveMatchingRequest struct {
 	// predict which destination queues will be full.
 	CountOnly *Selection `protobuf:"bytes,3,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
 	// The destination queue, which must differ from the source. If empty, each message returns to the queue that last
-	// dead-lettered it. A retained dead letter returns to the source queue.
+	// dead-lettered it. A retained or failed message returns to the source queue.
 	ToQueue       string `protobuf:"bytes,4,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1241,7 +1327,10 @@ type MutationProgress struct {
 	QueueFull uint64 `protobuf:"varint,12,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
 	// The number of messages in `mutated` whose leases were revoked. Consumers may have processed these messages.
 	// A recall also counts messages that lost an earlier lease. See `MUTATION_OUTCOME_REVOKED`.
-	Revoked       uint64 `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	Revoked uint64 `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// The number of messages that a redrive or reschedule dropped in favor of a newer message with their ID. They are not
+	// included in `mutated`. A dry run predicts this only for a redrive.
+	Superseded    uint64 `protobuf:"varint,14,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1342,6 +1431,13 @@ func (x *MutationProgress) GetQueueFull() uint64 {
 func (x *MutationProgress) GetRevoked() uint64 {
 	if x != nil {
 		return x.Revoked
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetSuperseded() uint64 {
+	if x != nil {
+		return x.Superseded
 	}
 	return 0
 }
@@ -1811,8 +1907,8 @@ type HistoryEvent struct {
 	DueAtMs int64 `protobuf:"varint,5,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	// The explanation that the consumer gave for a failure, if any.
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
-	// True if the message became a dead letter.
-	DeadLettered  bool `protobuf:"varint,7,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
+	// What became of a message that expired, was rejected, ran out of attempts, was evicted or was due to be routed.
+	Disposition   Disposition `protobuf:"varint,8,opt,name=disposition,proto3,enum=dwell.v1.Disposition" json:"disposition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1889,11 +1985,11 @@ func (x *HistoryEvent) GetReason() string {
 	return ""
 }
 
-func (x *HistoryEvent) GetDeadLettered() bool {
+func (x *HistoryEvent) GetDisposition() Disposition {
 	if x != nil {
-		return x.DeadLettered
+		return x.Disposition
 	}
-	return false
+	return Disposition_DISPOSITION_UNSPECIFIED
 }
 
 // Request message for `Inventory.BrowseMessages`.
@@ -1994,8 +2090,8 @@ func (x *BrowseMessagesRequest) GetFilter() *Filter {
 type BrowseMessagesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The matching messages. Scheduled messages are ordered by due time, and leased messages by sequence number. Ready
-	// messages are in delivery order, followed by those blocked by their ordering group. Retained dead letters are
-	// ordered by sequence number.
+	// messages are ordered by priority and then by age, whether or not they are blocked. Retained and failed
+	// messages are ordered by sequence number.
 	Messages []*StoredMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
 	// The token for the next page, or empty if this is the last page. More pages may follow even if this page has no
 	// messages.
@@ -2177,6 +2273,7 @@ type Due struct {
 	// False if the counts are estimates, which happens in any of these cases:
 	//
 	// - More than 10,000 messages are due in the 4-second time bucket in which the horizon ends.
+	// - Delayed exchanges hold more than 5,000 messages or 8 MiB that might be routed to the queue within the horizon.
 	// - More than 1,000 schedules might publish to the queue.
 	// - Those schedules are due more than 2,000 times within the horizon.
 	Exact bool `protobuf:"varint,3,opt,name=exact,proto3" json:"exact,omitempty"`
@@ -2337,9 +2434,11 @@ type GetTimelineResponse struct {
 	// True if the firings of a schedule were extrapolated, because it is due more than 1,500 times.
 	FiringsEstimated bool `protobuf:"varint,7,opt,name=firings_estimated,json=firingsEstimated,proto3" json:"firings_estimated,omitempty"`
 	// True if some queues or schedules were omitted to limit the cost. Select one queue or a shorter range.
-	Truncated     bool `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Truncated bool `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// True if the number of messages that delayed exchanges hold for the selected queue was estimated.
+	MessagesEstimated bool `protobuf:"varint,9,opt,name=messages_estimated,json=messagesEstimated,proto3" json:"messages_estimated,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *GetTimelineResponse) Reset() {
@@ -2424,6 +2523,13 @@ func (x *GetTimelineResponse) GetFiringsEstimated() bool {
 func (x *GetTimelineResponse) GetTruncated() bool {
 	if x != nil {
 		return x.Truncated
+	}
+	return false
+}
+
+func (x *GetTimelineResponse) GetMessagesEstimated() bool {
+	if x != nil {
+		return x.MessagesEstimated
 	}
 	return false
 }
@@ -2542,14 +2648,16 @@ var File_dwell_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\n" +
-	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xa8\x01\n" +
+	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xc9\x01\n" +
 	"\x06Target\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x123\n" +
 	"\tsequences\x18\x02 \x01(\v2\x13.dwell.v1.SequencesH\x00R\tsequences\x12\x1f\n" +
 	"\n" +
 	"message_id\x18\x03 \x01(\tH\x00R\tmessageId\x12\x16\n" +
 	"\x06revoke\x18\x04 \x01(\bR\x06revoke\x12\x14\n" +
-	"\x05after\x18\x05 \x01(\x04R\x05afterB\x04\n" +
+	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x1f\n" +
+	"\vonly_failed\x18\x06 \x01(\bR\n" +
+	"onlyFailedB\x04\n" +
 	"\x02by\")\n" +
 	"\tSequences\x12\x1c\n" +
 	"\tsequences\x18\x01 \x03(\x04R\tsequences\"u\n" +
@@ -2617,7 +2725,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"idempotent\"o\n" +
 	"\x0eMutationResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x123\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\xb1\x02\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\xd1\x02\n" +
 	"\x10MutationProgress\x12\x1a\n" +
 	"\bexamined\x18\x01 \x01(\x04R\bexamined\x12\x18\n" +
 	"\amutated\x18\x02 \x01(\x04R\amutated\x12\x16\n" +
@@ -2630,7 +2738,10 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\rqueue_missing\x18\v \x01(\x04R\fqueueMissing\x12\x1d\n" +
 	"\n" +
 	"queue_full\x18\f \x01(\x04R\tqueueFull\x12\x18\n" +
-	"\arevoked\x18\r \x01(\x04R\arevoked\"\x8f\x04\n" +
+	"\arevoked\x18\r \x01(\x04R\arevoked\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\x0e \x01(\x04R\n" +
+	"superseded\"\x8f\x04\n" +
 	"\rStoredMessage\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12+\n" +
@@ -2672,15 +2783,15 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
 	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x1a\n" +
 	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x1e\n" +
-	"\vsince_at_ms\x18\x05 \x01(\x03R\tsinceAtMs\"\xe2\x01\n" +
+	"\vsince_at_ms\x18\x05 \x01(\x03R\tsinceAtMs\"\xfc\x01\n" +
 	"\fHistoryEvent\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.dwell.v1.HistoryEventKindR\x04kind\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12\x1a\n" +
 	"\tdue_at_ms\x18\x05 \x01(\x03R\adueAtMs\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\x12#\n" +
-	"\rdead_lettered\x18\a \x01(\bR\fdeadLettered\"\xe8\x01\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x127\n" +
+	"\vdisposition\x18\b \x01(\x0e2\x15.dwell.v1.DispositionR\vdispositionJ\x04\b\a\x10\b\"\xe8\x01\n" +
 	"\x15BrowseMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12,\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1b\n" +
@@ -2713,7 +2824,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\aspan_ms\x18\x04 \x01(\x03R\x06spanMs\x12\x18\n" +
 	"\abuckets\x18\x05 \x01(\rR\abucketsB\n" +
 	"\n" +
-	"\b_from_msJ\x04\b\x01\x10\x02\"\xc1\x02\n" +
+	"\b_from_msJ\x04\b\x01\x10\x02\"\xf0\x02\n" +
 	"\x13GetTimelineResponse\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x17\n" +
 	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x1b\n" +
@@ -2722,13 +2833,14 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x06queues\x18\x05 \x03(\v2\x17.dwell.v1.TimelineQueueR\x06queues\x12-\n" +
 	"\x06counts\x18\x06 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\x12+\n" +
 	"\x11firings_estimated\x18\a \x01(\bR\x10firingsEstimated\x12\x1c\n" +
-	"\ttruncated\x18\b \x01(\bR\ttruncated\"F\n" +
+	"\ttruncated\x18\b \x01(\bR\ttruncated\x12-\n" +
+	"\x12messages_estimated\x18\t \x01(\bR\x11messagesEstimated\"F\n" +
 	"\x0eTimelineBucket\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x04R\bmessages\x12\x18\n" +
 	"\afirings\x18\x02 \x01(\x04R\afirings\"?\n" +
 	"\rTimelineQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xe1\x02\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xfe\x02\n" +
 	"\x0fMutationOutcome\x12 \n" +
 	"\x1cMUTATION_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15MUTATION_OUTCOME_DONE\x10\x01\x12\x1b\n" +
@@ -2741,7 +2853,14 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x1aMUTATION_OUTCOME_DISCARDED\x10\b\x12\x1c\n" +
 	"\x18MUTATION_OUTCOME_REVOKED\x10\t\x12\x1d\n" +
 	"\x19MUTATION_OUTCOME_REPLACED\x10\n" +
-	"*\x90\x05\n" +
+	"\x12\x1b\n" +
+	"\x17MUTATION_OUTCOME_ROUTED\x10\v*\x91\x01\n" +
+	"\vDisposition\x12\x1b\n" +
+	"\x17DISPOSITION_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19DISPOSITION_DEAD_LETTERED\x10\x01\x12\x18\n" +
+	"\x14DISPOSITION_RETAINED\x10\x02\x12\x14\n" +
+	"\x10DISPOSITION_LOST\x10\x03\x12\x16\n" +
+	"\x12DISPOSITION_FAILED\x10\x04*\xd3\x05\n" +
 	"\x10HistoryEventKind\x12\"\n" +
 	"\x1eHISTORY_EVENT_KIND_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cHISTORY_EVENT_KIND_PUBLISHED\x10\x01\x12\"\n" +
@@ -2762,7 +2881,9 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x1cHISTORY_EVENT_KIND_EXHAUSTED\x10\x0f\x12\x1e\n" +
 	"\x1aHISTORY_EVENT_KIND_EVICTED\x10\x10\x12\x1f\n" +
 	"\x1bHISTORY_EVENT_KIND_REDRIVEN\x10\x11\x12\x1d\n" +
-	"\x19HISTORY_EVENT_KIND_ROUTED\x10\x122\x9a\a\n" +
+	"\x19HISTORY_EVENT_KIND_ROUTED\x10\x12\x12!\n" +
+	"\x1dHISTORY_EVENT_KIND_UNROUTABLE\x10\x13\x12\x1e\n" +
+	"\x1aHISTORY_EVENT_KIND_DROPPED\x10\x142\x9a\a\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
@@ -2793,118 +2914,120 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_inventory_proto_rawDescData
 }
 
-var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
-	(HistoryEventKind)(0),             // 1: dwell.v1.HistoryEventKind
-	(*Target)(nil),                    // 2: dwell.v1.Target
-	(*Sequences)(nil),                 // 3: dwell.v1.Sequences
-	(*Selection)(nil),                 // 4: dwell.v1.Selection
-	(*Filter)(nil),                    // 5: dwell.v1.Filter
-	(*NewTime)(nil),                   // 6: dwell.v1.NewTime
-	(*RecallRequest)(nil),             // 7: dwell.v1.RecallRequest
-	(*RescheduleRequest)(nil),         // 8: dwell.v1.RescheduleRequest
-	(*ExpireNowRequest)(nil),          // 9: dwell.v1.ExpireNowRequest
-	(*RecallMatchingRequest)(nil),     // 10: dwell.v1.RecallMatchingRequest
-	(*RescheduleMatchingRequest)(nil), // 11: dwell.v1.RescheduleMatchingRequest
-	(*ExpireMatchingRequest)(nil),     // 12: dwell.v1.ExpireMatchingRequest
-	(*RedriveMatchingRequest)(nil),    // 13: dwell.v1.RedriveMatchingRequest
-	(*MutationResponse)(nil),          // 14: dwell.v1.MutationResponse
-	(*MutationResult)(nil),            // 15: dwell.v1.MutationResult
-	(*MutationProgress)(nil),          // 16: dwell.v1.MutationProgress
-	(*StoredMessage)(nil),             // 17: dwell.v1.StoredMessage
-	(*GetMessageRequest)(nil),         // 18: dwell.v1.GetMessageRequest
-	(*GetMessageResponse)(nil),        // 19: dwell.v1.GetMessageResponse
-	(*GetHistoryRequest)(nil),         // 20: dwell.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 21: dwell.v1.GetHistoryResponse
-	(*HistoryEvent)(nil),              // 22: dwell.v1.HistoryEvent
-	(*BrowseMessagesRequest)(nil),     // 23: dwell.v1.BrowseMessagesRequest
-	(*BrowseMessagesResponse)(nil),    // 24: dwell.v1.BrowseMessagesResponse
-	(*ForecastRequest)(nil),           // 25: dwell.v1.ForecastRequest
-	(*ForecastResponse)(nil),          // 26: dwell.v1.ForecastResponse
-	(*Due)(nil),                       // 27: dwell.v1.Due
-	(*GetTimelineRequest)(nil),        // 28: dwell.v1.GetTimelineRequest
-	(*GetTimelineResponse)(nil),       // 29: dwell.v1.GetTimelineResponse
-	(*TimelineBucket)(nil),            // 30: dwell.v1.TimelineBucket
-	(*TimelineQueue)(nil),             // 31: dwell.v1.TimelineQueue
-	nil,                               // 32: dwell.v1.Filter.HeadersEntry
-	(MessageState)(0),                 // 33: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 34: dwell.v1.ProducerSequence
-	(*Handle)(nil),                    // 35: dwell.v1.Handle
-	(*Message)(nil),                   // 36: dwell.v1.Message
-	(*Death)(nil),                     // 37: dwell.v1.Death
-	(*QueueCounts)(nil),               // 38: dwell.v1.QueueCounts
+	(Disposition)(0),                  // 1: dwell.v1.Disposition
+	(HistoryEventKind)(0),             // 2: dwell.v1.HistoryEventKind
+	(*Target)(nil),                    // 3: dwell.v1.Target
+	(*Sequences)(nil),                 // 4: dwell.v1.Sequences
+	(*Selection)(nil),                 // 5: dwell.v1.Selection
+	(*Filter)(nil),                    // 6: dwell.v1.Filter
+	(*NewTime)(nil),                   // 7: dwell.v1.NewTime
+	(*RecallRequest)(nil),             // 8: dwell.v1.RecallRequest
+	(*RescheduleRequest)(nil),         // 9: dwell.v1.RescheduleRequest
+	(*ExpireNowRequest)(nil),          // 10: dwell.v1.ExpireNowRequest
+	(*RecallMatchingRequest)(nil),     // 11: dwell.v1.RecallMatchingRequest
+	(*RescheduleMatchingRequest)(nil), // 12: dwell.v1.RescheduleMatchingRequest
+	(*ExpireMatchingRequest)(nil),     // 13: dwell.v1.ExpireMatchingRequest
+	(*RedriveMatchingRequest)(nil),    // 14: dwell.v1.RedriveMatchingRequest
+	(*MutationResponse)(nil),          // 15: dwell.v1.MutationResponse
+	(*MutationResult)(nil),            // 16: dwell.v1.MutationResult
+	(*MutationProgress)(nil),          // 17: dwell.v1.MutationProgress
+	(*StoredMessage)(nil),             // 18: dwell.v1.StoredMessage
+	(*GetMessageRequest)(nil),         // 19: dwell.v1.GetMessageRequest
+	(*GetMessageResponse)(nil),        // 20: dwell.v1.GetMessageResponse
+	(*GetHistoryRequest)(nil),         // 21: dwell.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 22: dwell.v1.GetHistoryResponse
+	(*HistoryEvent)(nil),              // 23: dwell.v1.HistoryEvent
+	(*BrowseMessagesRequest)(nil),     // 24: dwell.v1.BrowseMessagesRequest
+	(*BrowseMessagesResponse)(nil),    // 25: dwell.v1.BrowseMessagesResponse
+	(*ForecastRequest)(nil),           // 26: dwell.v1.ForecastRequest
+	(*ForecastResponse)(nil),          // 27: dwell.v1.ForecastResponse
+	(*Due)(nil),                       // 28: dwell.v1.Due
+	(*GetTimelineRequest)(nil),        // 29: dwell.v1.GetTimelineRequest
+	(*GetTimelineResponse)(nil),       // 30: dwell.v1.GetTimelineResponse
+	(*TimelineBucket)(nil),            // 31: dwell.v1.TimelineBucket
+	(*TimelineQueue)(nil),             // 32: dwell.v1.TimelineQueue
+	nil,                               // 33: dwell.v1.Filter.HeadersEntry
+	(MessageState)(0),                 // 34: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 35: dwell.v1.ProducerSequence
+	(*Handle)(nil),                    // 36: dwell.v1.Handle
+	(*Message)(nil),                   // 37: dwell.v1.Message
+	(*Death)(nil),                     // 38: dwell.v1.Death
+	(*QueueCounts)(nil),               // 39: dwell.v1.QueueCounts
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
-	3,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
-	5,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	33, // 2: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	32, // 3: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
-	2,  // 4: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	34, // 5: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
-	2,  // 6: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
-	6,  // 7: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	34, // 8: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
-	2,  // 9: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	34, // 10: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
-	4,  // 11: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	4,  // 12: dwell.v1.RecallMatchingRequest.count_only:type_name -> dwell.v1.Selection
-	4,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
-	6,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	4,  // 15: dwell.v1.RescheduleMatchingRequest.count_only:type_name -> dwell.v1.Selection
-	4,  // 16: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	4,  // 17: dwell.v1.ExpireMatchingRequest.count_only:type_name -> dwell.v1.Selection
-	4,  // 18: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	4,  // 19: dwell.v1.RedriveMatchingRequest.count_only:type_name -> dwell.v1.Selection
-	15, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	35, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	4,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
+	6,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
+	34, // 2: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	33, // 3: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	3,  // 4: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
+	35, // 5: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	3,  // 6: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
+	7,  // 7: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
+	35, // 8: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	3,  // 9: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
+	35, // 10: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 11: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
+	5,  // 12: dwell.v1.RecallMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
+	5,  // 15: dwell.v1.RescheduleMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 16: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
+	5,  // 17: dwell.v1.ExpireMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 18: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
+	5,  // 19: dwell.v1.RedriveMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	16, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
+	36, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
 	0,  // 22: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	35, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	33, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	36, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	37, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
-	17, // 27: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
-	17, // 28: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	22, // 29: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
-	1,  // 30: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	33, // 31: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	5,  // 32: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	17, // 33: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	38, // 34: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	27, // 35: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	30, // 36: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	31, // 37: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	38, // 38: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	7,  // 39: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	8,  // 40: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	9,  // 41: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	10, // 42: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	11, // 43: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	12, // 44: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	13, // 45: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
-	18, // 46: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	20, // 47: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	23, // 48: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	25, // 49: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	28, // 50: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	14, // 51: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	14, // 52: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	14, // 53: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	16, // 54: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	16, // 55: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	16, // 56: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	16, // 57: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
-	19, // 58: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	21, // 59: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	24, // 60: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	26, // 61: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	29, // 62: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	51, // [51:63] is the sub-list for method output_type
-	39, // [39:51] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	36, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	34, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	37, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	38, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	18, // 27: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
+	18, // 28: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
+	23, // 29: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	2,  // 30: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	1,  // 31: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	34, // 32: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	6,  // 33: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	18, // 34: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	39, // 35: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	28, // 36: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	31, // 37: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	32, // 38: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	39, // 39: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	8,  // 40: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	9,  // 41: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	10, // 42: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	11, // 43: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	12, // 44: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	13, // 45: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	14, // 46: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
+	19, // 47: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	21, // 48: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	24, // 49: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	26, // 50: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	29, // 51: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	15, // 52: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	15, // 53: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	15, // 54: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	17, // 55: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	17, // 56: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	17, // 57: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	17, // 58: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
+	20, // 59: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	22, // 60: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	25, // 61: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	27, // 62: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	30, // 63: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	52, // [52:64] is the sub-list for method output_type
+	40, // [40:52] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -2929,7 +3052,7 @@ func file_dwell_v1_inventory_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,

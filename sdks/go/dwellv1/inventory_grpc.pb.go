@@ -44,7 +44,7 @@ const (
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
 type InventoryClient interface {
-	// Removes scheduled, ready or retained messages so that they are never delivered, and releases their `dedupe_id`
+	// Removes messages that are not leased so that they are never delivered, and releases their `dedupe_id`
 	// values.
 	//
 	// Check each `outcome` even if the call succeeds: only `MUTATION_OUTCOME_DONE` means that this request recalled the
@@ -57,8 +57,8 @@ type InventoryClient interface {
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	// - `FAILED_PRECONDITION`: The producer sequence is out of order or was used for a different request.
 	Recall(ctx context.Context, in *RecallRequest, opts ...grpc.CallOption) (*MutationResponse, error)
-	// Changes the due time of scheduled or ready messages, or requeues retained dead letters. As with `Recall`, check
-	// each `outcome` even if the call succeeds.
+	// Changes the due time of scheduled or ready messages, or requeues retained or failed messages with all their
+	// attempts. As with `Recall`, check each `outcome` even if the call succeeds.
 	Reschedule(ctx context.Context, in *RescheduleRequest, opts ...grpc.CallOption) (*MutationResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(ctx context.Context, in *ExpireNowRequest, opts ...grpc.CallOption) (*MutationResponse, error)
@@ -87,6 +87,7 @@ type InventoryClient interface {
 	// Each message is moved atomically and becomes a new message in the destination queue. It keeps its content,
 	// priority, group, dead-letter history and due time. A ready message therefore stays ready, even if the destination
 	// has a default delay. The message's delivery attempt count is reset, and dead-letter cycle detection starts over.
+	// A scheduled or ready message also keeps its publisher's TTL, and its `unique` ID if that is free in the destination.
 	//
 	// Only ready messages are moved unless `filter.states` lists other states. Messages that cannot be moved stay in
 	// place and are counted by reason in `MutationProgress`.
@@ -304,7 +305,7 @@ func (c *inventoryClient) GetTimeline(ctx context.Context, in *GetTimelineReques
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
 type InventoryServer interface {
-	// Removes scheduled, ready or retained messages so that they are never delivered, and releases their `dedupe_id`
+	// Removes messages that are not leased so that they are never delivered, and releases their `dedupe_id`
 	// values.
 	//
 	// Check each `outcome` even if the call succeeds: only `MUTATION_OUTCOME_DONE` means that this request recalled the
@@ -317,8 +318,8 @@ type InventoryServer interface {
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	// - `FAILED_PRECONDITION`: The producer sequence is out of order or was used for a different request.
 	Recall(context.Context, *RecallRequest) (*MutationResponse, error)
-	// Changes the due time of scheduled or ready messages, or requeues retained dead letters. As with `Recall`, check
-	// each `outcome` even if the call succeeds.
+	// Changes the due time of scheduled or ready messages, or requeues retained or failed messages with all their
+	// attempts. As with `Recall`, check each `outcome` even if the call succeeds.
 	Reschedule(context.Context, *RescheduleRequest) (*MutationResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(context.Context, *ExpireNowRequest) (*MutationResponse, error)
@@ -347,6 +348,7 @@ type InventoryServer interface {
 	// Each message is moved atomically and becomes a new message in the destination queue. It keeps its content,
 	// priority, group, dead-letter history and due time. A ready message therefore stays ready, even if the destination
 	// has a default delay. The message's delivery attempt count is reset, and dead-letter cycle detection starts over.
+	// A scheduled or ready message also keeps its publisher's TTL, and its `unique` ID if that is free in the destination.
 	//
 	// Only ready messages are moved unless `filter.states` lists other states. Messages that cannot be moved stay in
 	// place and are counted by reason in `MutationProgress`.

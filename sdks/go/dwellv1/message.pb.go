@@ -191,6 +191,9 @@ const (
 	// The message is a dead letter that is waiting for a route to its destination, or for permission to write to it. It
 	// is not delivered to this queue's consumers. See `DeadLetterStrategy`.
 	MessageState_MESSAGE_STATE_RETAINED MessageState = 4
+	// The message was rejected or ran out of attempts. It is not delivered unless it is rescheduled or redriven. See
+	// `FailedSettings`.
+	MessageState_MESSAGE_STATE_FAILED MessageState = 5
 )
 
 // Enum value maps for MessageState.
@@ -201,6 +204,7 @@ var (
 		2: "MESSAGE_STATE_READY",
 		3: "MESSAGE_STATE_LEASED",
 		4: "MESSAGE_STATE_RETAINED",
+		5: "MESSAGE_STATE_FAILED",
 	}
 	MessageState_value = map[string]int32{
 		"MESSAGE_STATE_UNSPECIFIED": 0,
@@ -208,6 +212,7 @@ var (
 		"MESSAGE_STATE_READY":       2,
 		"MESSAGE_STATE_LEASED":      3,
 		"MESSAGE_STATE_RETAINED":    4,
+		"MESSAGE_STATE_FAILED":      5,
 	}
 )
 
@@ -372,10 +377,11 @@ type Timing struct {
 	//	*Timing_DeliverAtMs
 	Visible isTiming_Visible `protobuf_oneof:"visible"`
 	// The time to live (TTL), measured from when the message becomes ready. Must be between 1 ms and 10 years. If the
-	// queue also has a `message_ttl_ms`, the shorter TTL applies.
+	// queue also has a `message_ttl_ms`, the shorter TTL applies. It starts again after a snooze, backoff or reschedule.
 	TtlMs *int64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
 	// The absolute expiry time, within 10 years of now. It applies to scheduled and ready messages, but a message does
-	// not expire while it is leased. If `ttl_ms` is also set, the earlier expiry applies.
+	// not expire while it is leased. If `ttl_ms` is also set, the earlier expiry applies. It must be after the due
+	// time that `delay_ms` or `deliver_at_ms` sets. A reschedule does not move it.
 	ExpireAtMs *int64 `protobuf:"varint,4,opt,name=expire_at_ms,json=expireAtMs,proto3,oneof" json:"expire_at_ms,omitempty"`
 	// Set by the AMQP gateway if `delay_ms` comes from the message's `x-delay` header. The delay then applies only at
 	// exchanges with `routes_when_due`.
@@ -991,13 +997,14 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x14DEATH_REASON_EXPIRED\x10\x01\x12\x19\n" +
 	"\x15DEATH_REASON_REJECTED\x10\x02\x12\x1f\n" +
 	"\x1bDEATH_REASON_DELIVERY_LIMIT\x10\x03\x12\x19\n" +
-	"\x15DEATH_REASON_OVERFLOW\x10\x04*\x99\x01\n" +
+	"\x15DEATH_REASON_OVERFLOW\x10\x04*\xb3\x01\n" +
 	"\fMessageState\x12\x1d\n" +
 	"\x19MESSAGE_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17MESSAGE_STATE_SCHEDULED\x10\x01\x12\x17\n" +
 	"\x13MESSAGE_STATE_READY\x10\x02\x12\x18\n" +
 	"\x14MESSAGE_STATE_LEASED\x10\x03\x12\x1a\n" +
-	"\x16MESSAGE_STATE_RETAINED\x10\x04Bz\n" +
+	"\x16MESSAGE_STATE_RETAINED\x10\x04\x12\x18\n" +
+	"\x14MESSAGE_STATE_FAILED\x10\x05Bz\n" +
 	"\fcom.dwell.v1B\fMessageProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
 
 var (

@@ -33,7 +33,7 @@ const (
 	ConflictAction_CONFLICT_ACTION_KEEP ConflictAction = 1
 	// Removes all waiting messages with the ID and stores the new one, which starts with no delivery attempts.
 	ConflictAction_CONFLICT_ACTION_REPLACE ConflictAction = 2
-	// Like `CONFLICT_ACTION_REPLACE`, but keeps the due time of the newest waiting message.
+	// Like `CONFLICT_ACTION_REPLACE`, but keeps the due time of the newest waiting message, and its place in its group.
 	ConflictAction_CONFLICT_ACTION_REPLACE_BODY ConflictAction = 3
 	// Moves the newest waiting message to the new due time and keeps its content.
 	ConflictAction_CONFLICT_ACTION_REPLACE_DUE_TIME ConflictAction = 4
@@ -506,7 +506,8 @@ type OnConflict struct {
 	Action ConflictAction `protobuf:"varint,1,opt,name=action,proto3,enum=dwell.v1.ConflictAction" json:"action,omitempty"`
 	// The longest time for which repeated replacements can postpone delivery, measured from the first publish. It must be
 	// at least the message's delay and at most 10 years. If 0, there is no limit. Requires `CONFLICT_ACTION_REPLACE` or
-	// `CONFLICT_ACTION_REPLACE_DUE_TIME`, and cannot be combined with `Timing.deliver_at_ms`.
+	// `CONFLICT_ACTION_REPLACE_DUE_TIME`, and cannot be combined with `Timing.deliver_at_ms`. After a delivery, it is
+	// measured from the next publish.
 	MaxWaitMs     int64 `protobuf:"varint,2,opt,name=max_wait_ms,json=maxWaitMs,proto3" json:"max_wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1705,7 +1706,7 @@ type SettleNack struct {
 	// The delay before redelivery, at most 10 years. If 0, the messages immediately return to their original positions in
 	// the queue. If unset, the queue's backoff is used, if one is configured.
 	DelayMs *int64 `protobuf:"varint,3,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
-	// If true, the messages are dead-lettered instead of retried. `delay_ms` must be unset.
+	// If true, the messages are dead-lettered or kept as failed instead of retried. `delay_ms` must be unset.
 	Reject bool `protobuf:"varint,4,opt,name=reject,proto3" json:"reject,omitempty"`
 	// An explanation of the failure, at most 255 bytes. If a message is dead-lettered because it is rejected or has no
 	// attempts left, the explanation is stored in `Death.explanation` and in the `x-last-death-explanation` header. Must
@@ -1715,8 +1716,12 @@ type SettleNack struct {
 	// delay, the messages become ready after it. Otherwise, they return to their original positions immediately. Cannot
 	// be combined with `reject`. With a delay, this is called snoozing.
 	SkipDeliveryCount bool `protobuf:"varint,11,opt,name=skip_delivery_count,json=skipDeliveryCount,proto3" json:"skip_delivery_count,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// For a nack on behalf of handlers that may still be running, the number of deliveries that they left unsettled
+	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
+	// above 1, another message may be to blame, so the last attempt is made in isolation.
+	Abandoned     uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettleNack) Reset() {
@@ -1789,6 +1794,13 @@ func (x *SettleNack) GetSkipDeliveryCount() bool {
 		return x.SkipDeliveryCount
 	}
 	return false
+}
+
+func (x *SettleNack) GetAbandoned() uint32 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return 0
 }
 
 // A request to extend leases on a `Messages.Consume` stream.
@@ -2818,7 +2830,7 @@ type NackRequest struct {
 	// The delay before redelivery, up to 10 years. If 0, the messages become ready immediately and keep their original
 	// positions in the queue. If unset, the queue's backoff policy applies, if there is one.
 	DelayMs *int64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
-	// If true, the messages are dead-lettered instead of retried. `delay_ms` must be unset.
+	// If true, the messages are dead-lettered or kept as failed instead of retried. `delay_ms` must be unset.
 	Reject bool `protobuf:"varint,5,opt,name=reject,proto3" json:"reject,omitempty"`
 	// An explanation of the failure, at most 255 bytes. Must be empty if `skip_delivery_count` is set. If a message is
 	// dead-lettered after a rejection or after its last attempt, the explanation is stored in `Death.explanation` and in
@@ -2828,8 +2840,12 @@ type NackRequest struct {
 	// messages become ready after that delay. Otherwise, they immediately return to their original positions. Cannot be
 	// combined with `reject`. With a delay, this is called snoozing.
 	SkipDeliveryCount bool `protobuf:"varint,11,opt,name=skip_delivery_count,json=skipDeliveryCount,proto3" json:"skip_delivery_count,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// For a nack on behalf of handlers that may still be running, the number of deliveries that they left unsettled
+	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
+	// above 1, another message may be to blame, so the last attempt is made in isolation.
+	Abandoned     uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NackRequest) Reset() {
@@ -2902,6 +2918,13 @@ func (x *NackRequest) GetSkipDeliveryCount() bool {
 		return x.SkipDeliveryCount
 	}
 	return false
+}
+
+func (x *NackRequest) GetAbandoned() uint32 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return 0
 }
 
 // Response message for `Messages.Nack`.
@@ -3286,7 +3309,9 @@ type QueueCounts struct {
 	// value.
 	Bytes uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The number of dead letters that are kept in this queue until they can be routed.
-	Retained      uint64 `protobuf:"varint,5,opt,name=retained,proto3" json:"retained,omitempty"`
+	Retained uint64 `protobuf:"varint,5,opt,name=retained,proto3" json:"retained,omitempty"`
+	// The number of failed messages. They count toward `bytes`, but not toward the queue's length and size limits.
+	Failed        uint64 `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3352,6 +3377,13 @@ func (x *QueueCounts) GetBytes() uint64 {
 func (x *QueueCounts) GetRetained() uint64 {
 	if x != nil {
 		return x.Retained
+	}
+	return 0
+}
+
+func (x *QueueCounts) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
 	}
 	return 0
 }
@@ -3626,7 +3658,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\tSettleAck\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12'\n" +
-	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xe1\x01\n" +
+	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xff\x01\n" +
 	"\n" +
 	"SettleNack\x12\x1d\n" +
 	"\n" +
@@ -3636,7 +3668,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x06reject\x18\x04 \x01(\bR\x06reject\x12\x16\n" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12.\n" +
-	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCountB\v\n" +
+	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCount\x12\x1c\n" +
+	"\tabandoned\x18\f \x01(\rR\tabandonedB\v\n" +
 	"\t_delay_ms\"\x80\x01\n" +
 	"\fSettleExtend\x12\x1d\n" +
 	"\n" +
@@ -3703,7 +3736,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leasesJ\x04\b\x01\x10\x02\"2\n" +
 	"\vAckResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xdf\x01\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xfd\x01\n" +
 	"\vNackRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
@@ -3711,7 +3744,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x06reject\x18\x05 \x01(\bR\x06reject\x12\x16\n" +
 	"\x06reason\x18\n" +
 	" \x01(\tR\x06reason\x12.\n" +
-	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCountB\v\n" +
+	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCount\x12\x1c\n" +
+	"\tabandoned\x18\f \x01(\rR\tabandonedB\v\n" +
 	"\t_delay_msJ\x04\b\x01\x10\x02\"3\n" +
 	"\fNackResponse\x12#\n" +
 	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"~\n" +
@@ -3732,13 +3766,14 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x15GetQueueCountsRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queueJ\x04\b\x01\x10\x02\"G\n" +
 	"\x16GetQueueCountsResponse\x12-\n" +
-	"\x06counts\x18\x01 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\"\x8b\x01\n" +
+	"\x06counts\x18\x01 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\"\xa3\x01\n" +
 	"\vQueueCounts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x04R\tscheduled\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\x04R\x05ready\x12\x16\n" +
 	"\x06leased\x18\x03 \x01(\x04R\x06leased\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x1a\n" +
-	"\bretained\x18\x05 \x01(\x04R\bretained\"L\n" +
+	"\bretained\x18\x05 \x01(\x04R\bretained\x12\x16\n" +
+	"\x06failed\x18\x06 \x01(\x04R\x06failed\"L\n" +
 	"\vQueueLeases\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xb0\x01\n" +

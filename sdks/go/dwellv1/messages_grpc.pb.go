@@ -125,7 +125,8 @@ type MessagesClient interface {
 	//
 	// A requeued message becomes ready immediately at its original position, after a delay, or after the queue's backoff.
 	// Each requeue increments the message's delivery count. A message that is rejected or exceeds the delivery limit goes
-	// to the queue's dead-letter exchange, or is dropped if there is none. As with `Ack`, check `lost` even if the call
+	// to the queue's dead-letter exchange. Without one, `QueueSettings.failed` applies.
+	// As with `Ack`, check `lost` even if the call
 	// succeeds.
 	Nack(ctx context.Context, in *NackRequest, opts ...grpc.CallOption) (*NackResponse, error)
 	// Sets leases to expire `lease_timeout_ms` from now. As with `Ack`, check `lost` even if the call succeeds.
@@ -356,7 +357,8 @@ type MessagesServer interface {
 	//
 	// A requeued message becomes ready immediately at its original position, after a delay, or after the queue's backoff.
 	// Each requeue increments the message's delivery count. A message that is rejected or exceeds the delivery limit goes
-	// to the queue's dead-letter exchange, or is dropped if there is none. As with `Ack`, check `lost` even if the call
+	// to the queue's dead-letter exchange. Without one, `QueueSettings.failed` applies.
+	// As with `Ack`, check `lost` even if the call
 	// succeeds.
 	Nack(context.Context, *NackRequest) (*NackResponse, error)
 	// Sets leases to expire `lease_timeout_ms` from now. As with `Ack`, check `lost` even if the call succeeds.

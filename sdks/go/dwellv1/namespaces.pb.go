@@ -23,7 +23,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The resource limits of a namespace. A value of 0 means unlimited.
+// The resource limits of a namespace. A value of 0 means unlimited. A quota that has been reached blocks only requests
+// that would increase its usage, after deducting acknowledgements, replacements and duplicates.
 type Quotas struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of queues.

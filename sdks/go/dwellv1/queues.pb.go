@@ -196,7 +196,7 @@ const (
 	Overflow_OVERFLOW_UNSPECIFIED Overflow = 0
 	// Rejects the new message.
 	Overflow_OVERFLOW_REJECT Overflow = 1
-	// Drops the first ready message among those with the lowest priority.
+	// Drops the oldest ready message of the lowest priority, even if its group is blocked.
 	Overflow_OVERFLOW_DROP_HEAD Overflow = 2
 	// Dead-letters the first ready message among those with the lowest priority.
 	Overflow_OVERFLOW_DEAD_LETTER_HEAD Overflow = 3
@@ -379,7 +379,7 @@ type QueueSettings struct {
 	BytesMax uint64 `protobuf:"varint,7,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
 	// The action to take when the queue is full.
 	Overflow Overflow `protobuf:"varint,8,opt,name=overflow,proto3,enum=dwell.v1.Overflow" json:"overflow,omitempty"`
-	// The destination for dead letters. If unset, they are dropped.
+	// The destination for dead letters. If unset, `failed` applies, and expired or evicted messages are dropped.
 	DeadLetter *DeadLetter `protobuf:"bytes,9,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
 	// Immutable. The maximum message priority. Higher priorities are lowered to this value. Defaults to 255.
 	PriorityMax *uint32 `protobuf:"varint,10,opt,name=priority_max,json=priorityMax,proto3,oneof" json:"priority_max,omitempty"`
@@ -393,15 +393,15 @@ type QueueSettings struct {
 	// The retry delay for requeued messages. If unset, requeued messages are ready immediately at their original
 	// positions.
 	Backoff *Backoff `protobuf:"bytes,14,opt,name=backoff,proto3" json:"backoff,omitempty"`
-	// The priority aging interval, which must be at least 100 ms. While a ready message waits, its effective priority
-	// increases by 1 per interval.
+	// The priority aging interval, which must be at least 100 ms. One priority level is worth this much waiting, without
+	// an upper bound, both between groups and within a group.
 	AgingMs int64 `protobuf:"varint,15,opt,name=aging_ms,json=agingMs,proto3" json:"aging_ms,omitempty"`
 	// The timeout for a streaming consumer to settle a message, from 100 ms to 10 years. After the timeout, the message
 	// is requeued. The timeout starts at delivery, so it includes time spent in the consumer's prefetch buffer, unless
 	// the consumer sets `Attach.supports_demand`. If 0, leases last until the stream ends and the consumer's session
 	// times out.
 	WorkTimeoutMs int64 `protobuf:"varint,16,opt,name=work_timeout_ms,json=workTimeoutMs,proto3" json:"work_timeout_ms,omitempty"`
-	// The maximum number of delivery attempts before a message is dead-lettered, up to 2,147,483,648. A value of 1
+	// The maximum number of delivery attempts before a message fails for good, up to 2,147,483,648. A value of 1
 	// disables retries, and 0 means unlimited. A delivery does not count as an attempt if the message is requeued
 	// because its consumer closes or detaches cleanly.
 	AttemptsMax uint32 `protobuf:"varint,17,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`
@@ -432,11 +432,15 @@ type QueueSettings struct {
 	// The maximum number of messages per group that are leased at a time, up to 1,000,000. If 0 or 1, each group is
 	// delivered in order, one message at a time, and the setting is reported as 0.
 	GroupConcurrencyMax uint32 `protobuf:"varint,27,opt,name=group_concurrency_max,json=groupConcurrencyMax,proto3" json:"group_concurrency_max,omitempty"`
-	// If true, groups take turns: after a delivery, the group moves behind the others of the same priority.
+	// If true, groups take turns: after a delivery, the group moves behind the others of the same priority. A retry also
+	// uses a turn. The messages without a group take turns like one more group.
 	RoundRobin bool `protobuf:"varint,28,opt,name=round_robin,json=roundRobin,proto3" json:"round_robin,omitempty"`
 	// The retention of message history. If unset, history is enabled with the default limits. Defaults are reported as
 	// unset.
-	History       *HistorySettings `protobuf:"bytes,29,opt,name=history,proto3" json:"history,omitempty"`
+	History *HistorySettings `protobuf:"bytes,29,opt,name=history,proto3" json:"history,omitempty"`
+	// The handling of failed messages. Cannot be combined with `dead_letter`. If unset, they are kept with the default
+	// limits, or discarded if `amqp` is set. Defaults are reported as unset.
+	Failed        *FailedSettings `protobuf:"bytes,30,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -667,6 +671,79 @@ func (x *QueueSettings) GetHistory() *HistorySettings {
 	return nil
 }
 
+func (x *QueueSettings) GetFailed() *FailedSettings {
+	if x != nil {
+		return x.Failed
+	}
+	return nil
+}
+
+// The handling of messages that are rejected or run out of attempts in a queue without a dead-letter destination.
+type FailedSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If true, such messages are dropped. Otherwise, they stay in the queue in `MESSAGE_STATE_FAILED`. Messages that
+	// have already failed are unaffected.
+	Discard bool `protobuf:"varint,1,opt,name=discard,proto3" json:"discard,omitempty"`
+	// The time for which a failed message is kept, from 1 second to 10 years. If 0, the default of 7 days is used.
+	RetentionMs int64 `protobuf:"varint,2,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	// The total size above which the oldest failed messages are dropped, at least 4 KiB. A message counts with its body,
+	// headers and failure reason, plus 256 bytes. If 0, the default of 256 MiB is used.
+	BytesMax      uint64 `protobuf:"varint,3,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedSettings) Reset() {
+	*x = FailedSettings{}
+	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedSettings) ProtoMessage() {}
+
+func (x *FailedSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedSettings.ProtoReflect.Descriptor instead.
+func (*FailedSettings) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *FailedSettings) GetDiscard() bool {
+	if x != nil {
+		return x.Discard
+	}
+	return false
+}
+
+func (x *FailedSettings) GetRetentionMs() int64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *FailedSettings) GetBytesMax() uint64 {
+	if x != nil {
+		return x.BytesMax
+	}
+	return 0
+}
+
 // A token bucket that limits deliveries, including retries. Any period of `interval_ms` has at most
 // `count + burst - 1` deliveries.
 type RateLimit struct {
@@ -684,7 +761,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	mi := &file_dwell_v1_queues_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +773,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	mi := &file_dwell_v1_queues_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +786,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{1}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RateLimit) GetCount() uint32 {
@@ -751,7 +828,7 @@ type HistorySettings struct {
 
 func (x *HistorySettings) Reset() {
 	*x = HistorySettings{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[2]
+	mi := &file_dwell_v1_queues_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +840,7 @@ func (x *HistorySettings) String() string {
 func (*HistorySettings) ProtoMessage() {}
 
 func (x *HistorySettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[2]
+	mi := &file_dwell_v1_queues_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +853,7 @@ func (x *HistorySettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySettings.ProtoReflect.Descriptor instead.
 func (*HistorySettings) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{2}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HistorySettings) GetDisabled() bool {
@@ -830,7 +907,7 @@ type AmqpSettings struct {
 
 func (x *AmqpSettings) Reset() {
 	*x = AmqpSettings{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[3]
+	mi := &file_dwell_v1_queues_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +919,7 @@ func (x *AmqpSettings) String() string {
 func (*AmqpSettings) ProtoMessage() {}
 
 func (x *AmqpSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[3]
+	mi := &file_dwell_v1_queues_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +932,7 @@ func (x *AmqpSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmqpSettings.ProtoReflect.Descriptor instead.
 func (*AmqpSettings) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{3}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AmqpSettings) GetQueueType() QueueType {
@@ -916,7 +993,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[4]
+	mi := &file_dwell_v1_queues_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1005,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[4]
+	mi := &file_dwell_v1_queues_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1018,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{4}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeadLetter) GetExchange() string {
@@ -975,7 +1052,7 @@ type Backoff struct {
 
 func (x *Backoff) Reset() {
 	*x = Backoff{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[5]
+	mi := &file_dwell_v1_queues_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +1064,7 @@ func (x *Backoff) String() string {
 func (*Backoff) ProtoMessage() {}
 
 func (x *Backoff) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[5]
+	mi := &file_dwell_v1_queues_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +1077,7 @@ func (x *Backoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backoff.ProtoReflect.Descriptor instead.
 func (*Backoff) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{5}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Backoff) GetKind() BackoffKind {
@@ -1081,14 +1158,16 @@ type QueueTotals struct {
 	// The number of leases ended by a recall, reschedule or expiry with `revoke`.
 	Revoked uint64 `protobuf:"varint,27,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	// The number of times that a consumer postponed a message without using up a delivery attempt.
-	Snoozed       uint64 `protobuf:"varint,28,opt,name=snoozed,proto3" json:"snoozed,omitempty"`
+	Snoozed uint64 `protobuf:"varint,28,opt,name=snoozed,proto3" json:"snoozed,omitempty"`
+	// The number of failed messages that were dropped because of the limits in `QueueSettings.failed`.
+	FailedDropped uint64 `protobuf:"varint,29,opt,name=failed_dropped,json=failedDropped,proto3" json:"failed_dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueTotals) Reset() {
 	*x = QueueTotals{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[6]
+	mi := &file_dwell_v1_queues_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1179,7 @@ func (x *QueueTotals) String() string {
 func (*QueueTotals) ProtoMessage() {}
 
 func (x *QueueTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[6]
+	mi := &file_dwell_v1_queues_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1192,7 @@ func (x *QueueTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueTotals.ProtoReflect.Descriptor instead.
 func (*QueueTotals) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{6}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *QueueTotals) GetPublished() uint64 {
@@ -1263,6 +1342,13 @@ func (x *QueueTotals) GetSnoozed() uint64 {
 	return 0
 }
 
+func (x *QueueTotals) GetFailedDropped() uint64 {
+	if x != nil {
+		return x.FailedDropped
+	}
+	return 0
+}
+
 // A queue with its settings and statistics.
 type Queue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1305,13 +1391,15 @@ type Queue struct {
 	// The time at which the oldest deliverable message became ready, or 0 if there is none. With `round_robin`, this
 	// refers to the message whose turn is next.
 	OldestReadyAtMs int64 `protobuf:"varint,28,opt,name=oldest_ready_at_ms,json=oldestReadyAtMs,proto3" json:"oldest_ready_at_ms,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// True if a message that may have crashed a consumer waits for an idle consumer, so that it can run alone.
+	HasSuspect    bool `protobuf:"varint,35,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[7]
+	mi := &file_dwell_v1_queues_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1411,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[7]
+	mi := &file_dwell_v1_queues_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1424,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{7}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Queue) GetName() string {
@@ -1465,6 +1553,13 @@ func (x *Queue) GetOldestReadyAtMs() int64 {
 	return 0
 }
 
+func (x *Queue) GetHasSuspect() bool {
+	if x != nil {
+		return x.HasSuspect
+	}
+	return false
+}
+
 // Request message for `Queues.DeclareQueue`.
 type DeclareQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1482,7 +1577,7 @@ type DeclareQueueRequest struct {
 
 func (x *DeclareQueueRequest) Reset() {
 	*x = DeclareQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[8]
+	mi := &file_dwell_v1_queues_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1494,7 +1589,7 @@ func (x *DeclareQueueRequest) String() string {
 func (*DeclareQueueRequest) ProtoMessage() {}
 
 func (x *DeclareQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[8]
+	mi := &file_dwell_v1_queues_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1507,7 +1602,7 @@ func (x *DeclareQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeclareQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{8}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeclareQueueRequest) GetQueue() string {
@@ -1544,7 +1639,7 @@ type DeclareQueueResponse struct {
 
 func (x *DeclareQueueResponse) Reset() {
 	*x = DeclareQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[9]
+	mi := &file_dwell_v1_queues_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1651,7 @@ func (x *DeclareQueueResponse) String() string {
 func (*DeclareQueueResponse) ProtoMessage() {}
 
 func (x *DeclareQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[9]
+	mi := &file_dwell_v1_queues_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1664,7 @@ func (x *DeclareQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeclareQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{9}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeclareQueueResponse) GetCreated() bool {
@@ -1601,7 +1696,7 @@ type UpdateQueueRequest struct {
 
 func (x *UpdateQueueRequest) Reset() {
 	*x = UpdateQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[10]
+	mi := &file_dwell_v1_queues_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1613,7 +1708,7 @@ func (x *UpdateQueueRequest) String() string {
 func (*UpdateQueueRequest) ProtoMessage() {}
 
 func (x *UpdateQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[10]
+	mi := &file_dwell_v1_queues_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1626,7 +1721,7 @@ func (x *UpdateQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateQueueRequest.ProtoReflect.Descriptor instead.
 func (*UpdateQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UpdateQueueRequest) GetQueue() string {
@@ -1661,7 +1756,7 @@ type UpdateQueueResponse struct {
 
 func (x *UpdateQueueResponse) Reset() {
 	*x = UpdateQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[11]
+	mi := &file_dwell_v1_queues_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1768,7 @@ func (x *UpdateQueueResponse) String() string {
 func (*UpdateQueueResponse) ProtoMessage() {}
 
 func (x *UpdateQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[11]
+	mi := &file_dwell_v1_queues_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1781,7 @@ func (x *UpdateQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateQueueResponse.ProtoReflect.Descriptor instead.
 func (*UpdateQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpdateQueueResponse) GetWarnings() []string {
@@ -1713,7 +1808,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[12]
+	mi := &file_dwell_v1_queues_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1820,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[12]
+	mi := &file_dwell_v1_queues_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1833,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteQueueRequest) GetQueue() string {
@@ -1780,7 +1875,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[13]
+	mi := &file_dwell_v1_queues_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +1887,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[13]
+	mi := &file_dwell_v1_queues_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1805,7 +1900,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteQueueResponse) GetMessages() uint64 {
@@ -1832,7 +1927,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[14]
+	mi := &file_dwell_v1_queues_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1844,7 +1939,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[14]
+	mi := &file_dwell_v1_queues_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1857,7 +1952,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListQueuesRequest) GetPrefix() string {
@@ -1901,7 +1996,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[15]
+	mi := &file_dwell_v1_queues_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +2008,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[15]
+	mi := &file_dwell_v1_queues_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +2021,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -1957,7 +2052,7 @@ type DescribeQueueRequest struct {
 
 func (x *DescribeQueueRequest) Reset() {
 	*x = DescribeQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[16]
+	mi := &file_dwell_v1_queues_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2064,7 @@ func (x *DescribeQueueRequest) String() string {
 func (*DescribeQueueRequest) ProtoMessage() {}
 
 func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[16]
+	mi := &file_dwell_v1_queues_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2077,7 @@ func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DescribeQueueRequest) GetQueue() string {
@@ -2010,7 +2105,7 @@ type DescribeQueueResponse struct {
 
 func (x *DescribeQueueResponse) Reset() {
 	*x = DescribeQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[17]
+	mi := &file_dwell_v1_queues_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2022,7 +2117,7 @@ func (x *DescribeQueueResponse) String() string {
 func (*DescribeQueueResponse) ProtoMessage() {}
 
 func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[17]
+	mi := &file_dwell_v1_queues_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2035,7 +2130,7 @@ func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueResponse.ProtoReflect.Descriptor instead.
 func (*DescribeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DescribeQueueResponse) GetQueue() *Queue {
@@ -2049,7 +2144,7 @@ var File_dwell_v1_queues_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xcd\t\n" +
+	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xff\t\n" +
 	"\rQueueSettings\x12(\n" +
 	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12(\n" +
 	"\x10default_delay_ms\x18\x03 \x01(\x03R\x0edefaultDelayMs\x12$\n" +
@@ -2083,8 +2178,13 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x15group_concurrency_max\x18\x1b \x01(\rR\x13groupConcurrencyMax\x12\x1f\n" +
 	"\vround_robin\x18\x1c \x01(\bR\n" +
 	"roundRobin\x123\n" +
-	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistoryB\x0f\n" +
-	"\r_priority_maxJ\x04\b\x02\x10\x03\"X\n" +
+	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistory\x120\n" +
+	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failedB\x0f\n" +
+	"\r_priority_maxJ\x04\b\x02\x10\x03\"j\n" +
+	"\x0eFailedSettings\x12\x18\n" +
+	"\adiscard\x18\x01 \x01(\bR\adiscard\x12!\n" +
+	"\fretention_ms\x18\x02 \x01(\x03R\vretentionMs\x12\x1b\n" +
+	"\tbytes_max\x18\x03 \x01(\x04R\bbytesMax\"X\n" +
 	"\tRateLimit\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
@@ -2115,7 +2215,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.dwell.v1.BackoffKindR\x04kind\x12\x17\n" +
 	"\abase_ms\x18\x02 \x01(\x03R\x06baseMs\x12\x15\n" +
 	"\x06cap_ms\x18\x03 \x01(\x03R\x05capMs\x12%\n" +
-	"\x0ejitter_percent\x18\x04 \x01(\rR\rjitterPercent\"\x8f\x05\n" +
+	"\x0ejitter_percent\x18\x04 \x01(\rR\rjitterPercent\"\xb6\x05\n" +
 	"\vQueueTotals\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\x04R\tpublished\x12\x1c\n" +
 	"\tdelivered\x18\x02 \x01(\x04R\tdelivered\x12\"\n" +
@@ -2142,7 +2242,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x0edelays_ignored\x18\x19 \x01(\x04R\rdelaysIgnored\x12\x1a\n" +
 	"\breplaced\x18\x1a \x01(\x04R\breplaced\x12\x18\n" +
 	"\arevoked\x18\x1b \x01(\x04R\arevoked\x12\x18\n" +
-	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\"\xe7\x05\n" +
+	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\x12%\n" +
+	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\x88\x06\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12-\n" +
@@ -2162,7 +2263,9 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x11original_settings\x18\x19 \x01(\v2\x17.dwell.v1.QueueSettingsR\x10originalSettings\x12\x1c\n" +
 	"\tstartable\x18\x1a \x01(\x04R\tstartable\x12#\n" +
 	"\rhistory_bytes\x18\x1b \x01(\x04R\fhistoryBytes\x12+\n" +
-	"\x12oldest_ready_at_ms\x18\x1c \x01(\x03R\x0foldestReadyAtMs\"\x8b\x01\n" +
+	"\x12oldest_ready_at_ms\x18\x1c \x01(\x03R\x0foldestReadyAtMs\x12\x1f\n" +
+	"\vhas_suspect\x18# \x01(\bR\n" +
+	"hasSuspect\"\x8b\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
@@ -2246,7 +2349,7 @@ func file_dwell_v1_queues_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_dwell_v1_queues_proto_goTypes = []any{
 	(DeadLetterStrategy)(0),       // 0: dwell.v1.DeadLetterStrategy
 	(QueueType)(0),                // 1: dwell.v1.QueueType
@@ -2255,62 +2358,64 @@ var file_dwell_v1_queues_proto_goTypes = []any{
 	(BackoffKind)(0),              // 4: dwell.v1.BackoffKind
 	(ExclusiveOwner)(0),           // 5: dwell.v1.ExclusiveOwner
 	(*QueueSettings)(nil),         // 6: dwell.v1.QueueSettings
-	(*RateLimit)(nil),             // 7: dwell.v1.RateLimit
-	(*HistorySettings)(nil),       // 8: dwell.v1.HistorySettings
-	(*AmqpSettings)(nil),          // 9: dwell.v1.AmqpSettings
-	(*DeadLetter)(nil),            // 10: dwell.v1.DeadLetter
-	(*Backoff)(nil),               // 11: dwell.v1.Backoff
-	(*QueueTotals)(nil),           // 12: dwell.v1.QueueTotals
-	(*Queue)(nil),                 // 13: dwell.v1.Queue
-	(*DeclareQueueRequest)(nil),   // 14: dwell.v1.DeclareQueueRequest
-	(*DeclareQueueResponse)(nil),  // 15: dwell.v1.DeclareQueueResponse
-	(*UpdateQueueRequest)(nil),    // 16: dwell.v1.UpdateQueueRequest
-	(*UpdateQueueResponse)(nil),   // 17: dwell.v1.UpdateQueueResponse
-	(*DeleteQueueRequest)(nil),    // 18: dwell.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),   // 19: dwell.v1.DeleteQueueResponse
-	(*ListQueuesRequest)(nil),     // 20: dwell.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),    // 21: dwell.v1.ListQueuesResponse
-	(*DescribeQueueRequest)(nil),  // 22: dwell.v1.DescribeQueueRequest
-	(*DescribeQueueResponse)(nil), // 23: dwell.v1.DescribeQueueResponse
-	(*QueueCounts)(nil),           // 24: dwell.v1.QueueCounts
+	(*FailedSettings)(nil),        // 7: dwell.v1.FailedSettings
+	(*RateLimit)(nil),             // 8: dwell.v1.RateLimit
+	(*HistorySettings)(nil),       // 9: dwell.v1.HistorySettings
+	(*AmqpSettings)(nil),          // 10: dwell.v1.AmqpSettings
+	(*DeadLetter)(nil),            // 11: dwell.v1.DeadLetter
+	(*Backoff)(nil),               // 12: dwell.v1.Backoff
+	(*QueueTotals)(nil),           // 13: dwell.v1.QueueTotals
+	(*Queue)(nil),                 // 14: dwell.v1.Queue
+	(*DeclareQueueRequest)(nil),   // 15: dwell.v1.DeclareQueueRequest
+	(*DeclareQueueResponse)(nil),  // 16: dwell.v1.DeclareQueueResponse
+	(*UpdateQueueRequest)(nil),    // 17: dwell.v1.UpdateQueueRequest
+	(*UpdateQueueResponse)(nil),   // 18: dwell.v1.UpdateQueueResponse
+	(*DeleteQueueRequest)(nil),    // 19: dwell.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),   // 20: dwell.v1.DeleteQueueResponse
+	(*ListQueuesRequest)(nil),     // 21: dwell.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),    // 22: dwell.v1.ListQueuesResponse
+	(*DescribeQueueRequest)(nil),  // 23: dwell.v1.DescribeQueueRequest
+	(*DescribeQueueResponse)(nil), // 24: dwell.v1.DescribeQueueResponse
+	(*QueueCounts)(nil),           // 25: dwell.v1.QueueCounts
 }
 var file_dwell_v1_queues_proto_depIdxs = []int32{
 	3,  // 0: dwell.v1.QueueSettings.overflow:type_name -> dwell.v1.Overflow
-	10, // 1: dwell.v1.QueueSettings.dead_letter:type_name -> dwell.v1.DeadLetter
-	11, // 2: dwell.v1.QueueSettings.backoff:type_name -> dwell.v1.Backoff
+	11, // 1: dwell.v1.QueueSettings.dead_letter:type_name -> dwell.v1.DeadLetter
+	12, // 2: dwell.v1.QueueSettings.backoff:type_name -> dwell.v1.Backoff
 	0,  // 3: dwell.v1.QueueSettings.dead_letter_strategy:type_name -> dwell.v1.DeadLetterStrategy
-	9,  // 4: dwell.v1.QueueSettings.amqp:type_name -> dwell.v1.AmqpSettings
-	7,  // 5: dwell.v1.QueueSettings.rate_limit:type_name -> dwell.v1.RateLimit
-	7,  // 6: dwell.v1.QueueSettings.group_rate_limit:type_name -> dwell.v1.RateLimit
-	8,  // 7: dwell.v1.QueueSettings.history:type_name -> dwell.v1.HistorySettings
-	1,  // 8: dwell.v1.AmqpSettings.queue_type:type_name -> dwell.v1.QueueType
-	2,  // 9: dwell.v1.AmqpSettings.overflow:type_name -> dwell.v1.AmqpOverflow
-	4,  // 10: dwell.v1.Backoff.kind:type_name -> dwell.v1.BackoffKind
-	6,  // 11: dwell.v1.Queue.settings:type_name -> dwell.v1.QueueSettings
-	24, // 12: dwell.v1.Queue.counts:type_name -> dwell.v1.QueueCounts
-	12, // 13: dwell.v1.Queue.totals:type_name -> dwell.v1.QueueTotals
-	5,  // 14: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
-	6,  // 15: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
-	6,  // 16: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
-	6,  // 17: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	6,  // 18: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	13, // 19: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
-	13, // 20: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
-	14, // 21: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
-	16, // 22: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
-	18, // 23: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
-	20, // 24: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
-	22, // 25: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
-	15, // 26: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
-	17, // 27: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
-	19, // 28: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
-	21, // 29: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
-	23, // 30: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
-	26, // [26:31] is the sub-list for method output_type
-	21, // [21:26] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	10, // 4: dwell.v1.QueueSettings.amqp:type_name -> dwell.v1.AmqpSettings
+	8,  // 5: dwell.v1.QueueSettings.rate_limit:type_name -> dwell.v1.RateLimit
+	8,  // 6: dwell.v1.QueueSettings.group_rate_limit:type_name -> dwell.v1.RateLimit
+	9,  // 7: dwell.v1.QueueSettings.history:type_name -> dwell.v1.HistorySettings
+	7,  // 8: dwell.v1.QueueSettings.failed:type_name -> dwell.v1.FailedSettings
+	1,  // 9: dwell.v1.AmqpSettings.queue_type:type_name -> dwell.v1.QueueType
+	2,  // 10: dwell.v1.AmqpSettings.overflow:type_name -> dwell.v1.AmqpOverflow
+	4,  // 11: dwell.v1.Backoff.kind:type_name -> dwell.v1.BackoffKind
+	6,  // 12: dwell.v1.Queue.settings:type_name -> dwell.v1.QueueSettings
+	25, // 13: dwell.v1.Queue.counts:type_name -> dwell.v1.QueueCounts
+	13, // 14: dwell.v1.Queue.totals:type_name -> dwell.v1.QueueTotals
+	5,  // 15: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
+	6,  // 16: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
+	6,  // 17: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
+	6,  // 18: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	6,  // 19: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	14, // 20: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
+	14, // 21: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
+	15, // 22: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
+	17, // 23: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
+	19, // 24: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
+	21, // 25: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
+	23, // 26: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
+	16, // 27: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
+	18, // 28: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
+	20, // 29: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
+	22, // 30: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
+	24, // 31: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_queues_proto_init() }
@@ -2320,14 +2425,14 @@ func file_dwell_v1_queues_proto_init() {
 	}
 	file_dwell_v1_messages_proto_init()
 	file_dwell_v1_queues_proto_msgTypes[0].OneofWrappers = []any{}
-	file_dwell_v1_queues_proto_msgTypes[4].OneofWrappers = []any{}
+	file_dwell_v1_queues_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_queues_proto_rawDesc), len(file_dwell_v1_queues_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

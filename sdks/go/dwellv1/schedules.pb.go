@@ -1012,7 +1012,10 @@ type DeclareScheduleRequest struct {
 	// If set, the schedule must exist, and its definition must either be equivalent to `definition` or still have this
 	// `DescribeScheduleResponse.revision`. Otherwise, the call fails with `NOT_FOUND` or `ABORTED`. Use this with
 	// `replace` to avoid overwriting a concurrent update.
-	IfRevision    *uint64 `protobuf:"fixed64,5,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
+	IfRevision *uint64 `protobuf:"fixed64,5,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
+	// If true, a new schedule starts paused. With `replace`, an existing schedule is paused too. A declaration never
+	// resumes a schedule.
+	Paused        bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1073,6 +1076,13 @@ func (x *DeclareScheduleRequest) GetIfRevision() uint64 {
 		return *x.IfRevision
 	}
 	return 0
+}
+
+func (x *DeclareScheduleRequest) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
 }
 
 // Response message for `Schedules.DeclareSchedule`.
@@ -1963,7 +1973,7 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	" \x03(\tR\bproblems\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12&\n" +
 	"\ffirings_left\x18\f \x01(\rH\x00R\vfiringsLeft\x88\x01\x01B\x0f\n" +
-	"\r_firings_left\"\xc8\x01\n" +
+	"\r_firings_left\"\xe0\x01\n" +
 	"\x16DeclareScheduleRequest\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12<\n" +
 	"\n" +
@@ -1971,7 +1981,8 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"definition\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12$\n" +
 	"\vif_revision\x18\x05 \x01(\x06H\x00R\n" +
-	"ifRevision\x88\x01\x01B\x0e\n" +
+	"ifRevision\x88\x01\x01\x12\x16\n" +
+	"\x06paused\x18\x06 \x01(\bR\x06pausedB\x0e\n" +
 	"\f_if_revisionJ\x04\b\x01\x10\x02\"\xbf\x01\n" +
 	"\x17DeclareScheduleResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +

@@ -139,7 +139,10 @@ def _as_json(result: Any) -> Any:
                 "capped": result.conflict is not None and result.conflict.capped,
             }
         case dwell.History():
-            events = [{"kind": event.kind, "attempt": event.attempt, "reason": event.reason} for event in result.events]
+            events = [
+                {"kind": event.kind, "attempt": event.attempt, "reason": event.reason, "disposition": event.disposition}
+                for event in result.events
+            ]
             return {"events": events, "enabled": result.enabled, "complete": result.complete}
         case dwell.Received() | dwell.StoredMessage():
             names = ("id", "headers", "priority", "content_type", "correlation_id", "reply_to", "group")
@@ -156,7 +159,7 @@ def _as_json(result: Any) -> Any:
         case dwell.Mutation():
             return {"outcome": result.outcome, "outcomes": [outcome for _, outcome in result.outcomes]}
         case dwell.QueueInfo():
-            return {name: getattr(result, name) for name in ("scheduled", "ready", "leased")}
+            return {name: getattr(result, name) for name in ("scheduled", "ready", "leased", "failed")}
         case dwell.Firing():
             return {"outcome": result.outcome}
         case [dwell.Published(), *_]:

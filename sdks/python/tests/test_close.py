@@ -1,6 +1,7 @@
 """Tests for closing clients and cancelling calls while operations are in flight."""
 
 import asyncio
+import contextlib
 
 import pytest
 
@@ -81,3 +82,11 @@ def test_ack_completes_after_caller_is_cancelled(queue: dwell.Queue) -> None:
     queue.publish(b"")
     asyncio.run(give_up())
     assert queue.describe().totals.acknowledged == 1
+
+
+def test_recall_is_revoked_after_a_handler_is_interrupted(queue: dwell.Queue) -> None:
+    queue.publish(b"", id="a")
+    with contextlib.suppress(KeyboardInterrupt), queue.consume(prefetch=1) as consumer, next(consumer):
+        consumer.stop()
+        raise KeyboardInterrupt
+    assert queue.recall(id="a").outcome == "revoked"

@@ -85,3 +85,33 @@ def test_worker_reconnects_and_learns_of_lost_leases(queue: dwell.Queue, warned:
         queue.recall(running, revoke=True)
         LOOP.run(proxy.set_up(True))
         assert running.wait_cancelled()
+
+
+def test_close_reconnects_to_requeue(queue: dwell.Queue, warned: threading.Event) -> None:
+    queue.publish("held")
+    with contextlib.closing(Proxy()) as proxy, dwell.connect(proxy.address, follow_leader=False) as client:
+        LOOP.run(proxy.set_up(True))
+        consumer = client.queue(queue.name).consume()
+        held = consumer.next()
+        LOOP.run(proxy.set_up(False))
+        warned.clear()
+        closing = asyncio.run_coroutine_threadsafe(consumer._inner.close(), LOOP.loop())
+        closing.add_done_callback(lambda _: warned.set())
+        warned.wait()
+        LOOP.run(proxy.set_up(True))
+        closing.result()
+        assert held
+        assert queue.receive()
+
+
+def test_close_fails_if_messages_stay_leased(queue: dwell.Queue) -> None:
+    queue.publish("held")
+    with contextlib.closing(Proxy()) as proxy, dwell.connect(proxy.address, follow_leader=False) as client:
+        LOOP.run(proxy.set_up(True))
+        consumer = client.queue(queue.name).consume()
+        held = consumer.next()
+        LOOP.run(proxy.set_up(False))
+        client._inner.session.cluster.timeout_s = 0.1
+        with pytest.raises(dwell.OutcomeUnknown):
+            consumer.close()
+        assert held

@@ -65,3 +65,8 @@ def test_cron_dialect_is_translated(client: dwell.Client) -> None:
     preview = client.schedule("weekdays").preview(dwell.cron("0 0 9 ? * 2-6", dialect="quartz"), 5)
     assert preview.expression.endswith("MON-FRI")
     assert {time.isoweekday() for time in preview} == {1, 2, 3, 4, 5}
+
+
+def test_schedule_can_be_declared_paused(client: dwell.Client, queue: dwell.Queue) -> None:
+    client.schedule("suspended").declare(dwell.every("1h"), queue, b"run", paused=True)
+    assert [info.paused for info in client.schedules("suspended")] == [True]

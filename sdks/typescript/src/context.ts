@@ -44,5 +44,6 @@ export class Context {
     const closing = Array.from(this.#subscriptions, (subscription) => subscription.close());
     await Promise.allSettled([...closing, ...this.#pending, this.publisher.flush()]);
     this.transport.pool.close();
+    await Promise.all(closing);
   }
 }

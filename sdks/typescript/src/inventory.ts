@@ -4,6 +4,7 @@ import type { Context } from "./context.js";
 import { type EnumName, enumName, integer } from "./convert.js";
 import { OutcomeUnknown } from "./errors.js";
 import {
+  Disposition,
   HistoryEventKind,
   InventoryService,
   MutationOutcome,
@@ -24,6 +25,7 @@ export type MessageRef = string | Handle | { handle: Handle };
  * - `"leased"`: a consumer holds the message, which is unchanged.
  * - `"revoked"`: the operation ended a lease, so a handler may have started.
  * - `"acknowledged"`, `"recalled"`, `"replaced"`, `"expired"`, `"discarded"`: the message was already removed.
+ * - `"routed"`: the message has left its delayed exchange. Select it by ID in its destination queue.
  * - `"gone"`: the message was removed too long ago to tell why. See `Queue.history`.
  * - `"unknown"`: there is no record of the message.
  */
@@ -44,7 +46,8 @@ export interface HistoryEvent {
   attempt: number;
   dueAt?: Date;
   reason: string;
-  deadLettered: boolean;
+  /** What became of the message. After `"retained"` or `"failed"`, it is still in the queue. */
+  disposition?: EnumName<typeof Disposition>;
 }
 
 /** The recorded events of a message. An empty list proves nothing unless `enabled` and `complete` are true. */
@@ -116,7 +119,7 @@ export async function history(
     attempt: event.attempt,
     dueAt: event.dueAtMs ? toDate(event.dueAtMs) : undefined,
     reason: event.reason,
-    deadLettered: event.deadLettered,
+    disposition: event.disposition ? enumName(Disposition, event.disposition) : undefined,
   }));
   return { events, enabled: response.enabled, complete: response.complete, truncated: response.truncated };
 }

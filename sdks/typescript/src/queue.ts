@@ -141,7 +141,7 @@ export class Queue<T = unknown> {
   /** Opens a consumer, and resolves once it is attached. Its leases need no renewal. */
   async consume({ signal, ...options }: ConsumeOptions = {}): Promise<Consumer<T>> {
     const subscription = this.#context.subscribe(this.name, subscriptionOptions(options, false), signal);
-    const unregister = onAbort(signal, () => void subscription.close());
+    const unregister = onAbort(signal, () => void subscription.close().catch(() => {}));
     const error = await Promise.race([subscription.attached, subscription.ended]);
     unregister();
     signal?.throwIfAborted();
@@ -174,6 +174,15 @@ export class Queue<T = unknown> {
     return mutate(this.#context, this.name, message, revoke, (request) =>
       this.#context.transport.invoke(InventoryService.reschedule, { ...request, time }, "idempotent", { signal }),
     );
+  }
+
+  /** Makes the failed messages with this ID ready again, with all their attempts. `"unknown"` means there are none. */
+  async retry(id: string, { signal, ...rest }: CallOptions = {}): Promise<Mutation> {
+    rejectUnknown(rest);
+    return mutate(this.#context, this.name, id, false, ({ target, producer }) => {
+      const request = { target: { ...target, onlyFailed: true }, time: { delayMs: 0n }, producer };
+      return this.#context.transport.invoke(InventoryService.reschedule, request, "idempotent", { signal });
+    });
   }
 
   /** Returns the recorded events of messages, even if they have left the queue. */

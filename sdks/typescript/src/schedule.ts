@@ -38,6 +38,8 @@ export interface ScheduleOptions
   data: unknown;
   /** Updates an existing schedule that has a different definition. */
   replace?: boolean;
+  /** Creates the schedule paused. With `replace`, also pauses an existing one. A declaration never resumes it. */
+  paused?: boolean;
   /** The earliest due time. */
   start?: Date;
   /** The time before which the last firing is due. */
@@ -81,7 +83,7 @@ export class Schedule {
 
   /** Creates the schedule, and logs any warnings. Without `replace`, throws `AlreadyExists` if it exists and differs. */
   async declare(options: Recurrence & ScheduleOptions): Promise<DeclaredSchedule> {
-    const { cron, zone, every, to, data, replace = false, signal, ...policies } = options;
+    const { cron, zone, every, to, data, replace = false, paused = false, signal, ...policies } = options;
     const { start, end, jitter = 0, misfire, misfiresMax = 0, overlap, firingsMax = 0, ...message } = policies;
     if ((cron === undefined) === (every === undefined))
       throw new InvalidArgument("set exactly one of `cron` and `every`");
@@ -100,7 +102,7 @@ export class Schedule {
       message: encodeMessage(text(to, "to"), data, message),
     });
     const { transport } = this.#context;
-    const request = { schedule: this.name, definition, replace };
+    const request = { schedule: this.name, definition, replace, paused };
     const response = await transport.invoke(SchedulesService.declareSchedule, request, "create", { signal });
     const { description, warnings, nextDue } = response;
     for (const warning of warnings) transport.config.logger.warn(`dwell: schedule \`${this.name}\`: ${warning}`);
@@ -115,6 +117,18 @@ export class Schedule {
     });
     const { outcome, problem } = Firing.create(response.firing);
     return { outcome: enumName(FiringOutcome, outcome), problem };
+  }
+
+  /** Stops the schedule from firing. Throws `NotFound` if the schedule does not exist. */
+  async pause({ signal }: CallOptions = {}): Promise<void> {
+    const request = { schedule: this.name };
+    await this.#context.transport.invoke(SchedulesService.pauseSchedule, request, "idempotent", { signal });
+  }
+
+  /** Continues from the next due time. Throws `NotFound` if the schedule does not exist. */
+  async resume({ signal }: CallOptions = {}): Promise<void> {
+    const request = { schedule: this.name };
+    await this.#context.transport.invoke(SchedulesService.resumeSchedule, request, "idempotent", { signal });
   }
 
   /** Deletes the schedule, but not the messages that it has published. Throws `NotFound` if it does not exist. */

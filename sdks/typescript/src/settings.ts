@@ -26,11 +26,13 @@ export interface RateLimit {
 
 /** The settings of a queue. Limits are off by default. In `update`, `null` restores a setting's default. */
 export interface QueueSettings {
-  /** The number of delivery attempts after which a message is dead-lettered. */
+  /** The number of delivery attempts after which a message is dead-lettered or kept as failed. */
   attempts?: number | null;
   /** The delay between attempts. A duration means a fixed delay. */
   backoff?: Backoff | Duration | null;
-  /** The queue or exchange that receives dead letters. By default, they are dropped. */
+  /** Whether to keep rejected and exhausted messages for `retry`, or their limits. Defaults to 7 days and 256 MiB. */
+  failed?: boolean | { retention?: Duration; bytesMax?: number } | null;
+  /** The queue or exchange that receives rejected, exhausted and expired messages. Excludes `failed`. */
   deadLetters?: string | { exchange: string; key?: string } | null;
   /** The time to settle a message from `receive`, from 100 ms to 24 hours. Defaults to 30 seconds. */
   leaseTimeout?: Duration | null;
@@ -44,7 +46,7 @@ export interface QueueSettings {
   idleTtl?: Duration | null;
   /** The time for which a `dedupeId` is remembered, at most 7 days. Defaults to 5 minutes. */
   dedupeWindow?: Duration | null;
-  /** The interval at which the priority of a waiting message increases by 1, at least 100 ms. */
+  /** The waiting time that is worth one priority level, at least 100 ms. */
   aging?: Duration | null;
   /** The maximum number of messages, including scheduled and leased ones. */
   messagesMax?: number | null;
@@ -102,6 +104,14 @@ function deadLetter(value: NonNullable<QueueSettings["deadLetters"]>): proto.Dea
   return { exchange: text(exchange, "deadLetters.exchange"), routingKey: key };
 }
 
+function failed(value: NonNullable<QueueSettings["failed"]>): proto.FailedSettings {
+  if (typeof value === "boolean") return proto.FailedSettings.create({ discard: !value });
+  const { retention = 0, bytesMax = 0, ...rest } = value;
+  rejectUnknown(rest);
+  const retentionMs = milliseconds(retention, "failed.retention");
+  return { discard: false, retentionMs, bytesMax: size(bytesMax, "failed.bytesMax") };
+}
+
 function history(value: NonNullable<QueueSettings["history"]>): proto.HistorySettings {
   if (typeof value === "boolean") return proto.HistorySettings.create({ disabled: !value });
   const { retention = 0, bytesMax = 0, allMessages = false, ...rest } = value;
@@ -117,6 +127,7 @@ type Encoder<Value> = {
 const ENCODERS: { [Name in keyof Required<QueueSettings>]: Encoder<NonNullable<QueueSettings[Name]>> } = {
   attempts: ["attemptsMax", integer],
   backoff: ["backoff", backoff],
+  failed: ["failed", failed],
   deadLetters: ["deadLetter", deadLetter],
   leaseTimeout: ["leaseTimeoutMs", milliseconds],
   workTimeout: ["workTimeoutMs", milliseconds],

@@ -116,7 +116,7 @@ export class TestServer extends TestNamespace implements AsyncDisposable {
 
   /** Closes the server's clients, stops the server and deletes its data. */
   async close(): Promise<void> {
-    await Promise.all(this.#clients.map((client) => client.close()));
+    await Promise.allSettled(this.#clients.map((client) => client.close()));
     await this.#stop();
   }
 

@@ -135,6 +135,11 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
       );
       return { outcome, outcomes: outcomes.map((one) => one.outcome) };
     }
+    case "queue.retry": {
+      const { id, ...rest } = options;
+      const { outcome, outcomes } = await queue.retry(id, rest);
+      return { outcome, outcomes: outcomes.map((one) => one.outcome) };
+    }
     case "queue.history": {
       const { id, ...rest } = options;
       return none(rest) ?? queue.history(message ?? id);

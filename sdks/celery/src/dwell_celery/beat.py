@@ -18,7 +18,6 @@ from dwell_celery.channel import Channel
 from dwell_celery.connection import Connection
 from dwell_celery.envelope import OutgoingMessage, ScheduleSpec
 
-_WEEK = 7
 _NAME_BYTES_MAX = 255
 _INTERVAL_MIN = timedelta(milliseconds=100)
 
@@ -26,8 +25,8 @@ _INTERVAL_MIN = timedelta(milliseconds=100)
 class Scheduler(beat.Scheduler):
     """The scheduler selected by `beat_scheduler = "dwell"`.
 
-    Synchronizes the broker's schedules with `beat_schedule` at startup, then stays idle. If any entry is unsupported,
-    raises `ImproperlyConfigured` and leaves all schedules unchanged.
+    Synchronizes the broker's schedules with `beat_schedule` at startup, then stays idle. If some entries are
+    unsupported, synchronizes the others, which fire without beat, and then raises `ImproperlyConfigured`.
     """
 
     def setup_schedule(self) -> None:
@@ -44,11 +43,19 @@ class Scheduler(beat.Scheduler):
             )
         prefix = f"celery-beat/{self.app.main}/"
         capturing = _CapturingChannel(connection)
-        specs = {
-            _schedule_name(prefix + entry.name): self._schedule_spec(prefix + entry.name, entry, capturing)
-            for entry in self.schedule.values()
-        }
-        connection.broker.sync_schedules(prefix, specs)
+        names, problems = set(), []
+        for entry in self.schedule.values():
+            name = _schedule_name(prefix + entry.name)
+            names.add(name)
+            try:
+                connection.broker.declare_schedule(name, self._schedule_spec(prefix + entry.name, entry, capturing))
+            except ImproperlyConfigured as error:
+                problems.append(str(error))
+            except (dwell.InvalidArgument, beat.SchedulingError) as error:
+                problems.append(f"beat_schedule[{entry.name!r}]: {error}")
+        connection.broker.prune_schedules(prefix, keep=names)
+        if problems:
+            raise ImproperlyConfigured("\n".join([*problems, "All other entries are scheduled and will fire."]))
 
     def _schedule_spec(self, name: str, entry: Any, capturing: _CapturingChannel) -> ScheduleSpec:
         when = _recurrence(entry)
@@ -123,16 +130,8 @@ def _expression(entry: Any) -> str:
     when = entry.schedule
     days, weekdays = _field(when.day_of_month, 31), _field(when.day_of_week, 7)
     if "*" not in (days, weekdays):
-        # Celery requires both the day of the month and the weekday to match, whereas cron requires only one of them. If
-        # `day_of_month` covers whole weeks, the schedule can be expressed with cron's `#` syntax instead. For example,
-        # `1#2` is the second Monday of the month.
-        weeks = {(day - 1) // _WEEK for day in when.day_of_month}
-        if when.day_of_month != {week * _WEEK + day for week in weeks for day in range(1, _WEEK + 1)}:
-            raise _unsupported(
-                entry, "if `day_of_week` is set, `day_of_month` must cover whole weeks (1-7, 8-14, 15-21, 22-28)"
-            )
-        days = "*"
-        weekdays = ",".join(f"{day}#{week + 1}" for day in sorted(when.day_of_week) for week in sorted(weeks))
+        # Celery requires both day fields to match.
+        weekdays = f"+{weekdays}"
     return " ".join((_field(when.minute, 60), _field(when.hour, 24), days, _field(when.month_of_year, 12), weekdays))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import logging
 import time
 from collections.abc import Mapping
 from typing import Any, Literal, TypeAlias
@@ -140,22 +141,18 @@ class Broker:
             if mandatory or outgoing.is_task:
                 raise
 
-    def sync_schedules(self, prefix: str, specs: Mapping[str, ScheduleSpec]) -> None:
-        """Declares the schedules in `specs` and deletes all others whose names start with `prefix`.
+    def declare_schedule(self, name: str, spec: ScheduleSpec) -> None:
+        """Creates or updates a schedule. An unchanged schedule keeps running."""
+        more = options(spec.outgoing)
+        if spec.delay_s:
+            more["delay"] = spec.delay_s
+        schedule = self._client.schedule(name)
+        schedule.declare(spec.when, spec.key, spec.outgoing.body, exchange=spec.exchange, replace=True, **more)
 
-        Unchanged schedules keep running.
-        """
-        for name, spec in specs.items():
-            more = options(spec.outgoing)
-            if spec.delay_s:
-                more["delay"] = spec.delay_s
-            schedule = self._client.schedule(name)
-            try:
-                schedule.declare(spec.when, spec.key, spec.outgoing.body, exchange=spec.exchange, replace=True, **more)
-            except dwell.InvalidArgument as error:
-                raise dwell.InvalidArgument(f"beat_schedule[{name.removeprefix(prefix)!r}]: {error}") from error
+    def prune_schedules(self, prefix: str, keep: set[str]) -> None:
+        """Deletes the schedules whose names start with `prefix`, except those in `keep`."""
         for info in list(self._client.schedules(prefix)):
-            if info.name not in specs:
+            if info.name not in keep:
                 with contextlib.suppress(dwell.NotFound):
                     self._client.schedule(info.name).delete()
 
@@ -208,7 +205,11 @@ class Broker:
         """Closes a consumer and requeues its messages without counting a delivery attempt."""
         # Clear the declaration cache, because closing the consumer may delete an auto-delete queue.
         self._declared.clear()
-        self._consumers.pop(consumer).close()
+        try:
+            self._consumers.pop(consumer).close()
+        except dwell.OutcomeUnknown as error:
+            # Raising would keep kombu from closing the connection's other consumers.
+            logging.getLogger("dwell").warning("%s", error)
         for tag in [tag for tag, (holder, _) in list(self._held.items()) if holder == consumer]:
             self._held.pop(tag, None)
 

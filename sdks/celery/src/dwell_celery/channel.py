@@ -286,9 +286,10 @@ class Channel(base.StdChannel):
         self._broker.settle(delivery_tag, "nack" if requeue else "reject")
 
     def basic_recover(self, requeue: bool = False) -> None:
-        """Returns all unsettled messages to their queues."""
+        """Returns all unsettled messages to their queues without counting a delivery attempt."""
         for tag in list(self._unsettled):
-            self.basic_reject(tag, requeue=True)
+            self._unsettled.pop(tag, None)
+            self._broker.settle(tag, "requeue")
 
     def close(self) -> None:
         """Closes the channel and requeues its unsettled messages without counting a delivery attempt."""

@@ -101,7 +101,12 @@ def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
     eta = _time(outgoing.headers.get("eta")) if outgoing.is_task else None
     # Omit an ETA in the past. It would have no effect, and the server rejects times that are too far in the past.
     if eta and eta > datetime.now(timezone.utc):
-        found["at"] = eta
+        if expires and expires - eta < timedelta(milliseconds=1):
+            # Celery allows a task that expires before its ETA, such as a late retry, but the server would refuse it. It
+            # can never run, so let it expire on arrival, even if the clocks differ.
+            found["expire_at"] = datetime.now(timezone.utc) - timedelta(days=1)
+        else:
+            found["at"] = eta
     if (group := outgoing.headers.get(_GROUP_HEADER)) is not None:
         found["group"] = str(group)
     if outgoing.is_task and outgoing.headers.get("stamps"):

@@ -112,6 +112,7 @@ func (a arguments) queueSettings() (list []dwell.QueueSetting) {
 	option(&list, a, "round_robin", dwell.RoundRobin)
 	option(&list, a, "paused", dwell.Paused)
 	option(&list, a, "history", dwell.RecordHistory)
+	option(&list, a, "failed", func(keep bool) dwell.QueueSetting { return dwell.DiscardFailed(!keep) })
 	option(&list, a, "overflow", func(name string) dwell.QueueSetting { return dwell.Overflow(overflows[name]) })
 	option(&list, a, "rate_limit", func(r map[string]float64) dwell.QueueSetting { return dwell.RateLimit(rate(r)) })
 	option(&list, a, "group_rate_limit", func(r map[string]float64) dwell.QueueSetting { return dwell.GroupRateLimit(rate(r)) })

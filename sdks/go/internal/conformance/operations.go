@@ -85,7 +85,7 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		return q.Delete(ctx)
 	case "describe":
 		info, err := q.Describe(ctx)
-		return object{"scheduled": info.Scheduled, "ready": info.Ready, "leased": info.Leased}, err
+		return object{"scheduled": info.Scheduled, "ready": info.Ready, "leased": info.Leased, "failed": info.Failed}, err
 	case "publish":
 		p, err := q.Publish(ctx, decodeBody(a.text("body")), a.publishOptions()...)
 		r.named.Store(as, p.Handle)
@@ -117,11 +117,13 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		return mutation(q.Recall(ctx, r.target(a), revoke(a)...))
 	case "reschedule":
 		return mutation(q.Reschedule(ctx, r.target(a), a.dueTime(), revoke(a)...))
+	case "retry":
+		return mutation(q.Retry(ctx, dwell.ID(a.text("id"))))
 	case "history":
 		history, err := q.History(ctx, r.target(a))
 		events := []object{}
 		for _, e := range history.Events {
-			events = append(events, object{"kind": e.Kind, "attempt": e.Attempt, "reason": e.Reason})
+			events = append(events, object{"kind": e.Kind, "attempt": e.Attempt, "reason": e.Reason, "disposition": e.Disposition})
 		}
 		return object{"events": events, "enabled": history.Enabled, "complete": history.Complete}, err
 	case "forecast":

@@ -45,7 +45,17 @@ from dwell.rate_limits import RateLimit
 from dwell.received import Death, Handle, Received, StoredMessage
 from dwell.schedules import Firing, ScheduleInfo, SchedulePreview, cron, dates, every
 from dwell.selection import Filter
-from dwell.settings import Backoff, DeadLetters, HistorySettings, QueueInfo, QueueSettings, exponential, fixed, linear
+from dwell.settings import (
+    Backoff,
+    DeadLetters,
+    FailedSettings,
+    HistorySettings,
+    QueueInfo,
+    QueueSettings,
+    exponential,
+    fixed,
+    linear,
+)
 from dwell.timeline import Timeline, TimelineBucket
 from dwell.users import UserInfo
 
@@ -61,6 +71,7 @@ __all__ = [
     "DwellError",
     "Exchange",
     "FailedPrecondition",
+    "FailedSettings",
     "Filter",
     "Firing",
     "Forecast",

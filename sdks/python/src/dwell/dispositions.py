@@ -10,7 +10,7 @@ class Disposition(Exception):
 
 
 class Reject(Disposition):
-    """Raised by a handler to dead-letter the current message without retrying. `reason` is truncated to 255 bytes."""
+    """Raised by a handler to fail the current message without retrying. `reason` is truncated to 255 bytes."""
 
     def __init__(self, reason: object = "") -> None:
         super().__init__(reason)

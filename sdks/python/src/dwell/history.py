@@ -9,6 +9,8 @@ from dwell.enums import word
 from dwell.times import from_epoch_milliseconds, optional_time
 from dwell.v1 import inventory_pb2
 
+_DISPOSITIONS = {"dead_lettered": "dead-lettered", "lost": "lost (reached no queue)", "failed": "kept as failed"}
+
 
 @dataclass(frozen=True, slots=True)
 class HistoryEvent:
@@ -18,8 +20,8 @@ class HistoryEvent:
     """One of "published", "rescheduled", "delivered", "failed", "timed_out", "consumer_lost", "snoozed" and "returned".
 
     The final event of a message is one of "acknowledged", "recalled", "revoked", "replaced", "expired", "rejected",
-    "exhausted", "evicted", "redriven" and "routed". A reschedule or expiry that ends a lease is preceded by a "revoked"
-    event that has an `attempt`.
+    "exhausted", "evicted", "redriven", "routed", "unroutable" and "dropped", unless its `disposition` keeps the message
+    in the queue. A reschedule or expiry that ends a lease is preceded by a "revoked" event that has an `attempt`.
     """
     at: datetime
     sequence: int
@@ -30,14 +32,18 @@ class HistoryEvent:
     """The due time that was set by a publish, a reschedule or a delayed retry."""
     reason: str
     """The error that the consumer reported, or empty if there is none."""
-    dead_lettered: bool
+    disposition: str | None
+    """What became of the message: "dead_lettered", "lost" (it reached no queue), "retained" or "failed".
+
+    After the last two, the message is still in the queue.
+    """
 
     def __str__(self) -> str:
         attempt = f", attempt {self.attempt}" if self.attempt else ""
         due = f", due {_format(self.due_at)}" if self.due_at else ""
-        dead_lettered = ", dead-lettered" if self.dead_lettered else ""
+        disposition = f", {_DISPOSITIONS.get(self.disposition, self.disposition)}" if self.disposition else ""
         reason = f": {self.reason}" if self.reason else ""
-        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{due}{dead_lettered}{reason}"
+        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{due}{disposition}{reason}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +84,7 @@ def history_from_proto(response: inventory_pb2.GetHistoryResponse) -> History:
             attempt=event.attempt,
             due_at=optional_time(event.due_at_ms),
             reason=event.reason,
-            dead_lettered=event.dead_lettered,
+            disposition=word(inventory_pb2.Disposition, event.disposition) if event.disposition else None,
         )
         for event in response.events
     )

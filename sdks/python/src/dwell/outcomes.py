@@ -24,6 +24,7 @@ Outcome: TypeAlias = Literal[
     "acknowledged",
     "expired",
     "discarded",
+    "routed",
     "unspecified",
 ]
 """The outcome of recalling, rescheduling or expiring one message.
@@ -34,6 +35,7 @@ Outcome: TypeAlias = Literal[
   A recall also has this outcome if it removed a message whose earlier lease was revoked, timed out or was lost.
 - "unknown": there is no record of the message.
 - "recalled", "replaced", "acknowledged", "expired", "discarded": the message was already removed for this reason.
+- "routed": the message has left its delayed exchange. Select it by ID in its destination queue.
 - "gone": the message is not in the queue, and any outcome is too old to be listed here. See `Queue.history`.
 """
 
@@ -167,6 +169,8 @@ class Progress:
     """The number of messages that could not be redriven because their original queue no longer exists."""
     queue_full: int = 0
     """The number of messages that could not be redriven because the destination queue is full."""
+    superseded: int = 0
+    """The number of messages that were dropped in favor of a newer message with the same ID."""
     revoked: int = 0
     """The number of `mutated` messages that were leased. Their handlers may have started."""
 

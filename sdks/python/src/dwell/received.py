@@ -184,7 +184,7 @@ class StoredMessage(Content):
 
     @property
     def state(self) -> str:
-        """One of "scheduled", "ready", "leased" or "retained"."""
+        """One of "scheduled", "ready", "leased", "retained" or "failed"."""
         return word(message_pb2.MessageState, self._stored.state)
 
     @property

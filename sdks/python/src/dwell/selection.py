@@ -14,8 +14,8 @@ from dwell.received import Handle, Received, StoredMessage
 from dwell.times import epoch_milliseconds
 from dwell.v1 import inventory_pb2, message_pb2
 
-State: TypeAlias = Literal["scheduled", "ready", "leased", "retained"]
-"""The state of a message: not yet due, waiting for a consumer, held by a consumer, or an unroutable dead letter."""
+State: TypeAlias = Literal["scheduled", "ready", "leased", "retained", "failed"]
+"""The state of a message: not yet due, waiting for a consumer, held by a consumer, unroutable, or failed for good."""
 
 MessageRef: TypeAlias = Handle | Published | StoredMessage | Received
 """Any object that identifies a stored message."""
@@ -27,7 +27,7 @@ class Filter(TypedDict, total=False):
     state: State
     """The required state. By default, any state matches.
 
-    Bulk operations other than a recall skip "retained" messages unless that state is named.
+    Bulk operations other than a recall skip "retained" and "failed" messages unless that state is named.
     """
     headers: Mapping[str, str]
     """Headers that must all be present with exactly these values."""

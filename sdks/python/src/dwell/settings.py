@@ -52,6 +52,16 @@ class DeadLetters:
 
 
 @dataclass(frozen=True, slots=True)
+class FailedSettings:
+    """The limits on a queue's failed messages. The oldest are dropped at either limit."""
+
+    retention: Duration = 0
+    """The time for which a failed message is kept, from 1 second to 10 years. 0 means 7 days."""
+    bytes_max: int = 0
+    """The maximum total size, at least 4 KiB. 0 means 256 MiB."""
+
+
+@dataclass(frozen=True, slots=True)
 class HistorySettings:
     """The retention and scope of a queue's message history. The oldest events are deleted at either limit."""
 
@@ -67,11 +77,16 @@ class QueueSettings(TypedDict, total=False):
     """The settings of a queue. None selects the default, as does omitting a setting from `declare`."""
 
     attempts: int | None
-    """The maximum number of delivery attempts before a message is dead-lettered. 0 means unlimited."""
+    """The maximum number of delivery attempts before a message fails for good. 0 means unlimited."""
     backoff: Backoff | None
     """The delay before a failed message is retried. By default, there is no delay."""
+    failed: bool | FailedSettings | None
+    """Whether messages that are rejected or run out of attempts are kept for `Queue.retry`, as they are by default.
+
+    Cannot be combined with `dead_letters`.
+    """
     dead_letters: str | Named | DeadLetters | None
-    """The destination for messages that expire, are rejected or run out of attempts. By default, they are dropped.
+    """The destination for messages that expire, are rejected or run out of attempts.
 
     A string names a queue. An exchange handle is equivalent to `DeadLetters(exchange)`.
     """
@@ -82,7 +97,7 @@ class QueueSettings(TypedDict, total=False):
     message_ttl: Duration | None
     """How long a message can remain in the queue before it expires, measured from when it becomes ready."""
     messages_max: int | None
-    """The maximum number of messages in any state."""
+    """The maximum number of messages in any state except failed."""
     bytes_max: int | None
     """The maximum total size of bodies and headers, in bytes."""
     overflow: Literal["reject", "drop_head", "dead_letter_head"] | None
@@ -90,7 +105,7 @@ class QueueSettings(TypedDict, total=False):
     priority_max: int | None
     """The maximum priority. Higher priorities are capped at this value. Immutable."""
     aging: Duration | None
-    """The interval at which a ready message's priority increases by one while it waits for a consumer."""
+    """The waiting time that is worth one priority level."""
     dedupe_window: Duration | None
     """How long the queue remembers each `dedupe_id` for duplicate detection. Defaults to 5 minutes."""
     work_timeout: Duration | None
@@ -134,7 +149,7 @@ _DURATION_LIMITS = {
     "lease_timeout": TIMEOUT,
     "idle_ttl": DELAY,
 }
-_HISTORY_RETENTION = DELAY._replace(min_ms=1000, allows_zero=True)
+_RETENTION = DELAY._replace(min_ms=1000, allows_zero=True)
 _HISTORY_BYTES = (4 * 1024, 1024**3)
 _INTEGER_MAX = {"concurrency_max": 1_000_000, "group_concurrency_max": 1_000_000}
 _ENUMS = {"overflow": queues_pb2.Overflow, "dead_letter_strategy": queues_pb2.DeadLetterStrategy}
@@ -172,11 +187,16 @@ def _value(name: str, value: Any) -> Any:
     if name in ("rate_limit", "group_rate_limit"):
         return rate_limit_to_proto(value, name)
     match value:
+        case bool() if name == "failed":
+            return queues_pb2.FailedSettings(discard=not value)
+        case FailedSettings():
+            retention_ms = milliseconds(value.retention, "failed.retention", _RETENTION)
+            return queues_pb2.FailedSettings(retention_ms=retention_ms, bytes_max=value.bytes_max)
         case bool() if name == "history":
             return None if value else queues_pb2.HistorySettings(disabled=True)
         case HistorySettings():
             return queues_pb2.HistorySettings(
-                retention_ms=milliseconds(value.retention, "history.retention", _HISTORY_RETENTION),
+                retention_ms=milliseconds(value.retention, "history.retention", _RETENTION),
                 bytes_max=value.bytes_max and require_integer("history.bytes_max", value.bytes_max, *_HISTORY_BYTES),
                 all_messages=value.all_messages,
             )
@@ -207,6 +227,8 @@ class QueueInfo:
     """The number of messages waiting for a consumer."""
     leased: int
     """The number of messages held by consumers."""
+    failed: int
+    """The number of messages that were rejected or ran out of attempts, and are kept."""
     retained: int
     """The number of dead letters that are kept in this queue until they can be routed."""
     bytes: int
@@ -226,6 +248,8 @@ class QueueInfo:
     """The number of ready messages that additional workers could start, given the queue's limits and groups."""
     history_bytes: int = 0
     """The size of the queue's message history."""
+    has_suspect: bool = False
+    """True if a message that may have crashed a consumer waits for an idle consumer."""
 
 
 def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
@@ -235,6 +259,7 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         scheduled=queue.counts.scheduled,
         ready=queue.counts.ready,
         leased=queue.counts.leased,
+        failed=queue.counts.failed,
         retained=queue.counts.retained,
         bytes=queue.counts.bytes,
         consumers=queue.consumers,
@@ -246,6 +271,7 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         operator_policy=queue.operator_policy or None,
         startable=queue.startable,
         history_bytes=queue.history_bytes,
+        has_suspect=queue.has_suspect,
     )
 
 

@@ -32,6 +32,8 @@ class Timeline:
     """The length of each bucket's interval."""
     queues: Mapping[str, int]
     """The message counts of the 50 queues with the most messages in the range, in descending order."""
+    messages_estimated: bool
+    """Whether the messages that delayed exchanges hold for the selected queue were estimated."""
     firings_estimated: bool
     """Whether the firings of a frequent schedule were extrapolated."""
     truncated: bool
@@ -48,6 +50,7 @@ def timeline_from_proto(response: inventory_pb2.GetTimelineResponse) -> Timeline
         ),
         bucket_width=width,
         queues={queue.name: queue.messages for queue in response.queues},
+        messages_estimated=response.messages_estimated,
         firings_estimated=response.firings_estimated,
         truncated=response.truncated,
     )

@@ -62,7 +62,10 @@ export class Consumer<T = unknown> implements AsyncIterable<Message<T>>, AsyncDi
     }
   }
 
-  /** Waits for pending settlements, and requeues all other messages without counting an attempt. */
+  /**
+   * Waits for pending settlements, and requeues all other messages without counting an attempt. Reconnects if necessary.
+   * Throws `OutcomeUnknown` if messages may still be leased after the client's timeout.
+   */
   close(): Promise<void> {
     return this.#subscription.close();
   }

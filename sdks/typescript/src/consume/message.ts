@@ -122,7 +122,7 @@ export class Message<T = unknown> {
     await this.#settle({ delayMs, reason: truncate(reason), reject: false, skipDeliveryCount: false });
   }
 
-  /** Dead-letters the message, or drops it if the queue has no `deadLetters`. `reason` is truncated to 255 bytes. */
+  /** Fails the message for good; see the settings `failed` and `deadLetters`. `reason` is truncated to 255 bytes. */
   async reject(reason = ""): Promise<void> {
     await this.#settle({ reason: truncate(reason), reject: true, skipDeliveryCount: false });
   }

@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type ClientDuplexStream, type ServiceError, status } from "@grpc/grpc-js";
 import { enumName } from "../convert.js";
-import { Displaced, LeaseLost } from "../errors.js";
+import { Displaced, LeaseLost, NotFound, OutcomeUnknown } from "../errors.js";
 import type * as proto from "../generated/dwell/v1/message.js";
 import {
   Attach,
@@ -28,6 +28,8 @@ const PING_TIMEOUT_MS = 2000;
 const UNCLAIMED_MS = 50;
 /** The assumed maximum delay of an unanswered attach request. If it arrives late, it displaces the newer stream. */
 const STRAY_ATTACH_MS = 10_000;
+/** The outage that a closing consumer without messages waits out, in case a delivery was lost in transit. */
+const FAILOVER_MS = 3000;
 
 export interface SubscriptionOptions {
   prefetch: number;
@@ -61,6 +63,8 @@ export class Subscription {
   #unclaimedTimer: NodeJS.Timeout | undefined;
   #closing = false;
   #abandoned = false;
+  /** Set if closing failed while messages were leased. */
+  #closeError: Error | undefined;
 
   constructor(
     private readonly transport: Transport,
@@ -94,6 +98,7 @@ export class Subscription {
     }, this.transport.config.timeoutMs);
     await this.ended;
     clearTimeout(timer);
+    if (this.#closeError) throw this.#closeError;
   }
 
   async #stayAttached(): Promise<void> {
@@ -115,8 +120,8 @@ export class Subscription {
         }
         this.#settlements.onDisconnect();
         this.#settlements.timeOut(config.timeoutMs);
-        // The server releases the remaining leases when the session times out.
-        if (this.#closing && this.#settlements.empty) return;
+        const isFailover = this.#attaches > 0 && performance.now() < since + FAILOVER_MS;
+        if (this.#closing && this.#settlements.empty && this.#held.size === 0 && !isFailover) return;
         const delay = retryDelay(retry, error);
         const persistent = this.#attaches > 0 || this.options.waitForCluster;
         if (!persistent && performance.now() + delay >= since + config.timeoutMs) throw timeoutError(error, false);
@@ -128,11 +133,13 @@ export class Subscription {
 
   /** Runs one stream. Resolves if the consumer is closed, and rejects with `TransientFailure` to reconnect. */
   #serve(connection: Connection): Promise<void> {
+    if (this.#abandoned) return Promise.resolve();
     if (!connection.ready) throw new TransientFailure(`${connection.address}: connection closed`, "unsent");
     const { prefetch, sessionTimeoutMs, alwaysPrefetch } = this.options;
     const stream: Stream = connection.stream(MessagesService.consume);
     return new Promise((resolve, reject) => {
       let live = true;
+      const openedAt = performance.now();
       const watchdog = new Watchdog(sessionTimeoutMs + PING_TIMEOUT_MS, () => {
         this.transport.pool.avoid(connection);
         end(new TransientFailure(`${connection.address} is not responding`, "unknown"));
@@ -157,6 +164,7 @@ export class Subscription {
         watchdog.onResponse(response);
         try {
           if (response.ended && !response.ended.failure) return end();
+          if (response.attached) this.flow.onAttach(now - openedAt);
           this.#onResponse(stream, response);
           // Responses that queued up while the process was blocked do not prove that the session is still alive.
           if (watchdog.stalled)
@@ -173,6 +181,7 @@ export class Subscription {
         sessionTimeoutMs: BigInt(sessionTimeoutMs),
         supportsDemand: !alwaysPrefetch,
         holding: [...this.#held.values()],
+        paused: this.inbox.closed,
         reconnecting: this.#attaches > 0,
       });
       this.#write(stream, { attach });
@@ -191,6 +200,7 @@ export class Subscription {
       for (const delivery of deliveries.deliveries) this.#onDelivery(delivery);
       this.#onInboxChange();
     } else if (settled) {
+      this.flow.window.onSettled(settled.requestId, performance.now());
       this.#settlements.onSettled(settled);
       if (this.#closing) this.#scheduleFlush();
     } else if (revoked) {
@@ -200,7 +210,6 @@ export class Subscription {
     } else if (attached) {
       this.#stream = stream;
       this.#attaches++;
-      this.flow.paused = false;
       this.#lose(attached.lost, "ended while the consumer was disconnected");
       this.#setMode(attached.onDemand);
       this.#onAttached();
@@ -282,6 +291,8 @@ export class Subscription {
   #flush(stream: Stream): void {
     const flow = this.flow.takeRequests(this.inbox.shortfall, this.inbox.closed);
     const settlements = this.#settlements.takeRequests();
+    const first = settlements[0]?.ack ?? settlements[0]?.nack;
+    if (first) this.flow.window.onSettling(first.requestId, performance.now());
     // A pause precedes requeues, or the server would deliver the same messages again. Demand follows them, so that a
     // requeued message keeps its place.
     const requests = this.flow.paused ? [...flow, ...settlements] : [...settlements, ...flow];
@@ -297,6 +308,14 @@ export class Subscription {
   }
 
   #finish(error: Error | undefined): Error | undefined {
+    const unconfirmed = error ? !(error instanceof NotFound || error instanceof Displaced) : this.#abandoned;
+    if (this.#closing && unconfirmed && this.#held.size > 0) {
+      this.#closeError = new OutcomeUnknown(
+        `the server did not confirm closing the consumer of queue \`${this.queue}\`; its unsettled messages ` +
+          `(${this.#held.size}) are redelivered after the session timeout of ${this.options.sessionTimeoutMs} ms`,
+        { cause: error },
+      );
+    }
     const reason = error ?? new LeaseLost("the consumer is closed, which returns its messages to the queue");
     clearTimeout(this.#unclaimedTimer);
     this.inbox.close(error);

@@ -10,7 +10,7 @@ import type { Lease } from "./lease.js";
 import { Message } from "./message.js";
 import type { Subscription } from "./subscription.js";
 
-/** Thrown by a handler to dead-letter its message without further attempts. The message text is the reason. */
+/** Thrown by a handler to fail its message without further attempts. The message text is the reason. */
 export class Reject extends Error {
   override name = "Reject";
 }

@@ -61,7 +61,10 @@ class Consumer:
         self._subscription.stop()
 
     async def close(self) -> None:
-        """Waits for pending acks and nacks, then requeues unsettled messages without counting a delivery attempt."""
+        """Waits for pending acks and nacks, then requeues unsettled messages without counting a delivery attempt.
+
+        Reconnects if necessary. Raises `OutcomeUnknown` if messages may still be leased after the client's `timeout`.
+        """
         await self._subscription.close()
 
     def __aiter__(self) -> Self:

@@ -101,7 +101,7 @@ class Message(Received):
         await self._settle(Settlement(delay_ms=milliseconds(after, "after", POSITIVE), skip_delivery_count=True))
 
     async def reject(self, reason: str = "") -> None:
-        """Dead-letters the message without retrying it. `reason` is truncated to 255 bytes.
+        """Fails the message for good; see `QueueSettings.failed`. `reason` is truncated to 255 bytes.
 
         Raises the same errors as `ack`.
         """
@@ -202,7 +202,8 @@ def _settlement_for(error: BaseException, attempt: int, backoff: bool) -> Settle
             return _with_backoff(attempt, _describe(error)) if backoff else Settlement(reason=_describe(error))
         case _:
             # The program is exiting or the task was cancelled. Neither case should count as a failed delivery attempt.
-            return REQUEUE
+            # Work that the handler passed to a thread may still be running.
+            return REQUEUE._replace(abandoned=1)
 
 
 def _with_backoff(attempt: int, reason: str) -> Settlement:

@@ -216,6 +216,16 @@ class Queue:
         """
         return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, at))
 
+    async def retry(self, id: str) -> Mutation:
+        """Makes the failed messages with the given `id` ready again, with all their attempts.
+
+        The result is truthy only on success. Its outcome is "unknown" if no failed message has the ID. To retry all
+        failed messages, use `reschedule_matching(state="failed", delay=0)`.
+        """
+        failed = self._target(None, id, False)
+        failed.only_failed = True
+        return await self._mutate(methods.RESCHEDULE, failed, time=_new_time(0, None))
+
     async def expire(
         self, message: MessageRef | None = None, *, id: str | None = None, revoke: bool = False
     ) -> Mutation:
@@ -339,13 +349,13 @@ class Queue:
         """Yields the messages that match the conditions (all by default) without consuming them.
 
         Scheduled messages are yielded first (by due time), followed by ready messages (in delivery order), leased
-        messages and retained dead letters. A message that changes state during iteration may appear twice. Reading a
-        body requires `with_bodies`.
+        messages, retained dead letters and failed messages. A message that changes state during iteration may appear
+        twice. Reading a body requires `with_bodies`.
 
         Raises `NotFound` if the queue does not exist.
         """
         state = conditions.pop("state", None)
-        for one_state in (state,) if state else ("scheduled", "ready", "leased", "retained"):
+        for one_state in (state,) if state else ("scheduled", "ready", "leased", "retained", "failed"):
             conditions["state"] = one_state
             request = inventory_pb2.BrowseMessagesRequest(
                 queue=self.name, filter=message_filter(**conditions), with_bodies=with_bodies

@@ -62,6 +62,7 @@ class Schedule:
         firings_max: int | None = None,
         overlap: Overlap = "allow",
         replace: bool = False,
+        paused: bool = False,
         **options: Unpack[MessageOptions],
     ) -> Self:
         """Creates a schedule that publishes `body` at the times given by `cron`, `every` or `dates`.
@@ -76,6 +77,8 @@ class Schedule:
           restarts only if `when` or `start` is replaced.
         - `overlap`: with "skip", due times are skipped while the previous run is waiting, running or awaiting a retry.
         - `replace`: overwrite an existing schedule.
+        - `paused`: create the schedule paused. With `replace`, also pause an existing one. A declaration never resumes
+          a schedule.
 
         Logs any warnings, and stores the server's interpretation and the next three due times in `declared`.
 
@@ -93,7 +96,9 @@ class Schedule:
             overlap=overlap,
         )
         made.message.CopyFrom(outgoing(name_of(exchange), name_of(to), body, **options))
-        request = schedules_pb2.DeclareScheduleRequest(schedule=self.name, definition=made, replace=replace)
+        request = schedules_pb2.DeclareScheduleRequest(
+            schedule=self.name, definition=made, replace=replace, paused=paused
+        )
         response = (
             await self._session.cluster.call(methods.DECLARE_SCHEDULE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import functools
 import weakref
 from collections.abc import Callable
@@ -36,8 +37,10 @@ def _close_all() -> None:
     # If the event loop thread never started, there is nothing to close. Do not start the thread now, because Python
     # cannot start threads during shutdown.
     if LOOP.is_running:
-        for session in list(_ASYNC_CLIENTS):
-            LOOP.run(session.close())
+        # The stack closes every session, even if one of them fails.
+        with contextlib.ExitStack() as stack:
+            for session in list(_ASYNC_CLIENTS):
+                stack.callback(LOOP.run, session.close())
 
 
 class Client:

@@ -85,6 +85,7 @@ class Queue:
 
     recall = blocking(aio.Queue.recall)
     reschedule = blocking(aio.Queue.reschedule)
+    retry = blocking(aio.Queue.retry)
     expire = blocking(aio.Queue.expire)
     recall_matching = blocking(aio.Queue.recall_matching)
     reschedule_matching = blocking(aio.Queue.reschedule_matching)

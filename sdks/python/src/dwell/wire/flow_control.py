@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import time
+
 from dwell.v1.messages_pb2 import ConsumeRequest, Demand, SetCredit
+from dwell.wire.demand_window import DemandWindow
 
 _ROUND_TRIP_MIN_S, _ROUND_TRIP_MAX_S = 0.1, 2.0
 
@@ -17,6 +20,7 @@ class FlowControl:
 
     def __init__(self, credit: int) -> None:
         self.on_demand = False
+        self.window = DemandWindow()
         self._credit = credit
         self._outstanding = 0
         self._idle = False
@@ -29,8 +33,9 @@ class FlowControl:
         must_request = self.on_demand and (self._idle or not self._outstanding)
         return self._round_trip_s if must_request else 0.0
 
-    def on_attach(self) -> None:
-        """Records that a new stream is not paused."""
+    def on_attach(self, round_trip_s: float) -> None:
+        """Resets the state for a new stream, on which attaching took `round_trip_s`."""
+        self.window = DemandWindow(round_trip_s)
         self.paused = False
 
     def set_mode(self, on_demand: bool) -> None:
@@ -41,6 +46,7 @@ class FlowControl:
         """Consumes demand. If the caller gave up before the deliveries arrived, the next caller waits longer."""
         if self.on_demand:
             self._outstanding = max(self._outstanding - count, 0)
+            self.window.on_deliveries(count, time.monotonic())
             factor = 0.9 if awaited else 2
             self._round_trip_s = min(max(self._round_trip_s * factor, _ROUND_TRIP_MIN_S), _ROUND_TRIP_MAX_S)
 
@@ -49,13 +55,14 @@ class FlowControl:
         self._idle = self._idle or self._outstanding > 0
 
     def requests(self, wanted: int, *, stopping: bool) -> list[ConsumeRequest]:
-        """Returns the requests that make the server send `wanted` more messages, and records them as sent."""
+        """Returns the requests that make the server send up to `wanted` more messages, and records them as sent."""
         requests = []
         self._idle = self._idle and wanted <= 0
         if (pause := stopping or self._idle) != self.paused:
             self.paused = pause
             requests.append(ConsumeRequest(credit=SetCredit(credit=1 if stopping else self._credit, pause=pause)))
-        if self.on_demand and not pause and (count := min(wanted, self._credit) - self._outstanding) > 0:
+        wanted = min(wanted, self._credit, self.window.size)
+        if self.on_demand and not pause and (count := wanted - self._outstanding) > 0:
             self._outstanding += count
             requests.append(ConsumeRequest(demand=Demand(count=count)))
         return requests

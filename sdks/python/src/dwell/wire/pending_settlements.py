@@ -142,6 +142,7 @@ def _request(request_id: int, settlement: Settlement, leases: list[Lease]) -> me
             reject=settlement.reject,
             reason=settlement.reason,
             skip_delivery_count=settlement.skip_delivery_count,
+            abandoned=settlement.abandoned,
         )
         request = messages_pb2.ConsumeRequest(nack=nack)
     add = (request.ack if settlement.ack else request.nack).leases.add

@@ -72,7 +72,9 @@ class ReplyQueue:
                     if reply and not reply.done():
                         reply.set_result(leased.delivery)
             finally:
-                await subscription.close()
+                # Nobody else needs the replies that may stay leased.
+                with contextlib.suppress(OutcomeUnknown):
+                    await subscription.close()
         except Exception as error:
             if not opened.done():
                 opened.set_exception(error)

@@ -55,10 +55,14 @@ class Session:
     async def close(self) -> None:
         """Waits for pending acks, nacks and rejects, requeues the consumers' messages, and closes all connections."""
         await self.replies.close()
-        await asyncio.gather(*(subscription.close() for subscription in self._subscriptions))
+        closing = [subscription.close() for subscription in self._subscriptions]
+        errors = await asyncio.gather(*closing, return_exceptions=True)
         if self._settling:
             await asyncio.wait(self._settling)
         await self.cluster.close()
+        for error in errors:
+            if error:
+                raise error
 
 
 _SESSIONS: weakref.WeakSet[Session] = weakref.WeakSet()

@@ -27,6 +27,8 @@ class Settlement(NamedTuple):
     reject: bool = False
     reason: str = ""
     skip_delivery_count: bool = False
+    abandoned: int = 0
+    """1 if the application may still be processing the message."""
     delay_is_fallback: bool = False
     """True if `delay_ms` applies only to a queue that has no backoff."""
 

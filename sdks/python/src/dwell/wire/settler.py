@@ -60,6 +60,7 @@ class UnarySettler:
                 reject=settlement.reject,
                 reason=settlement.reason,
                 skip_delivery_count=settlement.skip_delivery_count,
+                abandoned=settlement.abandoned,
             )
             answer = await self._cluster.call(NACK, nack, Idempotency.IDEMPOTENT)
         if answer.response.lost:

@@ -15,7 +15,16 @@ import grpc
 import grpc.aio
 
 from dwell.enums import word
-from dwell.errors import ABORTED, Displaced, FailedPrecondition, LeaseLost, Unavailable, status_code
+from dwell.errors import (
+    ABORTED,
+    Displaced,
+    FailedPrecondition,
+    LeaseLost,
+    NotFound,
+    OutcomeUnknown,
+    Unavailable,
+    status_code,
+)
 from dwell.forks import leak
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.cluster import Cluster, RetryBackoff
@@ -46,7 +55,9 @@ _STRAY_ATTACH_S = 10.0
 
 If such a request reaches the server late, it displaces the consumer's newer stream.
 """
-_DROPPED = Settlement(delay_ms=1000)
+_FAILOVER_S = 3.0
+"""The outage that a closing consumer without messages waits out, in case a delivery was lost in transit."""
+_DROPPED = Settlement(delay_ms=1000, abandoned=1)
 """The nack that is sent when a message is garbage collected before it is acked, nacked or rejected.
 
 The delay prevents a tight redelivery loop, because the application will probably drop the message again.
@@ -94,6 +105,8 @@ class Subscription:
         self._attaches = 0
         self._outage_logged = False
         self._closing = False
+        # The number of messages that may have stayed leased when the consumer failed.
+        self._stranded = 0
         self._stray_until = 0.0
         self._error: Exception | None = None
         self._task = asyncio.create_task(self._run())
@@ -173,12 +186,17 @@ class Subscription:
         self.stop()
         self._closing = True
         self._to_send.set()
-        if self._error:
+        if self._error or self._task.done():
             return
         try:
             await asyncio.wait([self._task], timeout=self._cluster.timeout_s)
         finally:
             self._task.cancel()
+        if count := len(self._held) or self._stranded:
+            raise OutcomeUnknown(
+                f"the server did not confirm closing the consumer of queue {self.queue}; its unsettled messages "
+                f"({count}) are redelivered after the session timeout of {self._session_timeout_s:g} s"
+            ) from self._error
 
     def abandon(self) -> None:
         """Starts closing the stream without waiting."""
@@ -230,8 +248,10 @@ class Subscription:
             self._pending_settlements.fail(LeaseLost("the consumer is closed and its messages have been requeued"))
         except Exception as error:
             self._error = error
+            self._stranded = 0 if isinstance(error, NotFound | Displaced) else len(self._held)
             self._pending_settlements.fail(error)
         except asyncio.CancelledError:
+            self._stranded = len(self._held)
             self._pending_settlements.fail(Unavailable("the consumer was cancelled before the response arrived"))
             raise
         finally:
@@ -268,10 +288,10 @@ class Subscription:
                     )
             self._pending_settlements.on_disconnect()
             self._pending_settlements.time_out(self._cluster.timeout_s)
-            if self._closing and not self._pending_settlements:
-                # The server releases the remaining leases when the session times out.
-                return
             pause_s, now = backoff.next_s(reason.hint_s), time.monotonic()
+            is_failover = self._attaches and now < silent_since + _FAILOVER_S
+            if self._closing and not (self._held or self._pending_settlements or is_failover):
+                return
             persistent = (self._attaches or self._options.wait_for_cluster) and not self._closing
             if not persistent and now + pause_s >= silent_since + self._cluster.timeout_s:
                 raise deadline_error(reason, False, now - silent_since)
@@ -296,7 +316,7 @@ class Subscription:
         watchdog = Watchdog(call, self._session_timeout_s + _PING_TIMEOUT_S)
         writer = None
         try:
-            first = self._attach()
+            first, sent_at = self._attach(), time.monotonic()
             # If the stream has already failed, the read below reports the cause.
             with contextlib.suppress(asyncio.InvalidStateError):
                 await call.write(first)
@@ -312,11 +332,13 @@ class Subscription:
                     case "flow_changed":
                         self._set_mode(response.flow_changed.on_demand)
                     case "settled":
+                        self._flow.window.on_settled(response.settled.request_id, received_at)
                         if reason := self._pending_settlements.settled(response.settled):
                             raise Failure(f"{connection.address}: {reason}", sent=True)
                         if self._closing:
                             self._to_send.set()
                     case "attached":
+                        self._flow.on_attach(received_at - sent_at)
                         self._on_attached(response.attached)
                         attached = True
                         writer = asyncio.create_task(self._write(call))
@@ -333,7 +355,7 @@ class Subscription:
                     raise Failure("the process was stalled for longer than the session timeout", sent=True)
                 if attached:
                     self.buffer.renew(received_at + max(self._session_timeout_s, _HEARTBEAT_LATE_S))
-            return attached and self._closing
+            return False
         except grpc.aio.AioRpcError as error:
             raise self._broken(connection, error) from None
         except asyncio.CancelledError:
@@ -370,6 +392,7 @@ class Subscription:
             session_timeout_ms=self._options.session_timeout_ms,
             supports_demand=not self._options.always_prefetch,
             holding=holding,
+            paused=self.buffer.closed,
             reconnecting=self._attaches > 0,
         )
         return messages_pb2.ConsumeRequest(attach=attach, started=self.buffer.started)
@@ -383,6 +406,9 @@ class Subscription:
                     self._pending_settlements.resolve_delays(await has_backoff(self._cluster, self.queue))
                 flow = self._flow.requests(self.buffer.shortfall, stopping=self.buffer.closed)
                 settlements = self._pending_settlements.requests()
+                if settlements:
+                    request_id = settlements[0].ack.request_id or settlements[0].nack.request_id
+                    self._flow.window.on_settling(request_id, time.monotonic())
                 # A pause precedes the requeues, or the server would deliver the same messages again. Demand follows
                 # them, so that a requeued message keeps its place.
                 for request in flow + settlements if self._flow.paused else settlements + flow:
@@ -399,7 +425,6 @@ class Subscription:
                 leased.lose()
                 self._remove(leased)
         self._pending_settlements.lost(attached.lost)
-        self._flow.on_attach()
         self._set_mode(attached.on_demand)
         self._attaches += 1
         self._attached.set()
