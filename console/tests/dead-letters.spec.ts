@@ -27,3 +27,13 @@ test("dead letters are redriven by group, and retained ones from their own queue
   await ui.expectText("Finished: 1 message redriven");
   expect(await broker.counts("stuck")).toMatchObject({ ready: 1, retained: 0 });
 });
+
+test("failed messages are retried from their own queue", async ({ page, broker, ui }) => {
+  await broker.createQueue("jobs");
+  await broker.deadLetter("jobs", ["timeout"]);
+  await page.goto("/messages?queue=jobs&state=failed");
+  await ui.button("Retry all").click();
+  await ui.submit();
+  await ui.expectText("Finished: 1 message rescheduled");
+  expect(await broker.counts("jobs")).toMatchObject({ ready: 1, failed: 0 });
+});

@@ -1,4 +1,4 @@
-import { Clock, Play, Trash2 } from "lucide-preact";
+import { Clock, Play, RotateCcw, Trash2 } from "lucide-preact";
 import type { BulkReschedule } from "../../api/schema";
 import { formatTime } from "../../lib/time";
 import { Dialog, DialogButton, openDialog } from "../../ui/dialog";
@@ -43,6 +43,9 @@ export function BulkActions({ queue, search }: { queue: string; search: Search }
     <>
       {search.state === "scheduled" && (
         <DialogButton label="Run all now" icon={Play} dialog={rescheduleDialog("Run messages now", { delay: "0s" })} />
+      )}
+      {search.state === "failed" && (
+        <DialogButton label="Retry all" icon={RotateCcw} dialog={rescheduleDialog("Retry messages", { delay: "0s" })} />
       )}
       <DialogButton label="Reschedule all" icon={Clock} dialog={dueDialog} />
       <DialogButton label="Recall all" icon={Trash2} variant="danger" dialog={recallDialog} />

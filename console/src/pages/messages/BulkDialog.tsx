@@ -36,8 +36,8 @@ export function BulkDialog({
         {(count) => (
           <>
             <Notice tone="info">
-              <strong>{plural(expected, "message")}</strong> in <code>{queue}</code> will be {PARTICIPLES[kind]}.
-              {kind === "recall" && " Recalled messages cannot be restored."}
+              <strong>{plural(expected - count.superseded, "message")}</strong> in <code>{queue}</code> will be{" "}
+              {PARTICIPLES[kind]}.{kind === "recall" && " Recalled messages cannot be restored."}
             </Notice>
             <Properties values={exceptions(count)} />
             <p class="muted small">The number can change if the queue is in use.</p>
@@ -106,5 +106,6 @@ function exceptions(progress: Progress) {
     "Skipped: not a dead letter": progress.without_origin || null,
     "Skipped: origin was deleted": progress.queue_missing || null,
     "Skipped: destination is full": progress.queue_full || null,
+    "Dropped: a newer message has the ID": progress.superseded || null,
   };
 }

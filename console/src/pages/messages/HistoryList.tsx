@@ -1,4 +1,4 @@
-import type { History, HistoryEvent, HistoryEventKind } from "../../api/schema";
+import type { Disposition, History, HistoryEvent, HistoryEventKind } from "../../api/schema";
 import { humanize } from "../../lib/format";
 import { formatTime } from "../../lib/time";
 import { Badge, Empty, type Tone } from "../../ui/feedback";
@@ -7,12 +7,21 @@ import { Time } from "../../ui/time";
 const TONES: Partial<Record<HistoryEventKind, Tone>> = {
   acknowledged: "success",
   consumer_lost: "warning",
+  dropped: "warning",
   evicted: "warning",
   expired: "warning",
   timed_out: "warning",
   exhausted: "danger",
   failed: "danger",
   rejected: "danger",
+  unroutable: "danger",
+};
+
+const DISPOSITIONS: Record<Disposition, string> = {
+  dead_lettered: "Dead-lettered",
+  failed: "Kept as failed",
+  lost: "Lost: reached no queue",
+  retained: "Retained",
 };
 
 export function HistoryList({ history: { events, enabled, truncated, complete, since } }: { history: History }) {
@@ -42,7 +51,7 @@ function EventItem({ event }: { event: HistoryEvent }) {
       <div class="row">
         <strong>{humanize(event.kind)}</strong>
         {event.attempt && <Badge>Attempt {event.attempt}</Badge>}
-        {event.dead_lettered && <Badge tone="danger">Dead-lettered</Badge>}
+        {event.disposition && <Badge tone="danger">{DISPOSITIONS[event.disposition]}</Badge>}
         {event.due_at && <span>due {formatTime(event.due_at)}</span>}
       </div>
       {event.reason && <code>{event.reason}</code>}

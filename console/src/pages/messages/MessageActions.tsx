@@ -1,4 +1,4 @@
-import { Clock, Play, Trash2 } from "lucide-preact";
+import { Clock, Play, RotateCcw, Trash2 } from "lucide-preact";
 import { api, write } from "../../api/client";
 import type { IdempotencyHeader } from "../../api/queries";
 import type { Message, Mutated, MutationOutcome } from "../../api/schema";
@@ -14,6 +14,7 @@ const REASONS: Record<Exclude<MutationOutcome, "done" | "revoked">, string> = {
   recalled: "was already recalled",
   acknowledged: "was already acknowledged",
   expired: "has expired",
+  routed: "has already left its delayed exchange",
   discarded: "was dead-lettered or dropped",
   replaced: "was replaced by a newer one",
 };
@@ -24,6 +25,7 @@ function report({ results }: Mutated, success: string) {
   if (outcome === "done") showToast("success", success);
   else if (outcome === "revoked")
     showToast("warning", "The lease was revoked, but a consumer may have processed the message.");
+  else if (outcome === "replaced") showToast("warning", `The message ${REASONS.replaced}.`);
   else if (outcome) showToast("warning", `Nothing changed: the message ${REASONS[outcome]}.`);
   else showToast("warning", "The outcome is unknown. Check the message's history.");
 }
@@ -52,6 +54,11 @@ export function MessageActions({ message: { queue, sequence, state } }: { messag
       <p>The message becomes ready for delivery immediately.</p>
     </ActionDialog>
   );
+  const retryDialog = (
+    <ActionDialog title="Retry message" verb="Retry" run={(_, header) => reschedule({ delay: "0s" }, header)}>
+      <p>The message becomes ready for delivery again, with all its attempts.</p>
+    </ActionDialog>
+  );
   const rescheduleDialog = (
     <ActionDialog title="Reschedule message" verb="Reschedule" run={reschedule}>
       <DueFields required />
@@ -67,6 +74,7 @@ export function MessageActions({ message: { queue, sequence, state } }: { messag
   return (
     <>
       {state === "scheduled" && <DialogButton label="Run now" icon={Play} dialog={runDialog} />}
+      {state === "failed" && <DialogButton label="Retry" icon={RotateCcw} dialog={retryDialog} />}
       <DialogButton label="Reschedule" icon={Clock} dialog={rescheduleDialog} />
       <DialogButton label="Recall" icon={Trash2} variant="danger" dialog={recallDialog} />
     </>

@@ -14,6 +14,7 @@ const TONES: Record<MessageState, Tone> = {
   ready: "success",
   leased: "warning",
   retained: "danger",
+  failed: "danger",
 };
 
 export function StateBadge({ state }: Pick<Message, "state">) {

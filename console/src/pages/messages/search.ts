@@ -1,7 +1,7 @@
 import type { Filter, MessageState } from "../../api/schema";
 import { parseHeaders } from "../../lib/forms";
 
-export const STATES: MessageState[] = ["scheduled", "ready", "leased", "retained"];
+export const STATES: MessageState[] = ["scheduled", "ready", "leased", "failed", "retained"];
 
 /** The conditions that a list of messages and its bulk actions share. */
 export interface Search {

@@ -34,7 +34,7 @@ export function CreateQueueDialog() {
           <input name="messages_max" type="number" min={1} placeholder="No limit" />
         </Field>
       </div>
-      <Field label="Dead-letter queue" hint="Without one, messages that expire or fail permanently are dropped.">
+      <Field label="Dead-letter queue" hint="Without one, failed messages stay in the queue for 7 days.">
         <QueuePicker name="dead_letter" placeholder="None" />
       </Field>
     </ActionDialog>

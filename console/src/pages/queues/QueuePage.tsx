@@ -3,7 +3,7 @@ import { getQueue } from "../../api/resources";
 import type { DeadLetter, Queue } from "../../api/schema";
 import { formatBytes, formatRate, humanize, NONE } from "../../lib/format";
 import { href } from "../../lib/navigation";
-import { Loaded, Warnings } from "../../ui/feedback";
+import { Loaded, Notice, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties, Stat, Stats } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { Time } from "../../ui/time";
@@ -25,6 +25,7 @@ export function QueuePage({ name }: { name: string }) {
         {(queue) => (
           <>
             <Warnings warnings={queue.warnings} />
+            {queue.has_suspect && <Notice tone="info">A message waits for an idle consumer after a crash.</Notice>}
             <Depth queue={queue} />
             <div class="columns">
               <Activity queue={queue} />
@@ -76,7 +77,7 @@ function deadLetterDestination({ exchange, routing_key }: DeadLetter) {
 
 function Settings({ queue }: { queue: Queue }) {
   const { settings } = queue;
-  const { backoff } = settings;
+  const { backoff, failed } = settings;
   const values = {
     Limits: describeLimits(settings) || "None",
     "Current size": formatBytes(queue.counts.bytes),
@@ -84,7 +85,10 @@ function Settings({ queue }: { queue: Queue }) {
     "Maximum attempts": settings.attempts_max ?? "No limit",
     Backoff:
       backoff && `${humanize(backoff.kind ?? "fixed")}, ${[backoff.base, backoff.cap].filter(Boolean).join(" to ")}`,
-    "Dead letters": settings.dead_letter ? deadLetterDestination(settings.dead_letter) : "Dropped",
+    "Dead letters": settings.dead_letter ? deadLetterDestination(settings.dead_letter) : "No destination",
+    "Failed messages": failed && (failed.discard ? "Discarded" : "Kept"),
+    "Failed retention": failed?.retention,
+    "Failed size limit": failed?.bytes_max && formatBytes(failed.bytes_max),
     "Lease timeout": settings.lease_timeout,
     "Work timeout": settings.work_timeout,
     "Default delay": settings.default_delay,

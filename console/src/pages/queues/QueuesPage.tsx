@@ -19,6 +19,7 @@ const COLUMNS: Column<Queue>[] = [
   { title: "Scheduled", layout: "end", cell: ({ counts }) => counts.scheduled },
   { title: "Ready", layout: "end", cell: ({ counts }) => counts.ready },
   { title: "Leased", layout: "end", cell: ({ counts }) => counts.leased },
+  { title: "Failed", layout: "end", cell: ({ counts }) => counts.failed },
   { title: "Lateness", layout: "end", cell: lateness },
   { title: "Published", layout: "end", cell: ({ rates }) => rates && formatRate(rates.published) },
   { title: "Acked", layout: "end", cell: ({ rates }) => rates && formatRate(rates.acknowledged) },

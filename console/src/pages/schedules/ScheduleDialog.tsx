@@ -19,6 +19,7 @@ import { LOOKAHEAD, Upcoming } from "./Upcoming";
 const KINDS = Object.fromEntries(RECURRENCES.map(({ kind, label }) => [kind, label]));
 const MISFIRES = { once: "Fire once", skip: "Skip", all: "Fire all" };
 const OVERLAPS = { allow: "Allow", skip: "Skip" };
+const STATES = { active: "Active", paused: "Paused" };
 const ZONES = Intl.supportedValuesOf("timeZone");
 
 /** Edits `schedule`, or creates one if it is absent. */
@@ -32,7 +33,7 @@ export function ScheduleDialog(props: { schedule?: ScheduleDetails }) {
 
   async function save(values: FormValues) {
     const name = schedule?.name ?? values.name ?? "";
-    const query = { replace: Boolean(schedule), if_revision: schedule?.revision };
+    const query = { replace: Boolean(schedule), if_revision: schedule?.revision, paused: values.state === "paused" };
     const params = { path: { schedule: name }, query };
     const body = { ...toTiming(original, values), message: toMessage(original, values) };
     await write(api.PUT("/api/v1/schedules/{schedule}", { params, body }));
@@ -50,9 +51,14 @@ export function ScheduleDialog(props: { schedule?: ScheduleDetails }) {
       <div class="columns">
         <div class="stack">
           {!schedule && (
-            <Field label="Name">
-              <input name="name" autocomplete="off" required />
-            </Field>
+            <div class="fields">
+              <Field label="Name">
+                <input name="name" autocomplete="off" required />
+              </Field>
+              <Field label="Initial state">
+                <Select name="state" options={STATES} value={values.state ?? "active"} />
+              </Field>
+            </div>
           )}
           <TimingFields values={values} />
           <MessageFields message={original.message} />

@@ -55,10 +55,11 @@ export function TimelinePage() {
 
 function Summary({ timeline }: { timeline: Timeline }) {
   const { counts, firings_estimated } = timeline;
+  const messages = (timeline.messages_estimated ? "≈ " : "") + formatCount(sum(timeline.messages));
   const firings = (firings_estimated ? "≈ " : "") + formatCount(sum(timeline.firings));
   return (
     <Stats>
-      <Stat label="Messages due" value={sum(timeline.messages)} hint="in this range" />
+      <Stat label="Messages due" value={messages} hint="in this range" />
       <Stat label="Schedule firings" value={firings} hint="in this range" />
       <Stat label="Scheduled" value={counts.scheduled} hint="for any time" />
       <Stat label="Ready" value={counts.ready} hint="waiting for a consumer" />
