@@ -928,7 +928,14 @@ tests:
         values: 0+0x80
       - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="a", state="retained"}'
         values: 0+0x56 3+0x10 0+0x12
+      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="x@delayed", state="retained"}'
+        values: 1+0x80
     promql_expr_test:
+      - expr: ALERTS{alertname="DwellDelayedMessagesUnroutable", alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellDelayedMessagesUnroutable", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="x@delayed", severity="warning"}
+            value: 1
       - expr: ALERTS{alertname="DwellDeadLettersRetained", alertstate="firing"}
         eval_time: 16m
         exp_samples:
@@ -937,6 +944,40 @@ tests:
       - expr: ALERTS{alertname="DwellMessagesDropped"}
         eval_time: 16m
         exp_samples: []
+
+  # Old failures do not trigger the alert. Failed messages do not count as dropped, and do not hide an expiry.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="failed"}'
+        values: 0+1x80
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="a", state="failed"}'
+        values: 3+0x80
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+1x80
+      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x50 1+0x29
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellMessagesFailed", alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellMessagesFailed", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
+            value: 1
+      - expr: ALERTS{alertname="DwellMessagesDropped"}
+        eval_time: 10m
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellMessagesDropped", alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
+            value: 1
 
   # A queue that is only briefly full does not trigger the alert.
   - interval: 15s

@@ -39,6 +39,12 @@ groups:
         expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_lettered_total)
       - record: queue:dwell_queue_retained:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_messages{state="retained"})
+      - record: queue:dwell_queue_failed:max
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_messages{state="failed"})
+      - record: queue:dwell_queue_failed_dropped_total:max
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_failed_dropped_total)
+      - record: queue:dwell_queue_expired_or_evicted:max
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_expired_total + dwell_queue_overflowed_total)
       - record: queue:dwell_queue_refused_total:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_refused_total)
       # Use the namespace leader's value, because followers may lag.
@@ -574,7 +580,7 @@ groups:
           runbook_url: docs/operations/runbooks.md#dwelldeadletterslost
 
       - alert: DwellDeadLettersRetained
-        expr: queue:dwell_queue_retained:max > 0
+        expr: queue:dwell_queue_retained:max{queue!~".+@delayed"} > 0
         for: 5m
         labels:
           severity: warning
@@ -585,9 +591,37 @@ groups:
             because the queue's owner may not write to their destination.
           runbook_url: docs/operations/runbooks.md#dwelldeadlettersretained
 
-      # A retained dead letter has died without being routed, which the counters cannot distinguish from a drop.
+      - alert: DwellDelayedMessagesUnroutable
+        expr: queue:dwell_queue_retained:max{queue=~".+@delayed"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Delayed messages in {{ $labels.namespace }}/{{ $labels.queue }} are due but match no queue
+          description: >-
+            {{ $value | humanize }} messages are retained until a binding of the delayed exchange matches them.
+          runbook_url: docs/operations/runbooks.md#dwelldelayedmessagesunroutable
+
+      - alert: DwellMessagesFailed
+        expr: |
+          queue:dwell_queue_failed:max > min_over_time(queue:dwell_queue_failed:max[15m])
+          or increase(queue:dwell_queue_failed_dropped_total:max[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has failed messages
+          description: >-
+            In the last 15 minutes, messages were rejected or ran out of attempts, or earlier failures were dropped
+            because of their age or size limit.
+          runbook_url: docs/operations/runbooks.md#dwellmessagesfailed
+
+      # A retained or failed message has died without being routed, which the counters cannot distinguish from a drop.
       - alert: DwellMessagesDropped
-        expr: increase(queue:dwell_queue_dropped:max[15m]) > 0 unless max_over_time(queue:dwell_queue_retained:max[20m]) > 0
+        expr: |
+          (
+            (increase(queue:dwell_queue_dropped:max[15m]) > 0 unless max_over_time(queue:dwell_queue_failed:max[20m]) > 0)
+            or (increase(queue:dwell_queue_expired_or_evicted:max[15m]) > 0 and increase(queue:dwell_queue_dropped:max[15m]) > 0)
+          ) unless max_over_time(queue:dwell_queue_retained:max[20m]) > 0
         labels:
           severity: warning
         annotations:
