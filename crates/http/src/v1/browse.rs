@@ -143,7 +143,7 @@ proto_enum! {
 }
 
 proto_enum! {
-    /// What became of a message. After `retained` or `failed`, it is still in the queue. `lost` means that it was
+    /// The disposition of a message. After `retained` or `failed`, it is still in the queue. `lost` means that it was
     /// dropped, because no destination queue existed or accepted it.
     Disposition { DeadLettered, Retained, Lost, Failed }
 }

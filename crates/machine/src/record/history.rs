@@ -27,16 +27,16 @@ pub struct HistoryEvent {
     /// The consumer's explanation of a failure. May be empty.
     #[prost(string, tag = "7")]
     pub reason: String,
-    /// What became of a message that expired, was rejected, ran out of attempts, was evicted or was routed.
+    /// The result for a message that expired, was rejected, ran out of attempts, was evicted or was routed.
     #[prost(enumeration = "Disposition", tag = "8")]
     pub disposition: i32,
 }
 
-/// What became of a message after a [`HistoryEvent`].
+/// The state of a message after a [`HistoryEvent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Disposition {
-    /// The kind of the event says it all.
+    /// The event has no further result.
     None = 0,
     /// The message was passed to the queue's dead-letter target.
     DeadLettered = 1,

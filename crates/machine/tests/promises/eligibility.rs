@@ -6,7 +6,7 @@ use dwell_machine::{MessageState, RateLimit};
 
 use super::trace::{Message, Step};
 
-/// What earlier steps imply for the messages that may start.
+/// The constraints from earlier steps on the messages that may start.
 #[derive(Default)]
 pub struct Eligibility {
     last_start_ms: BTreeMap<&'static str, u64>,

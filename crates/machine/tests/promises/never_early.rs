@@ -9,7 +9,7 @@ use super::trace::{Checked, Message, Place, Step, Trace, ensure};
 pub fn check(trace: &Trace) -> Checked {
     let mut earliest_ms = BTreeMap::new();
     for (before, step) in trace.transitions() {
-        // A job that has failed or was dead-lettered starts anew.
+        // A job that has failed or was dead-lettered starts again.
         for old in before.messages.iter().filter(|it| it.place == Place::Wait || it.state.is_parked()) {
             earliest_ms.remove(&old.job);
         }

@@ -1,4 +1,4 @@
-//! What clients observed during a simulation.
+//! The observations of clients during a simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,7 @@
 //!
 //! Dispatch never searches `Waiting`. Instead, each group that may run has a *turn*, which names its next message. The
 //! messages in `Ready` compete with these turns like one more group. Turns are ordered by the age of their messages or,
-//! with round-robin delivery, by a *number* that a group draws anew after each delivery.
+//! with round-robin delivery, by a *number* that a group draws again after each delivery.
 
 use super::lane::{Lane, Lanes};
 use crate::command::QueueSettings;
