@@ -8,6 +8,7 @@ mod consumers;
 pub mod exclusive_queues;
 mod unacked;
 mod unsettled_count;
+mod final_rejects;
 mod settlements;
 pub mod transaction;
 mod state;

@@ -25,6 +25,11 @@ use crate::io::transfer::DeliveryMethod;
 /// redelivery delay under five seconds, even if there is an election.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
+const REJECTED: Settlement = Settlement::Retry(RequeueCause::Reject);
+/// The outcome of a last attempt that may never have reached a handler. Like one of several abandoned deliveries, it is
+/// repeated once, in isolation.
+const REJECTED_ON_CANCEL: Settlement = Settlement::Abandon { cause: RequeueCause::Reject, unsettled: 2 };
+
 impl Channel {
     pub(super) async fn set_prefetch(&mut self, bytes: u32, count: u16, global: bool) -> Result<(), Failure> {
         if bytes > 0 {
@@ -192,6 +197,10 @@ impl Channel {
     /// `basic.cancel-ok`.
     pub(super) async fn cancel(&mut self, tag: &str) -> Result<(), Failure> {
         let Some(number) = self.consumers.stop(tag).await else { return Ok(()) };
+        let (own, others): (Vec<_>, Vec<_>) =
+            self.final_rejects.take_all().into_iter().partition(|held| held.consumer == Some(number));
+        others.into_iter().for_each(|held| self.final_rejects.push(held));
+        self.settle_deliveries(own, REJECTED_ON_CANCEL);
         self.flush_consumer(number).await?;
         let held = self.unacked.iter().find(|held| held.consumer == Some(number)).map(|held| &held.delivery);
         if let Some(delivery) = held {
@@ -241,6 +250,7 @@ impl Channel {
         let settled = self.unacked.take(tag, multiple)?;
         match &mut self.transaction {
             Some(transaction) => transaction.settle(settled, settlement),
+            None if settlement == REJECTED => settled.into_iter().for_each(|held| self.requeue_rejected(held)),
             None => self.settle_deliveries(settled, settlement),
         }
         // Lower the credit before the cluster sees the acks, or it would replace all these deliveries at once.
@@ -248,6 +258,25 @@ impl Channel {
             self.update_credit().await;
         }
         Ok(())
+    }
+
+    /// Handles `basic.reject` with `requeue`. See [`super::final_rejects`].
+    fn requeue_rejected(&mut self, held: UnackedDelivery) {
+        match held.consumer.filter(|_| held.source.is_last_attempt(&held.delivery)) {
+            Some(number) if self.consumers.is_cancelled(number) => {
+                self.settle_deliveries(vec![held], REJECTED_ON_CANCEL)
+            }
+            Some(_) if held.is_prefetched => self.final_rejects.push(held),
+            _ => self.settle_deliveries(vec![held], REJECTED),
+        }
+    }
+
+    /// Reports the rejects that were held back as failures, because no `basic.cancel` has followed them.
+    pub(super) fn report_final_rejects(&mut self) {
+        if !self.final_rejects.is_empty() {
+            let rejected = self.final_rejects.take_all();
+            self.settle_deliveries(rejected, REJECTED);
+        }
     }
 
     /// Handles `basic.recover`, which requeues all unacknowledged deliveries. It is not part of a transaction.

@@ -202,6 +202,11 @@ impl Consumers {
         self.all.get(&number).is_some_and(|entry| entry.no_ack)
     }
 
+    /// Returns true if the client has cancelled the consumer, but still has deliveries from it.
+    pub fn is_cancelled(&self, number: u64) -> bool {
+        self.all.get(&number).is_some_and(|entry| entry.is_cancelled)
+    }
+
     /// Records a delivery with the given body size, and returns the consumer's tag and queue.
     pub fn send(&mut self, number: u64, bytes: usize) -> Option<(String, Arc<SourceQueue>)> {
         let entry = self.all.get_mut(&number)?;

@@ -15,6 +15,9 @@ use crate::error::{Code, Failure};
 impl Channel {
     pub(super) async fn execute(&mut self, command: Command) -> Result<(), CloseReason> {
         let id = command.id;
+        if !matches!(command.method, Method::Reject { requeue: true, .. } | Method::Cancel { .. }) {
+            self.report_final_rejects();
+        }
         if command.method.is_barrier() {
             Box::pin(self.wait_for_pending()).await?;
         } else if matches!(command.method, Method::Qos { .. } | Method::Flow { .. } | Method::RequestAccess) {

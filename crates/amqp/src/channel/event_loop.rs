@@ -50,6 +50,7 @@ impl Channel {
         // ignore the result.
         self.outbox.abort_transfer();
         let _ = Box::pin(self.finish_transfer()).await;
+        self.report_final_rejects();
         let mut outbox = Box::pin(self.leave(end.ends_connection())).await;
         let failure = match end {
             CloseReason::Failed(failure) => Some(failure),
@@ -117,6 +118,11 @@ impl Channel {
                 }
                 Some((info, outcome)) = self.publications.next() => self.handle_confirms(info, outcome).await?,
                 Some(()) = self.settlements.next() => {}
+                // The `basic.cancel` may have arrived in time while this task was blocked.
+                () = self.final_rejects.expired() => if work.is_empty() {
+                    self.report_final_rejects();
+                    self.update_credit().await;
+                },
                 _ = check.tick(), if self.unacked.has_deadlines() || self.unacked_memory.is_exhausted() => {
                     // An acknowledgement may have arrived in time while this task was blocked.
                     for _ in 0..work.len() {

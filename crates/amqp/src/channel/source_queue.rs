@@ -24,6 +24,7 @@ pub struct SourceQueue {
     pub snooze: Option<Duration>,
     /// Whether the queue may drop or reject messages that it cannot deliver immediately.
     pub drops_backlog: bool,
+    attempts_max: u32,
     is_classic: bool,
 }
 
@@ -42,6 +43,7 @@ impl SourceQueue {
             drops_backlog: settings.messages_max > 0
                 || settings.ready_bytes_max > 0
                 || (1..=SHORT_TTL_MS).contains(&settings.message_ttl_ms),
+            attempts_max: settings.attempts_max,
             is_classic: match &settings.amqp {
                 Some(amqp) => amqp.queue_type() != QueueType::Quorum,
                 None => signature_value(&queue.declared_with, "x-queue-type") == Some("classic"),
@@ -52,6 +54,11 @@ impl SourceQueue {
     /// Returns the `x-delivery-count` header of a delivery. Classic queues and first deliveries have none.
     pub fn delivery_count(&self, delivery: &Delivery) -> Option<u32> {
         (!self.is_classic && delivery.delivery_count > 0).then_some(delivery.delivery_count)
+    }
+
+    /// Returns whether a failure of this delivery would exceed the queue's delivery limit.
+    pub fn is_last_attempt(&self, delivery: &Delivery) -> bool {
+        (1..=delivery.delivery_count.saturating_add(1)).contains(&self.attempts_max)
     }
 
     /// Returns true if the queue has been deleted, even if its name has been reused.

@@ -11,6 +11,7 @@ use super::confirms::{Confirms, PendingPublishes};
 use super::consumer_budget::{ConsumerBudget, UnackedMemory};
 use super::consumers::{Consumers, UNLIMITED};
 use super::exclusive_queues::ExclusiveQueues;
+use super::final_rejects::FinalRejects;
 use super::settlements::Settlements;
 use super::transaction::{Transaction, TransactionMemory};
 use super::unacked::{Unacked, UnackedDelivery};
@@ -85,6 +86,7 @@ pub struct Channel {
     /// The tag and queue name of the direct reply-to consumer.
     pub(super) replies: Option<(String, String)>,
     pub(super) settlements: Settlements,
+    pub(super) final_rejects: FinalRejects,
     /// Whether the client has received `basic.get` deliveries, whose leases need periodic extension.
     pub(super) has_get_deliveries: bool,
 }
@@ -148,6 +150,7 @@ impl Channel {
             transaction: None,
             replies: None,
             settlements: Settlements::default(),
+            final_rejects: FinalRejects::default(),
             has_get_deliveries: false,
         }
     }

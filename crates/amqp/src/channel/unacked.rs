@@ -23,6 +23,8 @@ pub struct UnackedDelivery {
     pub deadline: Option<Instant>,
     /// The internal ID of the consumer that received the message, or `None` for `basic.get`.
     pub consumer: Option<u64>,
+    /// Whether the client had other unsettled deliveries when this one was sent, so that it may have been buffered.
+    pub is_prefetched: bool,
 }
 
 /// Extends the leases of `basic.get` deliveries, so that they do not expire while the channel is open.

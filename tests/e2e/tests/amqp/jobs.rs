@@ -166,6 +166,31 @@ async fn only_the_message_that_ends_its_connection_runs_out_of_attempts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reject_uses_the_last_attempt_unless_it_belongs_to_a_cancel() {
+    let (cluster, _connection, channel) = start().await;
+    declare(&channel, "failed", &[]).await;
+    let arguments = [("x-queue-type", text("quorum")), ("x-delivery-limit", AMQPValue::LongInt(0))];
+    declare_dead_lettering(&channel, "jobs", "failed", &arguments).await;
+    for body in ["running", "fails", "buffered", "in transit"] {
+        assert!(publish(&channel, "jobs", body, BasicProperties::default()).await);
+    }
+    let (connection, worker) = channel_of(&cluster.nodes()[0]).await;
+    let mut consumer = consume(&worker, "jobs", BasicConsumeOptions::default()).await;
+    for _ in 0..4 {
+        next(&mut consumer).await;
+    }
+    let reject = async |tag| worker.basic_reject(tag, BasicRejectOptions { requeue: true }).await.unwrap();
+    reject(2).await;
+    until("the failure is reported", async || ready(&channel, "failed").await.unwrap() == 1).await;
+    // This is how pika closes.
+    tokio::join!(biased; reject(3), worker.basic_cancel(consumer.tag(), Default::default())).1.unwrap();
+    reject(4).await;
+    connection.close(200, "".into()).await.unwrap();
+    assert_eq!(drain_bodies(&channel, "failed").await, ["fails", "running"]);
+    assert_eq!(drain_bodies(&channel, "jobs").await, ["buffered", "in transit"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_on_another_channel_may_be_to_blame_for_a_lost_connection() {
     let (cluster, _connection, channel) = start().await;
     declare(&channel, "jobs", &[("x-delivery-limit", AMQPValue::LongInt(0))]).await;
