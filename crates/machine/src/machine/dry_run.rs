@@ -1,7 +1,7 @@
 //! Dry runs of bulk mutations and redrives, which count the affected messages without changing them.
 
 use super::core::Machine;
-use crate::command::{MutateMatching, RedriveMatching};
+use crate::command::{MutateMatching, Mutation, RedriveMatching};
 use crate::limits::{MUTATE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::reply::Reply;
 use crate::state::versions::Arrival;
@@ -35,11 +35,17 @@ fn count(store: &impl StoreRead, state: &State, mut scan: FilterScan<'_>, now_ms
                 Phase::Held | Phase::Rerouted => scan.visit_held(store, upstream, now_ms, row)?.map(|held| held.found),
                 _ => scan.visit(store, queues, now_ms, row)?,
             };
-            let is_affected = match (found, scan.plan) {
-                (Some(found), Plan::Redrive(to)) => match scan.redrive_target(store, queues, &found, to)? {
+            let destination = match (scan.plan, scan.phase()) {
+                (Plan::Redrive(to), _) => Some(to),
+                // A retry meets the same newer messages as a redrive to the message's own queue.
+                (Plan::Mutate(Mutation::Reschedule(_)), Phase::Failed) => Some(None),
+                _ => None,
+            };
+            let is_affected = match (found, destination) {
+                (Some(found), Some(to)) => match scan.redrive_target(store, queues, &found, to)? {
                     Some((target, row)) => {
                         let arrival = Arrival { queue: &queues[target], row: &row, version: row.version, now_ms };
-                        !scan.is_superseded(store, &mut patterns, &arrival)?
+                        !scan.is_superseded(store, &state.clock, &mut patterns, &found, &arrival)?
                     }
                     None => false,
                 },

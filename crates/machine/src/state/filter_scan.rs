@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::clock::Clock;
 use super::held::{self, Held, Upstream};
 use super::message_records;
 use super::messages;
@@ -378,14 +379,17 @@ impl<'a> FilterScan<'a> {
         Ok(None)
     }
 
-    /// Returns whether a redriven message is superseded in its target queue, and counts it if so.
+    /// Returns whether a redriven or retried message is superseded in its target queue, and counts it if so.
     pub fn is_superseded(
         &mut self,
         store: &impl StoreRead,
+        clock: &Clock,
         patterns: &mut RecallPatterns,
+        found: &Located,
         arrival: &Arrival<'_>,
     ) -> StoreResult<bool> {
-        let is_superseded = arrival.is_superseded(store, patterns, &mut self.progress.bytes_read)?;
+        let is_superseded = arrival.is_superseded(store, patterns, &mut self.progress.bytes_read)?
+            || arrival.queue.id == self.queue_id && messages::is_duplicate(store, clock, arrival.queue, found)?;
         self.progress.not_redriven.superseded += u64::from(is_superseded);
         Ok(is_superseded)
     }

@@ -1,9 +1,10 @@
 //! Finds the current state and position of stored messages.
 
+use super::clock::Clock;
 use super::queue::Queue;
 use super::{id_index, message_records};
 use crate::limits::MUTATE_HANDLES_MAX;
-use crate::record::{DeathRecord, ExpiryRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
+use crate::record::{DeathRecord, DedupeKind, ExpiryRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, Timer, Value, decode, key, malformed};
 
 /// The state of a stored message.
@@ -80,6 +81,19 @@ pub fn locate_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> St
         position: Position { ready_at_ms: row.retained_at_ms, sequence },
         ticket: row.ticket,
     }))
+}
+
+/// Returns the `dedupe_id` that a parked message has freed, and must reserve again to be retried.
+pub fn freed_unique_id(store: &impl StoreRead, queue: &Queue, found: &Located) -> StoreResult<Option<String>> {
+    if !found.state.is_parked() || found.ticket.dedupe() != DedupeKind::Unique {
+        return Ok(None);
+    }
+    Ok(message_records::read(store, queue.id, found.position.sequence, &found.ticket)?.map(|it| it.dedupe_id.clone()))
+}
+
+/// Returns whether another message has taken the [ID that a parked message has freed](freed_unique_id).
+pub fn is_duplicate(store: &impl StoreRead, clock: &Clock, queue: &Queue, found: &Located) -> StoreResult<bool> {
+    Ok(queue.dedupe.find(store, clock, &freed_unique_id(store, queue, found)?.unwrap_or_default())?.is_some())
 }
 
 /// Locates a message in any state. Returns `None` if the message no longer exists.

@@ -140,3 +140,50 @@ fn a_retry_ignores_a_deadline_that_has_passed() {
     retry(&mut node, "a");
     assert_eq!(node.times(), [0, 200]);
 }
+
+/// Returns the bulk commands that revive all failed messages.
+fn bulk_retries() -> [Command; 2] {
+    let (queue, filter) = (|| QUEUE.into(), || Filter { failed: true, ..Filter::default() });
+    let mutation = Some(postpone(0));
+    [
+        Command::MutateMatching(MutateMatching { queue: queue(), filter: filter(), mutation, ..Default::default() }),
+        Command::RedriveMatching(RedriveMatching { queue: queue(), filter: filter(), ..Default::default() }),
+    ]
+}
+
+fn unique(id: &str) -> PublishMessage {
+    PublishMessage { dedupe_id: "only".into(), unique: true, ..named(id) }
+}
+
+#[test]
+fn a_retried_message_is_unique_again() {
+    for command in bulk_retries() {
+        let mut node = with_one_attempt(QueueSettings::default());
+        publish_and_fail(&mut node, unique("a"));
+        node.apply(command);
+        node.run_until(1);
+        node.publish([unique("duplicate")]);
+        node.ack(1);
+        node.publish([unique("b")]);
+        assert_eq!(node.bodies(), ["a", "a", "b"]);
+    }
+}
+
+#[test]
+fn a_retry_yields_to_a_newer_message_as_its_dry_run_predicts() {
+    for command in bulk_retries() {
+        for [old, new] in [["old", "new"].map(unique), ["old", "new"].map(|body| replacing(body, 0))] {
+            let mut node = with_one_attempt(QueueSettings::default());
+            publish_and_fail(&mut node, old);
+            node.publish([new]);
+            let predicted = match &command {
+                Command::MutateMatching(it) => node.machine.count_matching(&node.store, it, 0),
+                Command::RedriveMatching(it) => node.machine.count_redrive(&node.store, it, 0),
+                _ => unreachable!(),
+            };
+            assert_eq!(node.apply(command.clone()), predicted.unwrap());
+            node.run_until(1);
+            assert_eq!((node.bodies(), node.view().counts.failed), (vec!["old", "new"], 0));
+        }
+    }
+}

@@ -163,14 +163,15 @@ impl Reference {
         let is_retained = self.messages[&sequence].is_retained();
         let (expire_at_ms, published_ttl_ms) =
             if is_retained { (0, 0) } else { (record.expire_at_ms, record.published_ttl_ms) };
-        let entry = |queue| self.dedupe.get(&(queue, record.dedupe_id.clone()));
-        let is_unique = entry(queue) == Some(&(sequence, None))
-            && entry(target).is_none_or(|(_, until_ms)| until_ms.is_some_and(|it| it <= self.now_ms));
+        let (was_unique, is_taken) = (self.unique.contains(&sequence), self.known(target, &record.dedupe_id).is_some());
+        let is_unique = was_unique && !is_taken;
         let lineage = self.lineage(sequence, &self.messages[&sequence]);
-        if self.is_superseded(
-            target,
-            &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
-        ) {
+        if was_unique && is_taken && target == queue
+            || self.is_superseded(
+                target,
+                &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
+            )
+        {
             self.remove_replaced(sequence);
             not_redriven.superseded += 1;
             return false;
@@ -194,6 +195,7 @@ impl Reference {
         };
         let ttl_ms = earliest([published_ttl_ms, settings.message_ttl_ms]);
         if is_unique {
+            self.unique.insert(self.last_sequence + 1);
             self.dedupe.insert((target, record.dedupe_id.clone()), (self.last_sequence + 1, None));
         }
         let moved = MessageRecord {
@@ -276,13 +278,28 @@ impl Reference {
                 self.notify_revoked(sequence, RevokeReason::Expired);
                 self.expire(sequence);
             }
-            Mutation::Reschedule(new) if !is_leased && !self.revive(sequence, new) => return MutationOutcome::Replaced,
+            Mutation::Reschedule(new) if !(is_leased || self.reserve_id(sequence) && self.revive(sequence, new)) => {
+                return MutationOutcome::Replaced;
+            }
             Mutation::Reschedule(new) => {
                 self.notify_revoked(sequence, RevokeReason::Rescheduled);
                 self.reschedule(sequence, new);
             }
         }
         if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done }
+    }
+
+    /// Gives a retained message its unique ID back. If the ID is taken, removes the message and returns `false`.
+    fn reserve_id(&mut self, sequence: u64) -> bool {
+        let message = &self.messages[&sequence];
+        if message.is_retained() && self.unique.contains(&sequence) {
+            if self.known(message.queue, &message.record.dedupe_id).is_some() {
+                self.remove_replaced(sequence);
+                return false;
+            }
+            self.dedupe.insert((message.queue, message.record.dedupe_id.clone()), (sequence, None));
+        }
+        true
     }
 
     pub fn reschedule(&mut self, sequence: u64, new: Reschedule) {

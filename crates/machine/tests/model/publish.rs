@@ -227,7 +227,7 @@ impl Reference {
     }
 
     /// Returns the sequence number of the original message with this `dedupe_id`, if the queue still tracks the ID.
-    fn known(&self, queue: u64, dedupe_id: &str) -> Option<u64> {
+    pub fn known(&self, queue: u64, dedupe_id: &str) -> Option<u64> {
         let (first, until_ms) = self.dedupe.get(&(queue, dedupe_id.to_owned()))?;
         until_ms.is_none_or(|until_ms| until_ms > self.now_ms).then_some(*first)
     }
@@ -281,6 +281,7 @@ impl Reference {
                 0 => DEDUPE_WINDOW_MS_DEFAULT,
                 window_ms => window_ms,
             };
+            self.unique.extend(message.unique.then_some(sequence));
             let until_ms = (!message.unique).then_some(now_ms + window_ms);
             self.dedupe.insert((queue, message.dedupe_id.clone()), (sequence, until_ms));
         }

@@ -216,6 +216,8 @@ pub struct Reference {
     /// The deduplication entries, keyed by queue ID and `dedupe_id`. Each value holds the original message's sequence
     /// number and the entry's expiry time. An entry without an expiry time is kept until the message is removed.
     pub dedupe: BTreeMap<(u64, String), (u64, Option<u64>)>,
+    /// The sequence numbers of all messages that were stored as `unique`.
+    pub unique: BTreeSet<u64>,
     /// The messages removed from each queue, oldest first, as (sequence number, message ID, final outcome) tuples.
     pub endings: BTreeMap<u64, Vec<(u64, String, MutationOutcome)>>,
     /// The version below which messages may not arrive, by queue and message ID.

@@ -82,7 +82,7 @@ pub fn redrive(
 ) -> StoreResult<()> {
     let Some((target, mut row)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
     let arrival = Arrival { queue: &step.queues[target], row: &row, version: row.version, now_ms: step.clock.now_ms() };
-    if scan.is_superseded(step.store, step.recall_patterns, &arrival)? {
+    if scan.is_superseded(step.store, step.clock, step.recall_patterns, found, &arrival)? {
         reschedule::withdraw(step, scan.queue_id, found)?;
         return removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Replaced);
     }
@@ -105,7 +105,7 @@ pub fn redrive(
     }
     let dedupe_id = std::mem::take(&mut row.dedupe_id);
     let mut draft = Draft::moved(row, &found.ticket, Due::At(found.position.ready_at_ms));
-    let is_unique = found.ticket.dedupe() == DedupeKind::Unique && !found.state.is_parked();
+    let is_unique = found.ticket.dedupe() == DedupeKind::Unique;
     if is_unique && step.queues[target].dedupe.find(step.store, step.clock, &dedupe_id)?.is_none() {
         (draft.dedupe, draft.row.dedupe_id) = (DedupeKind::Unique, dedupe_id);
     }
