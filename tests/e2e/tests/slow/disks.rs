@@ -345,9 +345,16 @@ async fn a_node_exits_on_a_full_disk_and_recovers_when_space_is_freed() {
     let cluster = Cluster::start(0).await;
     let load = cluster.start_load().await;
     let leader = cluster.leader().await;
+    cluster.client().declare_queue("held", QueueSettings::default()).await.unwrap();
     for full in [leader % 3 + 1, leader] {
         let filling = async {
-            cluster.disk(full).leave_free(0).unwrap();
+            // The log preallocates space and the node frees some, so the load alone can take long to hit the limit.
+            until("a write fails", async || {
+                cluster.disk(full).leave_free(0).unwrap();
+                let _ = hasty(&cluster).publish_one(random_message("held", 4 * LARGE_BODY_BYTES)).await;
+                !cluster.node(full).is_running()
+            })
+            .await;
             cluster.ended(full).await
         };
         let log = load.fault(filling).await;
