@@ -79,7 +79,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
 
 fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comfy_table::Table {
     let mut titles = vec!["sequence", "state", "ready at", "leased until", "priority", "retries", "message id"];
-    titles.extend(["dead-lettered", "bytes"]);
+    titles.extend(["failures", "bytes"]);
     if headers {
         titles.push("headers");
     }

@@ -71,7 +71,7 @@ pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
         ("reply to", message.reply_to.clone()),
         ("content type", message.content_type.clone()),
         ("headers", headers_text(&message)),
-        ("dead-lettered", deaths_text(&stored.deaths)),
+        ("failures", deaths_text(&stored.deaths)),
         ("body bytes", stored.body_bytes.to_string()),
         ("body", output::body_text(&message.body)),
     ];
@@ -122,6 +122,6 @@ mod tests {
         let rows = stored_rows(&stored);
         assert_eq!(rows[0], ("handle", "default/q/7".to_owned()));
         assert!(rows.contains(&("ready at", "1970-01-01T00:00:01.500Z".to_owned())));
-        assert!(rows.iter().all(|(name, _)| *name != "leased until" && *name != "dead-lettered"));
+        assert!(rows.iter().all(|(name, _)| *name != "leased until" && *name != "failures"));
     }
 }
