@@ -8,7 +8,7 @@ use super::message::{delay, dispatch, drain, failed, follow_up, retention, throt
 use super::schedule::firing;
 use super::step::Step;
 use super::storage_limits;
-use super::topology::{delete_queue, policy, sweep};
+use super::topology::{cleanup, delete_queue, policy};
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::ForgetRecord;
 use crate::reply::Reply;
@@ -35,7 +35,7 @@ pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResu
     // messages before they are routed.
     follow_up::run(step)?;
     follow_up::retry_retained(step)?;
-    sweep::run(step, limit)?;
+    cleanup::run(step, limit)?;
     Ok(Reply::Done)
 }
 
@@ -46,7 +46,7 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
     if cluster_time::is_in_progress(clock, timers) {
         return Some(0);
     }
-    let backlog = (queues.next_sweepable().is_some() || !queues.behind().is_empty()).then_some(clock.now_ms());
+    let backlog = (queues.next_cleanup().is_some() || !queues.behind().is_empty()).then_some(clock.now_ms());
     let policies = state.meta.row().policy_cursor.is_some().then_some(clock.now_ms());
     let lease = leases.next_expiry().map(|(deadline_ms, ..)| clock.to_cluster_time(deadline_ms));
     let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));

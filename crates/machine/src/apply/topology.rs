@@ -6,4 +6,4 @@ pub(crate) mod policy;
 pub(crate) mod declare_queue;
 pub(crate) mod exchange;
 pub(crate) mod delete_queue;
-pub(crate) mod sweep;
+pub(crate) mod cleanup;

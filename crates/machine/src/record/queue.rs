@@ -158,10 +158,10 @@ pub(crate) struct QueueRecord {
     pub deleted: bool,
     /// The sequence number that the cleanup of a deleted queue has reached. All earlier messages have been removed.
     #[prost(uint64, tag = "9")]
-    pub swept_below: u64,
+    pub cleaned_below: u64,
     /// The due time that the cleanup has reached, or 0 while it removes the messages that are stored in publish order.
     #[prost(uint64, tag = "61")]
-    pub swept_due_ms: u64,
+    pub cleaned_due_ms: u64,
     /// The key of the single active consumer, or 0 if there is none.
     #[prost(uint64, tag = "10")]
     pub active_consumer: u64,

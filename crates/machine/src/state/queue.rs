@@ -53,8 +53,8 @@ pub(crate) struct Queue {
     pub outcomes: OutcomeLog,
     pub history: History,
     pub throttle: ThrottleRecord,
-    pub swept_below: u64,
-    pub swept_due_ms: u64,
+    pub cleaned_below: u64,
+    pub cleaned_due_ms: u64,
     idle_timer_ms: u64,
     idle_in_windows: bool,
     last_activity_ms: u64,
@@ -152,8 +152,8 @@ impl Queue {
             failed: row.failed.unwrap_or_default(),
             last_lost_ending: row.last_lost_ending,
             newest_version: row.newest_version,
-            swept_below: row.swept_below,
-            swept_due_ms: row.swept_due_ms,
+            cleaned_below: row.cleaned_below,
+            cleaned_due_ms: row.cleaned_due_ms,
             idle_timer_ms: row.idle_timer_ms,
             idle_in_windows: row.idle_in_windows,
             last_activity_ms: row.last_activity_ms,
@@ -178,8 +178,8 @@ impl Queue {
             rotation: self.ready.rotation_record(),
             last_served,
             deleted: self.deleted,
-            swept_below: self.swept_below,
-            swept_due_ms: self.swept_due_ms,
+            cleaned_below: self.cleaned_below,
+            cleaned_due_ms: self.cleaned_due_ms,
             active_consumer,
             dedupe_entries: self.dedupe.count(),
             idle_timer_ms: self.idle_timer_ms,
@@ -290,7 +290,7 @@ impl Queue {
 
     /// Returns whether the queue's data can be cleaned up, which is the case once the queue has been deleted and no
     /// messages are waiting to be dead-lettered.
-    pub fn is_sweepable(&self) -> bool {
+    pub fn awaits_cleanup(&self) -> bool {
         self.deleted && self.deferred_departures == 0
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct Queues {
     /// pairs.
     dead_letter_targets: BTreeSet<(String, u64)>,
     /// The deleted queues whose data is ready to be cleaned up.
-    sweepable: BTreeSet<u64>,
+    cleanups: BTreeSet<u64>,
     /// The queues whose deliveries were deferred because a log entry reached its work limit.
     behind: BTreeSet<u64>,
     /// The modified queues. They are written after the current log entry has been applied.
@@ -123,8 +123,8 @@ impl Queues {
         if queue.is_behind {
             self.behind.insert(id);
         }
-        if queue.is_sweepable() {
-            self.sweepable.insert(id);
+        if queue.awaits_cleanup() {
+            self.cleanups.insert(id);
         } else if !queue.deleted {
             self.by_name.insert(queue.name.clone(), id);
             self.dead_letter_targets.extend(dead_letter_target(&queue));
@@ -158,7 +158,7 @@ impl Queues {
 
     /// Removes a deleted queue after all of its messages have been cleaned up.
     pub fn remove(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: u64) {
-        self.sweepable.remove(&id);
+        self.cleanups.remove(&id);
         if let Some(mut queue) = self.by_id.remove(&id) {
             queue.count_into(&mut self.counted);
             quotas.remove(&queue.owner, Resource::Queues, 1);
@@ -172,10 +172,10 @@ impl Queues {
     pub fn adjust_deferred(&mut self, id: u64, by: i64) {
         let queue = self.modify(id);
         queue.deferred_departures = queue.deferred_departures.saturating_add_signed(by);
-        if queue.is_sweepable() {
-            self.sweepable.insert(id);
+        if queue.awaits_cleanup() {
+            self.cleanups.insert(id);
         } else {
-            self.sweepable.remove(&id);
+            self.cleanups.remove(&id);
         }
     }
 
@@ -184,8 +184,8 @@ impl Queues {
         self.by_id.values().any(|queue| queue.deferred_departures > 0)
     }
 
-    pub fn next_sweepable(&self) -> Option<u64> {
-        self.sweepable.first().copied()
+    pub fn next_cleanup(&self) -> Option<u64> {
+        self.cleanups.first().copied()
     }
 
     /// Returns the queues whose deliveries were postponed until the next timer tick.

@@ -40,7 +40,7 @@ pub fn run(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
 pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: DeathRecord) -> StoreResult<()> {
     // Skip the message if its queue was deleted and is already being cleaned up. The cleanup will remove the message.
     // The count of messages awaiting routing needs no update, because cleanup only starts once that count is zero.
-    if step.queues.try_modify(timer.queue).is_none_or(|queue| queue.is_sweepable()) {
+    if step.queues.try_modify(timer.queue).is_none_or(|queue| queue.awaits_cleanup()) {
         return Ok(());
     }
     step.queues.adjust_deferred(timer.queue, -1);

@@ -11,33 +11,33 @@ use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, Writ
 ///
 /// Limiting only the message count is not enough, because cleanup also reads the bodies. Messages are read a few at a
 /// time, so that they fit in memory even if every body has the maximum size.
-const SWEEP_BYTES_MAX: usize = 8 * 1024 * 1024;
+const CLEANUP_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-const SWEEP_PAGE: usize = 8;
+const CLEANUP_PAGE: usize = 8;
 
-/// Cleans up after deleted queues, removing up to `limit` messages and queue records. Reads at most [`SWEEP_BYTES_MAX`]
+/// Cleans up after deleted queues, removing up to `limit` messages and queue records. Reads at most [`CLEANUP_BYTES_MAX`]
 /// bytes plus one page of messages.
 pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()> {
     let mut bytes = 0;
     while limit > 0
-        && bytes < SWEEP_BYTES_MAX
-        && let Some(queue_id) = step.queues.next_sweepable()
+        && bytes < CLEANUP_BYTES_MAX
+        && let Some(queue_id) = step.queues.next_cleanup()
     {
-        let Queue { swept_due_ms, swept_below, .. } = step.queues[queue_id];
-        let from = RecordKey { queue: queue_id, due_ms: swept_due_ms, sequence: swept_below }.encode();
-        let rows = step.store.scan(Table::Messages, &from, &key::id(queue_id + 1), limit.min(SWEEP_PAGE))?;
+        let Queue { cleaned_due_ms, cleaned_below, .. } = step.queues[queue_id];
+        let from = RecordKey { queue: queue_id, due_ms: cleaned_due_ms, sequence: cleaned_below }.encode();
+        let rows = step.store.scan(Table::Messages, &from, &key::id(queue_id + 1), limit.min(CLEANUP_PAGE))?;
         limit -= rows.len().max(1);
         if rows.is_empty() {
-            limit = limit.saturating_sub(sweep_queue(step, queue_id)?);
+            limit = limit.saturating_sub(clean_up_queue(step, queue_id)?);
         }
         for (row_key, value) in rows {
             let message = decode(Table::Messages, value)?;
             bytes += encoded_len(&message);
             let RecordKey { due_ms, sequence, .. } = RecordKey::parse(&row_key)?;
             step.store.delete(Table::Messages, &row_key);
-            sweep_message(step, queue_id, sequence, &message)?;
+            clean_up_message(step, queue_id, sequence, &message)?;
             let queue = step.queues.modify(queue_id);
-            (queue.swept_due_ms, queue.swept_below) = (due_ms, sequence + 1);
+            (queue.cleaned_due_ms, queue.cleaned_below) = (due_ms, sequence + 1);
         }
     }
     Ok(())
@@ -45,7 +45,7 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
 
 /// Deletes a batch of an empty queue's history, and then the queue itself if no history remains. Returns the number of
 /// history pages deleted.
-fn sweep_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<usize> {
+fn clean_up_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<usize> {
     let (queue, disabled) = (step.queues.modify(queue_id), HistorySettings { disabled: true, ..Default::default() });
     let deleted = queue.history.trim(step.store, step.timers, step.clock, disabled)?;
     if queue.history.row().bytes == 0 {
@@ -58,7 +58,7 @@ fn sweep_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<us
 }
 
 /// Deletes all rows that refer to a message in any state.
-fn sweep_message(
+fn clean_up_message(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     sequence: u64,
