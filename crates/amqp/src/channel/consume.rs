@@ -197,10 +197,8 @@ impl Channel {
     /// `basic.cancel-ok`.
     pub(super) async fn cancel(&mut self, tag: &str) -> Result<(), Failure> {
         let Some(number) = self.consumers.stop(tag).await else { return Ok(()) };
-        let (own, others): (Vec<_>, Vec<_>) =
-            self.final_rejects.take_all().into_iter().partition(|held| held.consumer == Some(number));
-        others.into_iter().for_each(|held| self.final_rejects.push(held));
-        self.settle_deliveries(own, REJECTED_ON_CANCEL);
+        let rejected = self.final_rejects.take_of(number);
+        self.settle_deliveries(rejected, REJECTED_ON_CANCEL);
         self.flush_consumer(number).await?;
         let held = self.unacked.iter().find(|held| held.consumer == Some(number)).map(|held| &held.delivery);
         if let Some(delivery) = held {

@@ -38,6 +38,13 @@ impl FinalRejects {
         }
     }
 
+    /// Removes and returns the deliveries of one consumer.
+    pub fn take_of(&mut self, consumer: u64) -> Vec<UnackedDelivery> {
+        let taken = self.held.extract_if(.., |held| held.consumer == Some(consumer)).collect();
+        self.deadline.take_if(|_| self.held.is_empty());
+        taken
+    }
+
     pub fn take_all(&mut self) -> Vec<UnackedDelivery> {
         std::mem::take(self).held
     }
