@@ -1,7 +1,7 @@
 //! The load generator's input: the load parameters and the target cluster.
 
 use clap::ValueEnum;
-use dwell_load::LoadSpec;
+use dwell_load::{LoadSpec, PublishMode};
 use serde::{Deserialize, Serialize};
 
 /// A system under test.
@@ -44,6 +44,9 @@ pub struct Assignment {
     /// Whether AMQP messages are delayed with the `x-delay` header and a delayed exchange, instead of a per-message
     /// TTL.
     pub by_header: bool,
+    /// How messages are published to Dwell over gRPC.
+    #[serde(default)]
+    pub mode: PublishMode,
     /// The load parameters.
     pub spec: LoadSpec,
 }

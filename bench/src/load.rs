@@ -48,7 +48,7 @@ pub async fn serve() -> anyhow::Result<()> {
     match assignment.system {
         Kind::Dwell => {
             let driver = DwellDriver::new(assignment.addresses.clone(), ClientOptions::default())?;
-            make(driver, assignment).await
+            make(driver.publish_mode(assignment.mode), assignment).await
         }
         Kind::DwellAmqp | Kind::RabbitMq => make(AmqpDriver::connect(&assignment).await?, assignment).await,
         Kind::Nats => make(NatsDriver::connect(&assignment).await?, assignment).await,

@@ -2,7 +2,7 @@
 
 mod interface;
 mod dwell;
-mod nats;
+pub mod nats;
 pub mod network;
 pub mod process;
 mod rabbitmq;

@@ -91,7 +91,7 @@ impl Workload {
             Workload::Throughput(_) => true,
             Workload::Failover(_) => contestant.nodes == NODES,
             Workload::Backlog(workload) => workload.supports(kind),
-            Workload::Lateness(workload) => workload.supports(kind),
+            Workload::Lateness(workload) => workload.supports(kind) && contestant.has_delays(),
             Workload::Operations(workload) => workload.supports(kind),
             Workload::Idle(_) => Idle::supports(kind),
             Workload::Scheduling(_) | Workload::Jobs(_) => kind == Kind::Dwell,

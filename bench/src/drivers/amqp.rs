@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use dwell_load::{CONSUMER_CONNECTIONS, Consumer, Delivery, Driver, Producer, now_us};
+use dwell_load::{CONSUMER_CONNECTIONS, Consumer, DELAYED_EXCHANGE, Delivery, Driver, Producer, now_us};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use lapin::options::{
@@ -19,8 +19,6 @@ use crate::assignment::Assignment;
 /// The suffix added to a queue's name to name its delay queue. A delay queue has no consumers, and holds each message
 /// until its TTL expires.
 const DELAY_SUFFIX: &str = ".delay";
-/// The exchange for messages that are delayed with the `x-delay` header.
-const DELAYED_EXCHANGE: &str = "bench-delayed";
 /// The prefetch count of an idle consumer.
 const IDLE_PREFETCH: u16 = 10;
 /// The delivery mode of a persistent message.

@@ -1,15 +1,16 @@
 //! The NATS JetStream driver. It uses work-queue streams with three replicas, and durable pull consumers.
+//! Each delayed message is a message schedule whose target is the queue's subject.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::context::ContextBuilder;
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType};
 use async_nats::jetstream::{Context, Message};
-use async_nats::{Client, ConnectOptions};
+use async_nats::{Client, ConnectOptions, HeaderMap};
 use bytes::Bytes;
 use dwell_load::{CONSUMER_CONNECTIONS, Consumer, Delivery, Driver, Producer};
 use futures::future::BoxFuture;
@@ -32,6 +33,7 @@ const IN_FLIGHT_MAX: usize = 16_384;
 pub struct NatsDriver {
     addresses: Vec<String>,
     queues: Vec<String>,
+    delayed: bool,
     /// The index of the node that leads the JetStream stream. If set, all clients connect to this node. It is set only
     /// if the workload uses a single queue and that queue's stream already exists.
     leader: Mutex<Option<usize>>,
@@ -45,6 +47,7 @@ impl NatsDriver {
         let driver = NatsDriver {
             addresses: assignment.addresses.clone(),
             queues: assignment.spec.queues.clone(),
+            delayed: assignment.spec.produce.as_ref().is_some_and(|produce| produce.due.is_some()),
             leader: Mutex::new(None),
             consuming: tokio::sync::Mutex::default(),
             next: AtomicUsize::new(0),
@@ -116,7 +119,7 @@ impl Driver for NatsDriver {
             streams.entry(stream_for_queue(position, queues)).or_default().push(queue.clone());
         }
         for (name, subjects) in streams {
-            let stream = context.create_stream(Config {
+            let mut config = Config {
                 name,
                 subjects: subjects.clone(),
                 retention: RetentionPolicy::WorkQueue,
@@ -124,8 +127,14 @@ impl Driver for NatsDriver {
                 storage: StorageType::File,
                 num_replicas: 3,
                 ..Config::default()
-            });
-            let stream = stream.await?;
+            };
+            if self.delayed {
+                config.allow_message_schedules = true;
+                config.subjects.extend(subjects.iter().map(|queue| format!("{queue}.*")));
+                // NATS rejects schedules with `DiscardPolicy::New`. The stream has no limits, so nothing is discarded.
+                config.discard = DiscardPolicy::Old;
+            }
+            let stream = context.create_stream(config).await?;
             for subject in subjects {
                 stream.create_consumer(consumer_config(&subject)).await?;
             }
@@ -174,10 +183,25 @@ impl Producer for JetStreamProducer {
     type Confirm = BoxFuture<'static, anyhow::Result<()>>;
 
     async fn send(&mut self, queue: &str, body: Bytes, due_ms: Option<u64>) -> anyhow::Result<Self::Confirm> {
-        anyhow::ensure!(due_ms.is_none(), "this version of NATS does not support delayed messages");
-        let confirm = self.context.publish(queue.to_owned(), body).await?;
+        let confirm = match due_ms {
+            None => self.context.publish(queue.to_owned(), body).await?,
+            Some(due_ms) => {
+                // A schedule replaces any earlier one with the same subject.
+                let subject = format!("{queue}.{:016x}", rand::random::<u64>());
+                self.context.publish_with_headers(subject, schedule_headers(queue, due_ms), body).await?
+            }
+        };
         Ok(async move { Ok(confirm.await.map(drop)?) }.boxed())
     }
+}
+
+/// Returns the headers of a schedule that publishes its message to `queue` once, at `due_ms`.
+fn schedule_headers(queue: &str, due_ms: u64) -> HeaderMap {
+    let due = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(due_ms));
+    let mut headers = HeaderMap::new();
+    headers.insert("Nats-Schedule", format!("@at {due}"));
+    headers.insert("Nats-Schedule-Target", queue);
+    headers
 }
 
 /// A pull consumer on a shared connection.

@@ -1,7 +1,7 @@
 //! The display order of metrics: rates, latencies, then resource usage.
 
 /// Metric name prefixes, in display order. The longest matching prefix determines a metric's position.
-const PREFIXES: [&str; 40] = [
+const PREFIXES: [&str; 42] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -11,6 +11,7 @@ const PREFIXES: [&str; 40] = [
     "recalls",
     "recall_by_filter",
     "all_received",
+    "idle_after",
     "confirm_gap",
     "confirm",
     "end_to_end",
@@ -28,6 +29,7 @@ const PREFIXES: [&str; 40] = [
     "cluster_restart_confirm",
     "server_cpu",
     "drain_server_cpu",
+    "burst_server_cpu",
     "server_wake_ups",
     "client_cpu",
     "memory_idle",

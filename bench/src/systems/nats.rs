@@ -13,6 +13,8 @@ use super::network::Network;
 
 /// The first NATS version that can fsync before it confirms a publish.
 const SYNC_VERSION: (u32, u32) = (2, 10);
+/// The first NATS version that has message schedules.
+const SCHEDULES_VERSION: (u32, u32) = (2, 12);
 
 /// The configuration of a NATS cluster under test.
 pub struct Nats {
@@ -30,11 +32,7 @@ struct Node {
 impl Nats {
     /// Allocates ports and writes the configuration files.
     pub fn new(binary: &Path, directory: &Path, network: &Network) -> anyhow::Result<Nats> {
-        let output = Command::new(binary).arg("--version").output();
-        let output =
-            output.with_context(|| format!("cannot run {}; try `tools/setup bench-peers`", binary.display()))?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let version = parse_version(&text).with_context(|| format!("cannot parse the NATS version from {text:?}"))?;
+        let version = version(binary)?;
         let ports = network.ports(2 * NODES)?;
         let node = |(node, ports): (usize, &[u16])| {
             let at = |port: u16| format!("{}:{port}", network.address(node));
@@ -132,6 +130,19 @@ impl System for Nats {
         }
         .boxed()
     }
+}
+
+/// Returns whether a server is too old for message schedules. Returns `false` if it cannot be run, so that the error is
+/// reported when the cluster starts.
+pub fn lacks_schedules(binary: &Path) -> bool {
+    version(binary).is_ok_and(|version| version < SCHEDULES_VERSION)
+}
+
+fn version(binary: &Path) -> anyhow::Result<(u32, u32)> {
+    let output = Command::new(binary).arg("--version").output();
+    let output = output.with_context(|| format!("cannot run {}; try `tools/setup bench-peers`", binary.display()))?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    parse_version(&text).with_context(|| format!("cannot parse the NATS version from {text:?}"))
 }
 
 fn parse_version(text: &str) -> Option<(u32, u32)> {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::assignment::Kind;
 use crate::systems::network::Network;
-use crate::systems::{Cluster, Programs};
+use crate::systems::{Cluster, Programs, nats};
 
 /// A broker build under test.
 #[derive(Debug, Clone)]
@@ -20,6 +20,11 @@ pub struct Contestant {
 }
 
 impl Contestant {
+    /// Returns whether the broker supports per-message delays.
+    pub fn has_delays(&self) -> bool {
+        self.kind != Kind::Nats || !nats::lacks_schedules(&self.programs.nats)
+    }
+
     /// Starts a cluster on loopback, in a subdirectory of `directory`.
     pub async fn start(&self, directory: &std::path::Path) -> anyhow::Result<Cluster> {
         self.start_in(directory, Network::Loopback).await

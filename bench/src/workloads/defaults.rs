@@ -1,6 +1,6 @@
 //! The load parameters that workloads share.
 
-use dwell_load::{Consume, LoadSpec, Produce};
+use dwell_load::{Consume, LoadSpec, Produce, PublishMode};
 
 use crate::assignment::Assignment;
 use crate::systems::Cluster;
@@ -35,7 +35,14 @@ pub(super) fn queue_names(count: u32) -> Vec<String> {
 /// node in `cluster`.
 pub(super) fn load(cluster: &Cluster, queues: u32, produce: Produce, consume: Option<Consume>) -> Assignment {
     let spec = LoadSpec { run: rand::random(), queues: queue_names(queues), produce: Some(produce), consume };
-    Assignment { system: cluster.kind, addresses: cluster.addresses(), declare: true, by_header: false, spec }
+    Assignment {
+        system: cluster.kind,
+        addresses: cluster.addresses(),
+        declare: true,
+        by_header: false,
+        mode: PublishMode::Plain,
+        spec,
+    }
 }
 
 /// Returns the default consumer settings for a single queue.

@@ -1,5 +1,7 @@
 //! The list of delayed-message workloads.
 
+use dwell_load::PublishMode;
+
 use super::Workload;
 use super::delays::{Lateness, Operations, Pending, Scheduling, Spread, Timing};
 
@@ -25,7 +27,10 @@ pub fn workloads(pending: &[u64], burst: u64, publish_rate: u64, seconds: f64) -
     };
     let mut timings: Vec<Timing> = DELAYS_SECONDS.map(|bounds| delays(bounds, false)).into();
     timings.push(delays(DELAYS_SECONDS[0], true));
-    timings.extend([false, true].map(|shuffled| Timing::Burst { messages: burst, publish_rate, shuffled }));
+    let burst = |shuffled, mode| Timing::Burst { messages: burst, publish_rate, shuffled, mode };
+    timings.push(burst(false, PublishMode::Plain));
+    timings
+        .extend([PublishMode::Plain, PublishMode::WithIds, PublishMode::DelayedExchange].map(|mode| burst(true, mode)));
     let alone = timings.into_iter().map(|timing| Lateness { timing, pending: Pending::NONE });
     let mut workloads: Vec<Workload> = alone.map(Workload::Lateness).collect();
     for messages in pending {
@@ -56,6 +61,6 @@ mod tests {
     fn workload_names_are_unique() {
         let names: std::collections::BTreeSet<String> =
             workloads(&[1_000_000, 10_000_000], 1_000_000, 30_000, 8.0).iter().map(Workload::name).collect();
-        assert_eq!(names.len(), 5 + 2 * 4, "{names:?}");
+        assert_eq!(names.len(), 7 + 2 * 4, "{names:?}");
     }
 }

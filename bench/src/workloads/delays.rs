@@ -4,6 +4,7 @@
 mod pending;
 mod calls;
 mod inventory;
+mod burst;
 mod lateness;
 mod apply_time;
 mod scheduling;

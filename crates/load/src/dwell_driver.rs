@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use dwell_client::{
-    Client, ClientOptions, ConsumeOptions, Consumer as Stream, Delivery as Leased, Error, PublishMessage, Publisher,
-    PublisherOptions, QueueSettings,
+    Binding, Client, ClientOptions, ConsumeOptions, Consumer as Stream, Delivery as Leased, Error, ExchangeSettings,
+    PublishMessage, Publisher, PublisherOptions, QueueSettings,
 };
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use serde::{Deserialize, Serialize};
 
 use crate::driver::{CONSUMER_CONNECTIONS, Consumer, Delivery, Driver, Producer};
 use crate::run::{Prepared, prepare};
@@ -14,20 +15,42 @@ use crate::spec::LoadSpec;
 
 /// The number of queues declared concurrently.
 const DECLARING: usize = 32;
+/// The name of the delayed exchange that load tests publish to.
+pub const DELAYED_EXCHANGE: &str = "bench-delayed";
+
+/// The way in which a [`DwellDriver`] publishes messages.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PublishMode {
+    /// Directly to the queue, without message IDs.
+    #[default]
+    Plain,
+    /// Directly to the queue, with a random 128-bit message ID on each message.
+    WithIds,
+    /// To [`DELAYED_EXCHANGE`], which holds each message until it is due.
+    DelayedExchange,
+}
 
 /// The load driver for Dwell.
 pub struct DwellDriver {
     addresses: Vec<String>,
     options: ClientOptions,
+    mode: PublishMode,
     consuming: Vec<Client>,
 }
 
 impl DwellDriver {
     /// Creates a driver for the nodes at `addresses`. Connections are opened on first use.
     pub fn new(addresses: Vec<String>, options: ClientOptions) -> Result<DwellDriver, Error> {
-        let mut driver = DwellDriver { addresses, options, consuming: Vec::new() };
+        let mut driver = DwellDriver { addresses, options, mode: PublishMode::Plain, consuming: Vec::new() };
         driver.consuming = (0..CONSUMER_CONNECTIONS).map(|_| driver.client()).collect::<Result<_, _>>()?;
         Ok(driver)
+    }
+
+    /// Sets how messages are published.
+    #[must_use]
+    pub fn publish_mode(self, mode: PublishMode) -> DwellDriver {
+        DwellDriver { mode, ..self }
     }
 
     /// Calls [`prepare`]. The future is boxed so that the client is compiled at this crate's optimization level instead
@@ -43,18 +66,25 @@ impl DwellDriver {
 }
 
 impl Driver for DwellDriver {
-    type Producer = Publisher;
+    type Producer = DwellProducer;
     type Consumer = Stream;
 
     async fn declare(&self, queues: &[String]) -> anyhow::Result<()> {
         let client = self.client()?;
-        let queues = futures::stream::iter(queues.to_owned()).map(Ok::<_, anyhow::Error>);
+        let names = futures::stream::iter(queues.to_owned()).map(Ok::<_, anyhow::Error>);
         let declare = |queue| async { client.declare_queue(queue, QueueSettings::default()).await.map(drop) };
-        queues.try_for_each_concurrent(DECLARING, |queue| async { Ok(declare(queue).await?) }).await
+        names.try_for_each_concurrent(DECLARING, |queue| async { Ok(declare(queue).await?) }).await?;
+        if self.mode == PublishMode::DelayedExchange {
+            client.declare_exchange(DELAYED_EXCHANGE, ExchangeSettings::direct().routes_when_due(true)).await?;
+            for queue in queues {
+                client.bind(Binding::to_queue(DELAYED_EXCHANGE, queue).routing_key(queue)).await?;
+            }
+        }
+        Ok(())
     }
 
-    async fn producer(&self) -> anyhow::Result<Publisher> {
-        Ok(self.client()?.publisher(PublisherOptions::default()))
+    async fn producer(&self) -> anyhow::Result<DwellProducer> {
+        Ok(DwellProducer { publisher: self.client()?.publisher(PublisherOptions::default()), mode: self.mode })
     }
 
     async fn consumer(&self, queue: &str, number: u32, credit: u32) -> anyhow::Result<Stream> {
@@ -63,15 +93,26 @@ impl Driver for DwellDriver {
     }
 }
 
-impl Producer for Publisher {
+/// A producer with a dedicated connection.
+pub struct DwellProducer {
+    publisher: Publisher,
+    mode: PublishMode,
+}
+
+impl Producer for DwellProducer {
     type Confirm = BoxFuture<'static, anyhow::Result<()>>;
 
     async fn send(&mut self, queue: &str, body: Bytes, due_ms: Option<u64>) -> anyhow::Result<Self::Confirm> {
-        let mut message = PublishMessage::new(queue, body);
+        let message = PublishMessage::new(queue, body);
+        let mut message = match self.mode {
+            PublishMode::Plain => message,
+            PublishMode::WithIds => message.message_id(format!("{:032x}", rand::random::<u128>())),
+            PublishMode::DelayedExchange => message.exchange(DELAYED_EXCHANGE),
+        };
         if let Some(due_ms) = due_ms {
             message = message.deliver_at_ms(i64::try_from(due_ms)?);
         }
-        let confirm = self.submit_one(message).await?;
+        let confirm = self.publisher.submit_one(message).await?;
         Ok(async move { Ok(confirm.await.map(drop)?) }.boxed())
     }
 

@@ -19,7 +19,7 @@ mod dwell_driver;
 
 pub use crate::driver::{CONSUMER_CONNECTIONS, Consumer, Delivery, Driver, Producer};
 pub use crate::due_time::now_us;
-pub use crate::dwell_driver::DwellDriver;
+pub use crate::dwell_driver::{DELAYED_EXCHANGE, DwellDriver, PublishMode};
 pub use crate::measurements::{Latencies, Percentiles};
 pub use crate::message_id::MESSAGE_ID_BYTES;
 pub use crate::report::LoadReport;

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dwell_client::ClientOptions;
-use dwell_load::{Driver as _, Due, DwellDriver, LoadSpec, Percentiles, Produce, Until};
+use dwell_load::{Due, Produce, PublishMode, Until};
 
-use super::super::measure::{LoadEnded, Measurement, latency, measure_with};
-use super::pending::{BODY_BYTES, Pending, has_delays, produce};
+use super::super::measure::{Measurement, latency, measure};
+use super::burst;
+use super::pending::{BODY_BYTES, Pending, produce};
 use crate::assignment::Kind;
 use crate::results::Outcome;
 use crate::systems::Cluster;
@@ -20,10 +20,6 @@ use crate::workloads::units::{bytes, short};
 const PUBLISHED_PER_SECOND_MIN: u64 = 20_000;
 /// The margin between the last publish and the first due time.
 const MARGIN_MS: u64 = 2000;
-/// The publish rate on a second queue, used to measure how a burst of due messages affects other queues.
-const BYSTANDER_PER_SECOND: f64 = 500.0;
-/// The time between the first publish on the second queue and the burst, in which the producers connect.
-const BYSTANDER_LEAD_MS: u64 = 100;
 
 /// The pattern of publish times and due times.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -43,6 +39,8 @@ pub enum Timing {
         publish_rate: u64,
         /// Whether the messages become due in random order instead of publish order.
         shuffled: bool,
+        /// How the messages are published. Only Dwell supports modes other than [`PublishMode::Plain`].
+        mode: PublishMode,
     },
     /// Messages are published at a constant rate with random delays, so publishing and delivery overlap.
     Delays {
@@ -75,8 +73,13 @@ impl Lateness {
     pub fn name(&self) -> String {
         let timing = match self.timing {
             Timing::Rate { per_second, .. } => format!("{} due/s", short(per_second)),
-            Timing::Burst { messages, shuffled, .. } => {
-                format!("{} due in one second{}", short(messages), if shuffled { ", shuffled" } else { "" })
+            Timing::Burst { messages, shuffled, mode, .. } => {
+                let how = match mode {
+                    PublishMode::Plain => "",
+                    PublishMode::WithIds => ", with IDs",
+                    PublishMode::DelayedExchange => ", delayed exchange",
+                };
+                format!("{} due in one second{}{how}", short(messages), if shuffled { ", shuffled" } else { "" })
             }
             Timing::Delays { per_second, seconds_min, seconds_max, by_header, .. } => {
                 let how = if by_header { " by x-delay" } else { "" };
@@ -92,7 +95,8 @@ impl Lateness {
     pub fn supports(&self, kind: Kind) -> bool {
         match self.timing {
             Timing::Delays { by_header: true, .. } => kind == Kind::DwellAmqp,
-            Timing::Delays { .. } => has_delays(kind),
+            Timing::Delays { .. } => true,
+            Timing::Burst { mode: PublishMode::Plain, .. } => matches!(kind, Kind::Dwell | Kind::Nats),
             _ => kind == Kind::Dwell,
         }
     }
@@ -114,33 +118,13 @@ impl Timing {
     pub(super) async fn measure(self, cluster: &Cluster) -> anyhow::Result<Outcome> {
         let mut due = load(cluster, 1, self.produce(), Some(consume()));
         due.by_header = matches!(self, Timing::Delays { by_header: true, .. });
-        let (measured, bystander) = measure_with(cluster, &due, |ended| self.bystander(cluster, ended)).await?;
-        let mut outcome = self.outcome(&measured)?;
-        latency(&mut outcome, "other_queue_confirm", bystander);
-        Ok(outcome)
-    }
-
-    /// Measures the confirm latency on an unrelated queue while a burst of due messages is being delivered.
-    async fn bystander(self, cluster: &Cluster, ended: LoadEnded) -> anyhow::Result<Option<Percentiles>> {
-        let (Timing::Burst { .. }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
-        let start = tokio::time::Instant::now() + Duration::from_millis(first_due_ms - BYSTANDER_LEAD_MS);
-        let until = Until::Messages(u64::MAX);
-        let produce = Some(Produce { until, rate: Some(BYSTANDER_PER_SECOND), due: None, ..self.produce() });
-        let spec = LoadSpec { run: rand::random(), queues: vec!["bystander".to_owned()], produce, consume: None };
-        let driver = DwellDriver::new(cluster.addresses(), ClientOptions::default())?;
-        driver.declare(&spec.queues).await?;
-        let prepared = driver.prepare(spec).await?;
-        let run = prepared.run();
-        let stop = async {
-            ended.await?;
-            run.stop();
-            anyhow::Ok(())
+        let (Timing::Burst { mode, .. }, Some(first_due_ms)) = (self, self.first_due_ms()) else {
+            return self.outcome(&measure(cluster, &due).await?);
         };
-        tokio::time::sleep_until(start).await;
-        let (finished, ()) = futures::try_join!(prepared.execute(), stop)?;
-        let report = finished.close().await?;
-        anyhow::ensure!(report.failed == 0, "{} publishes to the other queue failed", report.failed);
-        Ok(report.confirm_latency)
+        due.mode = mode;
+        let (measured, mut outcome) = burst::measure(cluster, &due, Duration::from_millis(first_due_ms)).await?;
+        outcome.metrics.extend(self.outcome(&measured)?.metrics);
+        Ok(outcome)
     }
 
     fn outcome(self, measured: &Measurement) -> anyhow::Result<Outcome> {
@@ -172,7 +156,7 @@ impl Timing {
             Timing::Rate { per_second, seconds } => {
                 before_due((per_second as f64 * seconds).round() as u64, PUBLISHED_PER_SECOND_MIN, seconds, false)
             }
-            Timing::Burst { messages, publish_rate, shuffled } => before_due(messages, publish_rate, 1.0, shuffled),
+            Timing::Burst { messages, publish_rate, shuffled, .. } => before_due(messages, publish_rate, 1.0, shuffled),
             Timing::Delays { per_second, seconds, seconds_min, seconds_max, .. } => {
                 let due = Due::After { ms_min: seconds_min * 1000, ms_max: seconds_max * 1000 };
                 produce(Until::Seconds(seconds), Some(per_second as f64), due)
@@ -210,15 +194,16 @@ mod tests {
         Lateness { timing, pending: Pending::NONE }
     }
 
+    fn burst(mode: PublishMode) -> Lateness {
+        lateness(Timing::Burst { messages: 1_000_000, publish_rate: 1, shuffled: false, mode })
+    }
+
     #[test]
     fn names_describe_timing_and_backlog() {
         let pending = Pending { messages: 1_000_000, spread: Spread::Uniform };
         let beside = Lateness { timing: Timing::Rate { per_second: 10_000, seconds: 8.0 }, pending };
         assert_eq!(beside.name(), "d: 10k due/s, 1m pending, uniform, 100 B");
-        assert_eq!(
-            lateness(Timing::Burst { messages: 1_000_000, publish_rate: 1, shuffled: false }).name(),
-            "d: 1m due in one second, 100 B"
-        );
+        assert_eq!(burst(PublishMode::Plain).name(), "d: 1m due in one second, 100 B");
         assert_eq!(lateness(DELAYS).name(), "d: 5-15 s delays at 1000/s, 100 B");
         let equal =
             Timing::Delays { per_second: 1000, seconds: 8.0, seconds_min: 10, seconds_max: 10, by_header: false };
@@ -226,11 +211,11 @@ mod tests {
     }
 
     #[test]
-    fn systems_without_delays_are_skipped() {
+    fn unsupported_systems_are_skipped() {
         let kinds = [Kind::Dwell, Kind::RabbitMq, Kind::Nats];
-        assert_eq!(kinds.map(|kind| lateness(DELAYS).supports(kind)), [true, true, false]);
-        let burst = lateness(Timing::Burst { messages: 1, publish_rate: 1, shuffled: true });
-        assert_eq!(kinds.map(|kind| burst.supports(kind)), [true, false, false]);
+        assert_eq!(kinds.map(|kind| lateness(DELAYS).supports(kind)), [true, true, true]);
+        assert_eq!(kinds.map(|kind| burst(PublishMode::Plain).supports(kind)), [true, false, true]);
+        assert_eq!(kinds.map(|kind| burst(PublishMode::WithIds).supports(kind)), [true, false, false]);
     }
 
     #[test]

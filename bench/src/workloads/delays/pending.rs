@@ -2,7 +2,7 @@
 
 use dwell_load::{Due, Produce, Until};
 
-use crate::assignment::{Assignment, Kind};
+use crate::assignment::Assignment;
 use crate::systems::Cluster;
 use crate::workloads::defaults::{BODIES, WINDOW, load};
 use crate::workloads::measure::{Measurement, measure};
@@ -75,14 +75,6 @@ impl Pending {
 pub(super) fn produce(until: Until, rate: Option<f64>, due: Due) -> Produce {
     let (producers, in_flight) = WINDOW;
     Produce { producers, in_flight, body_bytes: BODY_BYTES, until, rate, due: Some(due) }
-}
-
-/// Returns whether a system supports per-message delays.
-pub(super) fn has_delays(kind: Kind) -> bool {
-    match kind {
-        Kind::Dwell | Kind::DwellAmqp | Kind::RabbitMq => true,
-        Kind::Nats => false,
-    }
 }
 
 #[cfg(test)]
