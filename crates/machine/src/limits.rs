@@ -58,6 +58,14 @@ pub const PRODUCER_WINDOW: u64 = 256;
 /// Maximum number of due timers to process in one timer tick. Any remaining timers wait for the next tick, so that
 /// other commands can run in between.
 pub const RELEASE_STEP_MAX: usize = 1000;
+/// Maximum number of delayed messages that one timer tick releases in place, by advancing a watermark. They do not count
+/// toward [`RELEASE_STEP_MAX`].
+pub const RELEASE_IN_PLACE_MAX: usize = 6000;
+/// Number of entries that may await a sweep in one namespace. A delivered and acknowledged message has two. Further rows
+/// are deleted immediately.
+pub const GARBAGE_MAX: u64 = 3_000_000;
+/// Maximum time for which a backlog postpones a sweep.
+pub const SWEEP_DELAY_MS_MAX: u64 = 60_000;
 /// Maximum number of exchanges per namespace. Exchanges are held in memory.
 pub const EXCHANGES_MAX: usize = 10_000;
 /// Maximum number of bindings per namespace. Each binding uses about 500 bytes of memory, or more if its pattern is
@@ -146,7 +154,7 @@ pub const MUTATE_HANDLES_MAX: usize = 1000;
 pub const ENDINGS_KEPT_MIN: u64 = 1024;
 /// Number of message outcomes that are stored together in one database row. A queue may retain up to this many outcomes
 /// in addition to [`ENDINGS_KEPT_MIN`].
-pub const ENDINGS_PER_ROW: u64 = 64;
+pub const ENDINGS_PER_ROW: u64 = 256;
 /// Maximum number of ack commands in one transaction.
 pub const TRANSACT_ACKS_MAX: usize = 100;
 /// Maximum number of schedules per namespace. Schedules are held in memory.

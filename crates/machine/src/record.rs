@@ -7,6 +7,8 @@ mod token_bucket;
 mod group;
 mod history;
 mod message;
+mod lease;
+mod garbage;
 mod schedule;
 mod namespace;
 mod policy;
@@ -25,7 +27,9 @@ pub use queue::*;
 pub use session::*;
 
 pub(crate) use encoding::*;
+pub(crate) use garbage::*;
 pub(crate) use group::*;
+pub(crate) use lease::*;
 pub use schedule::*;
 pub use time_zones::*;
 pub(crate) use token_bucket::TokenBucket;

@@ -9,15 +9,18 @@ mod meta;
 mod user_quotas;
 pub(crate) mod shared_bodies;
 mod index_head;
-mod due_index;
-pub(crate) mod id_index;
+mod lease_table;
 mod leases;
 mod consumer;
 mod queue;
 mod queues;
+mod due_index;
+mod due_scan;
+pub(crate) mod id_index;
 
 mod ordering_groups;
 pub(crate) mod message_records;
+mod read_ahead;
 pub(crate) mod messages;
 mod consumers;
 mod producers;
@@ -37,7 +40,7 @@ mod filter_scan;
 
 use std::sync::Arc;
 
-use crate::record::{ConsumerRecord, ScheduleRecord};
+use crate::record::{ConsumerRecord, LeaseRunRecord, ScheduleRecord};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, decode, key, malformed};
 
 pub(crate) use active_tzdb::ActiveTzdb;
@@ -46,6 +49,7 @@ pub(crate) use clock::Clock;
 pub(crate) use consumer::Consumer;
 pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
+pub(crate) use due_scan::scan_due;
 pub(crate) use filter_scan::{FilterScan, Phase, Plan, matches_filter, scan_index};
 pub(crate) use held::{Held, Upstream};
 pub(crate) use id_index::IdIndex;
@@ -60,6 +64,7 @@ pub(crate) use queue::outcome_log::OutcomeCache;
 pub(crate) use queue::ready_index::{Next, Suspects};
 pub(crate) use queue::{Load, Queue};
 pub(crate) use queues::{HOLDING_QUEUE_MARKER, Queues};
+pub(crate) use read_ahead::ReadAhead;
 pub(crate) use recall_patterns::RecallPatterns;
 pub(crate) use schedule::Schedule;
 pub(crate) use schedules::{ScheduleHandler, Schedules};
@@ -99,7 +104,7 @@ impl State {
         let (mut queues, mut quotas) = (Queues::default(), UserQuotas::default());
         store.for_each_by_id(Table::Queues, |id, row| {
             queues.insert(&mut quotas, id, row);
-            Ok(())
+            queues.referenced_by(Table::Queues, id)?.garbage.load(store)
         })?;
         let mut consumers = Consumers::default();
         store.for_each_by_id(Table::Consumers, |key, row: ConsumerRecord| {
@@ -109,11 +114,11 @@ impl State {
         })?;
         let mut leases = Leases::default();
         store.for_each(Table::Leases, |row_key, value| {
-            let (queue_id, sequence) = key::parse_message(row_key).ok_or_else(|| malformed(Table::Leases, row_key))?;
-            let (queue, lease) = (queues.referenced_by(Table::Leases, queue_id)?, decode(Table::Leases, value)?);
-            leases.restore(&mut queue.leases, sequence, lease);
-            consumers.add_lease(queue, &mut quotas, sequence, &lease);
-            Ok(())
+            let (queue_id, run) = key::parse_message(row_key).ok_or_else(|| malformed(Table::Leases, row_key))?;
+            let queue = queues.referenced_by(Table::Leases, queue_id)?;
+            let record: LeaseRunRecord = decode(Table::Leases, value)?;
+            record.leases.iter().for_each(|lease| consumers.add_lease(queue, &mut quotas, lease));
+            leases.restore(&mut queue.leases, run, record)
         })?;
         queues.count_all();
         let mut schedules = Schedules::default();
@@ -130,7 +135,7 @@ impl State {
             catalog: read_catalog(store)?,
             users: Users::load(store)?,
             write_grants: WriteGrants::load(store)?,
-            due: DueIndex::load(store, queues.unordered().filter(|it| it.scheduled > 0).map(|it| it.id))?,
+            due: DueIndex::load(store, queues.unordered().filter(|it| it.scheduled > 0))?,
             ids: IdIndex::default(),
             recall_patterns: RecallPatterns::default(),
             producers: Producers::default(),
@@ -149,7 +154,7 @@ impl State {
 
     /// Writes buffered changes to the store. Called after each log entry has been applied.
     pub fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
-        self.queues.flush(store, &mut self.timers, &self.clock)?;
+        self.queues.flush(store, &mut self.meta, &mut self.timers, &self.clock)?;
         self.producers.flush(store);
         self.due.flush(store)?;
         self.meta.flush(store, &self.clock, &self.timers);

@@ -14,5 +14,6 @@ mod queue_limits;
 mod recall_permission;
 mod replace;
 mod revocation;
+mod sweep;
 mod versions;
 mod workload;

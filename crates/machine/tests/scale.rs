@@ -101,14 +101,27 @@ fn a_short_delay_ends_on_time_regardless_of_publish_order() {
 
 #[test]
 fn a_tick_releases_no_more_than_its_limit() {
-    let full = limits::RELEASE_STEP_MAX as u64;
-    for (limit, released) in [(0, full), (7, 7), (u32::MAX, full)] {
+    let (full, in_place) = (limits::RELEASE_STEP_MAX as u64, limits::RELEASE_IN_PLACE_MAX as u64);
+    for (group, limit, released) in [("a", 0, full), ("a", 7, 7), ("a", u32::MAX, full), ("", 7, 1 + in_place)] {
         let mut node = Node::with_queues(&["q"], &settings());
-        node.fill(full + 1, |_, message| message.delay_ms = 3_000);
+        // The expiry timers are due too, and must not overtake the remaining releases.
+        node.fill(released + 1, |number, message| {
+            (message.delay_ms, message.group, message.ttl_ms) = (2_000, group.into(), (number == released).into());
+        });
         node.apply(START_MS + 3_000, Command::Release(Release { limit }));
-        assert_eq!(node.counts().ready, released);
+        assert_eq!((node.counts().ready, node.counts().scheduled), (released, 1));
         assert!(node.machine.next_wake_ms().is_some_and(|at_ms| at_ms <= START_MS + 3_000));
     }
+}
+
+#[test]
+fn a_tick_counts_each_queue_toward_its_limit() {
+    let mut node = Node::with_queues(&["a", "b", "q"], &settings());
+    node.fill(3, |number, message| {
+        (message.delay_ms, message.routing_key) = (1, ["a", "b", "q"][number as usize].into())
+    });
+    node.apply(START_MS + 1, Command::Release(Release { limit: 2 }));
+    assert_eq!(node.counts().scheduled, 1);
 }
 
 #[test]

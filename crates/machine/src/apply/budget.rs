@@ -1,7 +1,7 @@
 //! Limits the work done to apply one log entry. Work is measured in deterministic cost units; see
 //! [`crate::limits::ROUTING_COST_MAX`].
 
-use crate::limits::{BACKGROUND_COST_MAX, BYTES_PER_COST_UNIT, COST_PER_COPY, DISPATCHED_MAX};
+use crate::limits::{BACKGROUND_COST_MAX, BYTES_PER_COST_UNIT, COST_PER_COPY, DISPATCHED_MAX, RELEASE_IN_PLACE_MAX};
 
 /// The cost of storing one additional copy of a message, which takes about 2 µs. The body is shared between copies.
 const COST_PER_ADDITIONAL_COPY: usize = 20;
@@ -19,6 +19,8 @@ pub(crate) struct Budget {
     pub firings: usize,
     /// The number of ready messages that were dequeued and leased to consumers.
     pub dispatched: usize,
+    /// The number of delayed messages that were released without writing a row.
+    pub released_in_place: usize,
     /// The number of group members that dispatch has found expired.
     pub expired: usize,
     /// The number of messages that were dead-lettered from full queues to make room for incoming dead letters.
@@ -56,6 +58,11 @@ impl Budget {
     /// Returns whether work that runs before the timers must stop, to leave them a share of the budget.
     pub fn is_half_used(&self) -> bool {
         self.background >= BACKGROUND_COST_MAX / 2
+    }
+
+    /// Returns whether further timers and releases must wait for the next tick.
+    pub fn ends_tick(&self) -> bool {
+        self.is_exhausted() || self.released_in_place >= RELEASE_IN_PLACE_MAX
     }
 
     pub fn dispatches_left(&self) -> usize {

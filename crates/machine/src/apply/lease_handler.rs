@@ -5,7 +5,7 @@ use crate::limits::AMQP_WORK_TIMEOUT_GRACE_MS;
 use crate::record::{HistoryEvent, HistoryEventKind, LeaseRecord, Ticket};
 use crate::reply::Delivery;
 use crate::state::{Clock, Consumers, Counter, Leases, Meta, NO_CONSUMER, Queue, UserQuotas};
-use crate::store::{Position, Store};
+use crate::store::Position;
 
 /// The holder and duration of a new lease.
 pub(crate) struct Terms {
@@ -17,8 +17,7 @@ pub(crate) struct Terms {
 }
 
 /// A handler that grants, extends and releases a queue's leases, and keeps the consumer records in sync.
-pub(crate) struct LeaseHandler<'a, S> {
-    pub store: &'a mut S,
+pub(crate) struct LeaseHandler<'a> {
     pub clock: &'a Clock,
     pub meta: &'a mut Meta,
     pub leases: &'a mut Leases,
@@ -27,29 +26,30 @@ pub(crate) struct LeaseHandler<'a, S> {
     pub quotas: &'a mut UserQuotas,
 }
 
-impl<S: Store> LeaseHandler<'_, S> {
+impl LeaseHandler<'_> {
     /// Leases a message to a consumer. The caller must first remove the message from the ready or scheduled set.
     pub fn grant(&mut self, terms: Terms, position: Position, ticket: Ticket) -> Delivery {
         let Terms { consumer, timeout_ms, is_shared } = terms;
         let Position { ready_at_ms, sequence } = position;
         let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
-        let lease = LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms, successor: 0, is_shared };
-        self.leases.insert(self.store, &mut self.queue.leases, sequence, lease);
-        self.consumers.add_lease(self.queue, self.quotas, sequence, &lease);
+        let lease =
+            LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms, successor: 0, is_shared, sequence };
+        self.leases.insert(&mut self.queue.leases, lease);
+        self.consumers.add_lease(self.queue, self.quotas, &lease);
         self.queue.totals.delivered += 1;
         if let Some(limit) = self.queue.settings().rate_limit {
             self.queue.throttle.bucket.take(limit, self.clock.elapsed_ms());
         }
         let event = || HistoryEvent { attempt: ticket.attempt(), ..HistoryEventKind::Delivered.into() };
         self.queue.record_event(sequence, &ticket, event);
-        self.delivery(sequence, &lease)
+        self.delivery(&lease)
     }
 
     /// Releases a message's lease and returns the lease record. If `token` is given, it must match the lease's token.
     /// The caller must then requeue or remove the message.
     pub fn end(&mut self, sequence: u64, token: Option<u64>) -> Option<LeaseRecord> {
-        let lease = self.leases.remove(self.store, &mut self.queue.leases, sequence, token)?;
-        self.consumers.remove_lease(self.queue, self.quotas, sequence, &lease);
+        let lease = self.leases.remove(&mut self.queue.leases, sequence, token)?;
+        self.consumers.remove_lease(self.queue, self.quotas, &lease);
         Some(lease)
     }
 
@@ -58,8 +58,8 @@ impl<S: Store> LeaseHandler<'_, S> {
         let sequences: Vec<u64> = self.queue.leases.sequences_from(0).collect();
         for sequence in sequences {
             let Some(lease) = self.end(sequence, None).map(LeaseRecord::invalidated) else { continue };
-            self.leases.insert(self.store, &mut self.queue.leases, sequence, lease);
-            self.consumers.add_lease(self.queue, self.quotas, sequence, &lease);
+            self.leases.insert(&mut self.queue.leases, lease);
+            self.consumers.add_lease(self.queue, self.quotas, &lease);
         }
     }
 
@@ -68,7 +68,7 @@ impl<S: Store> LeaseHandler<'_, S> {
         let Some(row) = self.queue.leases.verify(lease) else { return false };
         if row.deadline_ms != 0 {
             let deadline_ms = self.deadline(row.consumer, timeout_ms);
-            self.leases.set_deadline(self.store, &mut self.queue.leases, lease.sequence, deadline_ms);
+            self.leases.update(&mut self.queue.leases, lease.sequence, |it| it.deadline_ms = deadline_ms);
         }
         true
     }
@@ -82,9 +82,9 @@ impl<S: Store> LeaseHandler<'_, S> {
         for &sequence in self.consumers.get(consumer).into_iter().flat_map(|it| it.held.keys()) {
             let table = &mut self.queue.leases;
             if table.get(sequence).is_some_and(|lease| (lease.deadline_ms == 0) != (deadline_ms == 0)) {
-                self.leases.set_deadline(self.store, table, sequence, deadline_ms);
+                self.leases.update(table, sequence, |it| it.deadline_ms = deadline_ms);
             }
-            deliveries.extend(self.queue.leases.get(sequence).map(|lease| self.delivery(sequence, lease)));
+            deliveries.extend(self.queue.leases.get(sequence).map(|lease| self.delivery(lease)));
         }
         deliveries.sort_unstable_by_key(|delivery| delivery.token);
         deliveries
@@ -105,10 +105,10 @@ impl<S: Store> LeaseHandler<'_, S> {
     }
 
     /// Builds the `Delivery` that is sent to the consumer for a leased message.
-    fn delivery(&self, sequence: u64, lease: &LeaseRecord) -> Delivery {
+    fn delivery(&self, lease: &LeaseRecord) -> Delivery {
         Delivery {
             queue: self.queue.id,
-            sequence,
+            sequence: lease.sequence,
             token: lease.token,
             delivery_count: lease.ticket.delivery_count,
             requeued: lease.ticket.requeued,

@@ -2,7 +2,7 @@
 //!
 //! Every stored message has a row in the `Messages` table, and one more record that depends on its state:
 //!
-//! - A scheduled message has a release timer, unless it expires before it is due.
+//! - A scheduled message has a row in the due index, which is its release timer.
 //! - A ready message has a row in the ready index.
 //! - A leased message has a lease.
 //! - A dead letter that cannot be routed yet has a row in the `Retained` table.

@@ -23,7 +23,7 @@ pub fn is_running(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<bool>
         // A message that was replaced by ID lives on under another sequence number.
         let same_id = match message.message_id {
             0 => Vec::new(),
-            hash => step.ids.oldest(step.store, queue.id, hash)?,
+            hash => step.ids.oldest(step.store, queue, hash)?,
         };
         for sequence in std::iter::once(message.sequence).chain(same_id) {
             step.budget.charge_background(0, 1, 0);

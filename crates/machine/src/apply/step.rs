@@ -9,8 +9,8 @@ use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::{Applied, Effect};
 use crate::state::{
     ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, IdIndex, Leases, Meta, OrderingGroups,
-    OutcomeCache, Policies, Producers, Queues, RecallPatterns, ScheduleHandler, Schedules, State, Timers, Topology,
-    Upstream, UserQuotas, Users, WriteGrants,
+    OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler, Schedules, State, Timers,
+    Topology, Upstream, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -38,6 +38,7 @@ pub(crate) struct Step<'a, S> {
     pub applied: Applied,
     pub budget: Budget,
     pub outcomes: OutcomeCache,
+    pub read_ahead: ReadAhead,
     /// The large messages that conflict resolution has read, without their content, by queue and sequence number.
     pub large_messages: BTreeMap<(u64, u64), Arc<MessageRecord>>,
     /// The queues for which this log entry has already emitted an [`Effect::Wake`].
@@ -84,6 +85,7 @@ impl<'a, S> Step<'a, S> {
             applied: Applied::default(),
             budget: Budget::default(),
             outcomes: OutcomeCache::default(),
+            read_ahead: ReadAhead::default(),
             large_messages: BTreeMap::new(),
             woken: BTreeSet::new(),
             unblocked: BTreeSet::new(),
@@ -106,9 +108,9 @@ impl<'a, S> Step<'a, S> {
     }
 
     #[inline]
-    pub fn lease_handler(&mut self, queue_id: u64) -> LeaseHandler<'_, S> {
-        let Step { store, clock, meta, leases, consumers, queues, quotas, .. } = self;
-        LeaseHandler { store, clock, meta, leases, consumers, queue: queues.modify(queue_id), quotas }
+    pub fn lease_handler(&mut self, queue_id: u64) -> LeaseHandler<'_> {
+        let Step { clock, meta, leases, consumers, queues, quotas, .. } = self;
+        LeaseHandler { clock, meta, leases, consumers, queue: queues.modify(queue_id), quotas }
     }
 
     pub fn ordering_groups(&mut self, queue_id: u64) -> OrderingGroups<'_, S> {

@@ -19,7 +19,7 @@ pub fn set(step: &mut Step<'_, impl Store>, limits: StorageLimits) -> ApplyResul
     if was_paused {
         retention::request_scan(step.meta);
         for queue in step.queues.unordered().filter(|queue| is_holding(queue)) {
-            step.due.resume_releases(step.store, queue.id)?;
+            step.due.resume_releases(step.store, queue)?;
         }
     }
     Ok(Reply::Done)

@@ -17,6 +17,8 @@ use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode
 
 /// The cost of deleting one cached reply for an idempotent producer, in bytes. It is charged to the work budget.
 const OUTCOME_BYTES: usize = 256;
+/// The cost of deleting the rows of one garbage entry.
+const COST_PER_SWEPT: usize = 20;
 
 /// Fires due timers, expires messages and runs cleanup until the log entry's work budget is used up. Use
 /// [`next_due_ms`] to find out whether work remains. `requested_limit` is [`crate::Release::limit`].
@@ -62,7 +64,7 @@ fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usi
     let (mut fired, may_be_due) = (0, step.timers.may_be_due(step.clock));
     for row in step.timers.due(step.store, step.clock, limit)? {
         fired += release_before(step, Some(row.in_cluster_time(step.clock)), limit - fired)?;
-        if fired == limit || step.budget.is_exhausted() {
+        if fired == limit || step.budget.ends_tick() {
             break;
         }
         fired += 1;
@@ -86,24 +88,28 @@ fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usi
 }
 
 /// Releases up to `limit` messages from the due index that are due and precede `next_timer`. Returns their number.
+/// Releases that write no rows have their own limit, and are not counted.
 fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, limit: usize) -> StoreResult<usize> {
     let now = Timer::release(u64::MAX, Position { ready_at_ms: step.clock.now_ms(), sequence: u64::MAX });
     let (until, mut released) = (next_timer.map_or(now, |next| next.min(now)), 0);
     while released < limit
-        && !step.budget.is_exhausted()
-        && let Some((timer, ticket)) = step.due.next_release(step.store, until)?
+        && !step.budget.ends_tick()
+        && let Some((timer, ticket)) = step.due.next_release(step.store, step.queues, until)?
     {
-        if step.queues.live(timer.queue).is_some_and(|queue| !storage_limits::blocks_release(step.meta, queue)) {
-            if ticket.is_early_copy {
-                version::resolve_early_copy(step, timer, ticket)?;
-            } else if delay::release(step, timer, ticket)? {
+        if step.queues.live(timer.queue).is_none_or(|queue| storage_limits::blocks_release(step.meta, queue)) {
+            step.due.cancel_releases(timer.queue);
+        } else if ticket.is_early_copy && !ticket.is_expired(timer.at_ms) {
+            version::resolve_early_copy(step, timer, ticket)?;
+            released += 1;
+        } else if delay::release(step, timer, ticket)? {
+            step.budget.released_in_place += 1;
+        } else {
+            released += 1;
+            if ticket.routes_due {
                 // Route the message immediately. If routing were deferred because the work budget ran out, messages
                 // with later due times could overtake this message.
                 follow_up::run(step)?;
             }
-            released += 1;
-        } else {
-            step.due.cancel_releases(timer.queue);
         }
     }
     Ok(released)
@@ -132,6 +138,13 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
             if let Some(queue) = step.queues.try_modify(timer.queue) {
                 let deleted = queue.history.trim(step.store, step.timers, step.clock, queue.history_settings())?;
                 step.budget.charge_background(0, deleted, 0);
+            }
+        }
+        TimerKind::Sweep => {
+            if let Some(queue) = step.queues.try_modify(timer.queue) {
+                let has_backlog = queue.ready.has_released();
+                let deleted = queue.garbage.sweep(step.store, step.meta, step.timers, step.clock, has_backlog)?;
+                step.budget.charge_background(deleted * COST_PER_SWEPT, 0, 0);
             }
         }
         TimerKind::Death => follow_up::on_timer(step, timer, decode(table, value)?)?,

@@ -210,7 +210,7 @@ pub struct Extend {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Release {
     /// The maximum number of timers, expirations and cleanup steps to process. Both 0 and values above
-    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum.
+    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum. Releases that write no rows are not counted.
     #[prost(uint32, tag = "1")]
     pub limit: u32,
 }

@@ -7,7 +7,7 @@ use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
 use crate::command::Filter;
 use crate::limits::{BROWSE_PAGE_MAX, BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::reply::Refusal;
-use crate::state::{Located, MessageState, Queue, held, matches_filter, messages, scan_index};
+use crate::state::{Located, MessageState, Queue, held, matches_filter, messages, scan_due, scan_index};
 use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key};
 
 /// The number of index rows to read per batch when a filter is set.
@@ -70,9 +70,9 @@ impl Machine {
             return Ok(Err(Refusal::BadCursor));
         }
         let limit = browse.limit.clamp(1, BROWSE_PAGE_MAX);
-        let mut sources = vec![queue.id];
+        let mut sources = vec![queue];
         if browse.state == MessageState::Scheduled {
-            sources.extend(self.state.upstream(queue.id).holding_queues());
+            sources.extend(self.state.queues.select(&self.state.upstream(queue.id).holding_queues()));
         }
         let batch = if browse.is_unfiltered() && sources.len() == 1 { limit } else { ROWS };
         let mut page = Page { messages: Vec::new(), next: None };
@@ -144,7 +144,7 @@ impl PageBudget {
 fn rows(
     store: &impl StoreRead,
     queue: &Queue,
-    sources: &[u64],
+    sources: &[&Queue],
     browse: &Browse,
     from: &[u8],
     limit: usize,
@@ -167,7 +167,7 @@ fn rows(
     let from = from.strip_prefix(&[table as u8]).unwrap_or_default();
     let scanned = match sources {
         [_] => scan_index(store, queue, table, &browse.filter, from, limit)?,
-        _ => held::scan(store, sources, &browse.filter, from, limit)?,
+        _ => scan_due(store, sources.iter().copied(), &browse.filter, from, limit)?,
     };
     for (row_key, value) in scanned {
         let cursor = cursor(table, &held::with_queue(queue.id, &row_key));

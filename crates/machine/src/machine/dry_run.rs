@@ -45,7 +45,7 @@ fn count(store: &impl StoreRead, state: &State, mut scan: FilterScan<'_>, now_ms
                 (Some(found), Some(to)) => match scan.redrive_target(store, queues, &found, to)? {
                     Some((target, row)) => {
                         let arrival = Arrival { queue: &queues[target], row: &row, version: row.version, now_ms };
-                        !scan.is_superseded(store, &state.clock, &mut patterns, &found, &arrival)?
+                        !scan.is_superseded(store, &mut patterns, &arrival)?
                     }
                     None => false,
                 },

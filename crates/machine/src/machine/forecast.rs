@@ -61,8 +61,8 @@ impl Machine {
         let held = HeldCount::new(store, self.state.upstream(queue.id), 0..last_ms.saturating_add(1))?;
         for &horizon_ms in horizons_ms {
             let count = DueCount { horizon_ms, messages: 0, firings: 0, exact: true };
-            let (messages, exact) = due_before(store, queue.id, count.until_ms(now_ms))?;
-            let (upstream, is_counted) = held.due_before(store, count.until_ms(now_ms))?;
+            let (messages, exact) = due_before(store, queue, count.until_ms(now_ms))?;
+            let (upstream, is_counted) = held.due_before(store, &self.state.queues, count.until_ms(now_ms))?;
             let messages = messages.saturating_add(upstream);
             due.push(DueCount { messages, exact: exact && is_counted && is_complete, ..count });
         }

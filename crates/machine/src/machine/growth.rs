@@ -123,7 +123,7 @@ impl<'a> Estimator<'a> {
         let may_replace = new.recall_pattern.is_none() || new.on_conflict.is_some_and(OnConflict::needs_recall);
         let now_ms = self.state.clock.now_ms();
         for sequence in
-            id_index::scan(store, queue.id, key::hash(&new.content.message_id), 0, CONFLICTS_MAX)?.into_iter().rev()
+            id_index::scan(store, queue, key::hash(&new.content.message_id), 0, CONFLICTS_MAX)?.into_iter().rev()
         {
             if self.bytes_read >= QUERY_READ_BYTES_MAX {
                 break;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::command::Filter;
 use crate::limits::{HELD_SCAN_MAX, HOLDING_QUEUES_MAX, QUERY_READ_BYTES_MAX};
-use crate::state::{Held, Queue, Upstream, due_before, held};
+use crate::state::{Held, Queue, Queues, Upstream, due_before, scan_due};
 use crate::store::{StoreRead, StoreResult, key};
 
 /// The held messages of one queue in a range of due times. The earliest ones are routed one by one, and serve as a
@@ -48,7 +48,7 @@ impl HeldCount {
         }
         let filter = Filter { due_from_ms: range_ms.start, due_before_ms: range_ms.end, ..Filter::default() };
         let mut bytes_read = 0;
-        for row in held::scan(store, &count.sampled, &filter, &[], HELD_SCAN_MAX + 1)? {
+        for row in scan_due(store, upstream.queues.select(&count.sampled), &filter, &[], HELD_SCAN_MAX + 1)? {
             let due_ms = key::parse_position(&row.0).map_or(0, |position| position.ready_at_ms);
             if count.examined.len() == HELD_SCAN_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
                 count.complete_before_ms = due_ms;
@@ -77,9 +77,9 @@ impl HeldCount {
     }
 
     /// Returns the number of messages that are due before `until_ms`, and whether it is exact. The range must start at 0.
-    pub fn due_before(&self, store: &impl StoreRead, until_ms: u64) -> StoreResult<(u64, bool)> {
-        let (whole, is_exact) = sum_due(store, &self.whole, until_ms)?;
-        let total = if self.covers(until_ms) { 0 } else { sum_due(store, &self.sampled, until_ms)?.0 };
+    pub fn due_before(&self, store: &impl StoreRead, queues: &Queues, until_ms: u64) -> StoreResult<(u64, bool)> {
+        let (whole, is_exact) = sum_due(store, queues, &self.whole, until_ms)?;
+        let total = if self.covers(until_ms) { 0 } else { sum_due(store, queues, &self.sampled, until_ms)?.0 };
         Ok((
             whole.saturating_add(self.share(0..until_ms, total)),
             is_exact && self.covers(until_ms) && !self.is_truncated,
@@ -88,9 +88,15 @@ impl HeldCount {
 }
 
 /// Returns the number of messages in several queues that are due before `until_ms`, and whether it is exact.
-pub(super) fn sum_due(store: &impl StoreRead, queue_ids: &[u64], until_ms: u64) -> StoreResult<(u64, bool)> {
+pub(super) fn sum_due(
+    store: &impl StoreRead,
+    queues: &Queues,
+    queue_ids: &[u64],
+    until_ms: u64,
+) -> StoreResult<(u64, bool)> {
     queue_ids.iter().try_fold((0_u64, true), |(sum, all_exact), id| {
-        due_before(store, *id, until_ms).map(|(count, is_exact)| (sum.saturating_add(count), all_exact && is_exact))
+        due_before(store, &queues[*id], until_ms)
+            .map(|(count, is_exact)| (sum.saturating_add(count), all_exact && is_exact))
     })
 }
 

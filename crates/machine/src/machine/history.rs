@@ -1,11 +1,11 @@
 //! Looks up the history of a message.
 
 use super::core::Machine;
-use crate::limits::HISTORY_EVENTS_MAX;
+use crate::limits::{HISTORY_EVENTS_MAX, QUERY_READ_BYTES_MAX};
 use crate::record::HistoryEvent;
 use crate::store::{StoreRead, StoreResult, key};
 
-/// The maximum number of index rows that one call reads. A row has at most 33 KiB.
+/// The maximum number of index rows that one call reads.
 const SEGMENTS_MAX: usize = 128;
 
 /// The messages whose history is requested.
@@ -49,11 +49,12 @@ impl Machine {
         };
         let row = queue.history.row();
         let (mut before, mut events) = (before.unwrap_or(u64::MAX).min(row.next_page), Vec::new());
+        let mut bytes_read = 0;
         for _ in 0..SEGMENTS_MAX {
-            if before <= row.first_page || events.len() >= HISTORY_EVENTS_MAX {
+            if before <= row.first_page || events.len() >= HISTORY_EVENTS_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
                 break;
             }
-            before = queue.history.search_segment(store, wanted, before, &mut events)?;
+            before = queue.history.search_segment(store, wanted, before, &mut events, &mut bytes_read)?;
         }
         events.retain(|event| field(event) == wanted);
         let enabled = !queue.history_settings().disabled;

@@ -133,6 +133,11 @@ impl Machine {
         self.state.schedules.pending_count()
     }
 
+    /// Returns the number of entries that await a sweep. See [`crate::limits::GARBAGE_MAX`].
+    pub fn garbage_entries(&self) -> usize {
+        self.state.meta.row().garbage as usize
+    }
+
     /// Returns the total usage of all queues. Deleted queues are excluded, even if their messages have not been cleaned
     /// up yet.
     pub fn usage(&self) -> Usage {

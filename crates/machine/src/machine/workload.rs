@@ -126,20 +126,17 @@ impl<S: StoreRead> Tally<'_, S> {
     }
 
     fn add_scheduled(&mut self) -> StoreResult<()> {
-        let (total, _) = due_before(self.store, self.queue.id, self.until_ms())?;
+        let (total, _) = due_before(self.store, self.queue, self.until_ms())?;
         if self.queue.conditional == 0 && !self.queue.leases.has_successors() {
             return self.add(0, None, total);
         }
         let (filter, mut trail) = (Filter { due_before_ms: self.until_ms(), ..Filter::default() }, Vec::new());
         for (row_key, value) in scan_index(self.store, self.queue, Table::Due, &filter, &[], SCAN_MAX)? {
             trail.push(self.jobs);
-            // The row is empty if the message expires before it is due.
-            if value.is_empty() {
-                continue;
-            }
             let ticket: Ticket = decode(Table::Due, value)?;
             let position = key::parse_position(&row_key).ok_or_else(|| malformed(Table::Due, &row_key))?;
             match position.unranked(ticket.rank_offset).sequence {
+                _ if ticket.is_expired(position.ready_at_ms) => {}
                 sequence if self.queue.leases.is_successor(sequence) => self.jobs.all += 1,
                 sequence => self.add(ticket.group, Some(sequence), 1)?,
             }
@@ -161,9 +158,12 @@ impl<S: StoreRead> Tally<'_, S> {
             self.add(held.found.ticket.group, None, is_job.into())
         })?;
         if !count.covers(until_ms) {
-            self.extrapolate(&trail, count.share(0..until_ms, sum_due(store, &count.sampled, until_ms)?.0));
+            self.extrapolate(
+                &trail,
+                count.share(0..until_ms, sum_due(store, upstream.queues, &count.sampled, until_ms)?.0),
+            );
         }
-        self.add(0, None, sum_due(store, &count.whole, until_ms)?.0)
+        self.add(0, None, sum_due(store, upstream.queues, &count.whole, until_ms)?.0)
     }
 
     /// Returns whether a held message will arrive, and can run beside the other jobs with its ID. `ids` collects the ID
@@ -186,7 +186,7 @@ impl<S: StoreRead> Tally<'_, S> {
         let options = patterns.permitted(row.on_conflict_in(queue.id), row.recall_pattern.as_deref(), &queue.name);
         let Some(options) = options else { return Ok(true) };
         let keeps_time = matches!(options.action(), ConflictAction::Keep | ConflictAction::ReplaceBody);
-        for sequence in id_index::scan(self.store, queue.id, found.ticket.message_id, 0, CONFLICTS_MAX)? {
+        for sequence in id_index::scan(self.store, queue, found.ticket.message_id, 0, CONFLICTS_MAX)? {
             let Some(other) = messages::locate(self.store, queue, sequence)? else { continue };
             *bytes_read += LOOKUP_BYTES.max(other.ticket.size());
             let due_ms = other.position.ready_at_ms;
@@ -218,7 +218,7 @@ impl<S: StoreRead> Tally<'_, S> {
     fn is_running(&self, schedule: &Schedule, limit: usize) -> StoreResult<bool> {
         for message in schedule.row().last_run.iter().rev().take(limit) {
             let Some(queue) = self.state.queues.live(message.queue) else { continue };
-            let replacement = id_index::scan(self.store, queue.id, message.message_id, 0, 1)?;
+            let replacement = id_index::scan(self.store, queue, message.message_id, 0, 1)?;
             if !replacement.is_empty() || is_unfinished(self.store, queue, message.sequence)? {
                 return Ok(true);
             }

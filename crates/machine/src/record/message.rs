@@ -341,6 +341,8 @@ pub(crate) struct PlaceRecord {
     /// See [`Ticket::key_due_ms`].
     #[prost(uint64, tag = "3")]
     pub key_due_ms: u64,
+    #[prost(uint32, tag = "4")]
+    pub priority: u32,
 }
 
 /// The value stored for an expiry timer in [`crate::Table::Timers`]. It holds the message's summary and queue position.

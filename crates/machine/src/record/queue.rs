@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
+use super::garbage::GarbageRecord;
 use super::history::HistoryRecord;
 use super::policy::{AppliedPolicies, PolicyCursor};
 use super::time::TimeRecord;
@@ -83,6 +84,9 @@ pub(crate) struct MetaRecord {
     /// The number of rows in [`crate::Table::Exclusions`].
     #[prost(uint64, tag = "43")]
     pub exclusions: u64,
+    /// The number of entries in all pages of [`crate::Table::Garbage`].
+    #[prost(uint64, tag = "44")]
+    pub garbage: u64,
 }
 
 impl MetaRecord {
@@ -226,6 +230,26 @@ pub(crate) struct QueueRecord {
     /// The number of scheduled messages that have a group or expire before they are due.
     #[prost(uint64, tag = "62")]
     pub conditional: u64,
+    #[prost(message, optional, boxed, tag = "63")]
+    pub due: Option<Box<DueRecord>>,
+    #[prost(message, optional, tag = "64")]
+    pub garbage: Option<GarbageRecord>,
+}
+
+/// The extent of a queue's scheduled messages in [`crate::Table::Due`] and [`crate::Table::Overdue`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct DueRecord {
+    /// The position behind the last message that was released in place.
+    #[prost(uint64, tag = "1")]
+    pub watermark_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub watermark_sequence: u64,
+    /// The number of scheduled messages of each priority that has any.
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub counts: BTreeMap<u32, u64>,
+    /// The number of those that are in `Overdue`.
+    #[prost(uint64, tag = "4")]
+    pub overdue: u64,
 }
 
 /// The extent of a queue's failed messages.

@@ -1,8 +1,7 @@
-//! Stored records for producers, cached replies, consumers, leases and deduplication IDs.
+//! Stored records for producers, cached replies, consumers and deduplication IDs.
 
 use prost::Message;
 
-use super::message::Ticket;
 use crate::limits::PRODUCER_WINDOW;
 
 /// A row of [`crate::Table::Consumers`].
@@ -220,47 +219,6 @@ pub(crate) enum RefusalKind {
     TooMuchHeld = 11,
     TooManyHeldWithId = 12,
     NoRoomToRetry = 13,
-}
-
-/// A row of [`crate::Table::Leases`].
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct LeaseRecord {
-    #[prost(message, required, tag = "1")]
-    pub ticket: Ticket,
-    #[prost(uint64, tag = "2")]
-    pub ready_at_ms: u64,
-    #[prost(uint64, tag = "3")]
-    pub token: u64,
-    /// The key of the consumer that holds the lease, or 0 if the message was fetched by a receive request.
-    #[prost(uint64, tag = "4")]
-    pub consumer: u64,
-    /// The lease's deadline on the monotonic (elapsed time) clock, or 0 if the lease lasts as long as the consumer's
-    /// session.
-    #[prost(uint64, tag = "5")]
-    pub deadline_ms: u64,
-    /// The sequence number of a newer message with the same ID that waits for this lease to end, or 0. That message may
-    /// have been removed since.
-    #[prost(uint64, tag = "6")]
-    pub successor: u64,
-    /// Whether the holder has other messages, which may be the reason that this lease is never settled.
-    #[prost(bool, tag = "7")]
-    pub is_shared: bool,
-}
-
-impl LeaseRecord {
-    /// The token of a lease that a restore has invalidated. No delivery has this token.
-    pub const INVALIDATED: u64 = 0;
-
-    /// Returns this lease without a holder, and already expired.
-    pub fn invalidated(self) -> LeaseRecord {
-        LeaseRecord { token: LeaseRecord::INVALIDATED, consumer: 0, deadline_ms: 1, ..self }
-    }
-
-    /// Returns whether a client that sends `token` holds this lease. Nobody holds an invalidated lease.
-    #[inline]
-    pub fn has_token(&self, token: u64) -> bool {
-        self.token == token && token != LeaseRecord::INVALIDATED
-    }
 }
 
 /// A row of [`crate::Table::Dedupe`].

@@ -61,12 +61,12 @@ impl Consumers {
 
     /// Records that a consumer holds a new lease.
     #[inline]
-    pub fn add_lease(&mut self, queue: &mut Queue, quotas: &mut UserQuotas, sequence: u64, lease: &LeaseRecord) {
+    pub fn add_lease(&mut self, queue: &mut Queue, quotas: &mut UserQuotas, lease: &LeaseRecord) {
         let Some(consumer) = self.by_key.get_mut(&lease.consumer) else {
             return quotas.add(&queue.owner, Resource::Leases, 1);
         };
         let before = consumer.availability();
-        consumer.held.insert(sequence, ());
+        consumer.held.insert(lease.sequence, ());
         consumer.holds_alone |= lease.ticket.alone;
         // The consumer's credit already counts against the user's quota, so count only the leases in excess of the
         // credit. Excess leases can be added only while the state is being loaded from the store.
@@ -80,12 +80,12 @@ impl Consumers {
 
     /// Removes a lease from its consumer after the lease has ended.
     #[inline]
-    pub fn remove_lease(&mut self, queue: &mut Queue, quotas: &mut UserQuotas, sequence: u64, lease: &LeaseRecord) {
+    pub fn remove_lease(&mut self, queue: &mut Queue, quotas: &mut UserQuotas, lease: &LeaseRecord) {
         let Some(consumer) = self.by_key.get_mut(&lease.consumer) else {
             return quotas.remove(&queue.owner, Resource::Leases, 1);
         };
         let before = consumer.availability();
-        if consumer.held.remove(&sequence).is_some() && consumer.held.len() >= consumer.row.credit as usize {
+        if consumer.held.remove(&lease.sequence).is_some() && consumer.held.len() >= consumer.row.credit as usize {
             quotas.remove(&consumer.account, Resource::Leases, 1);
         }
         consumer.holds_alone &= !lease.ticket.alone;

@@ -1,7 +1,6 @@
 //! The index of scheduled messages by due time. It also keeps counts per time bucket to speed up forecasts.
 //!
-//! An index row that holds a ticket also serves as the message's release timer. The row is empty if the message expires
-//! before it is due.
+//! An index row also serves as the message's release timer.
 //!
 //! There are three levels of buckets, and the buckets at each level are 256 times as wide as those at the level below.
 //! A count is stored for each of a queue's non-empty buckets. The number of messages due before a given time is
@@ -16,10 +15,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
-
+use super::queue::Queue;
+use super::queues::Queues;
 use crate::record::{CountRecord, Ticket, encode};
-use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, Value, decode, key};
+use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, decode, key};
 use count_cache::{Bucket, CountCache};
 use range_cache::{RangeCache, Series};
 use release_order::ReleaseOrder;
@@ -45,27 +44,42 @@ pub(crate) struct DueIndex {
 }
 
 impl DueIndex {
-    /// Loads the index. `queue_ids` are the live queues that have scheduled messages, in any order.
-    pub(super) fn load(store: &impl StoreRead, mut queue_ids: impl Iterator<Item = u64>) -> StoreResult<DueIndex> {
+    /// Loads the index. `queues` are the live queues that have scheduled messages, in any order.
+    pub(super) fn load<'a>(
+        store: &impl StoreRead,
+        mut queues: impl Iterator<Item = &'a Queue>,
+    ) -> StoreResult<DueIndex> {
         let mut releases = ReleaseOrder::default();
-        queue_ids.try_for_each(|queue_id| releases.load(store, queue_id))?;
+        queues.try_for_each(|queue| releases.load(store, queue))?;
         Ok(DueIndex { releases, ..DueIndex::default() })
     }
 
-    /// Adds a message. [`Self::next_release`] returns it only if it has a `ticket`.
-    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, position: Position, ticket: Option<Ticket>) {
-        store.put(Table::Due, &key::due(queue_id, position), ticket.map_or_else(|| Bytes::new().into(), Value::from));
-        if let Some(ticket) = ticket {
-            self.releases.insert(queue_id, position, ticket);
+    /// Schedules a message.
+    pub fn insert(&mut self, store: &mut impl Store, queue: &mut Queue, position: Position, ticket: Ticket) {
+        let ranked = position.ranked(ticket.rank_offset);
+        if ranked < queue.due.watermark() && !queue.ready.has_released() && queue.garbage.is_empty() {
+            queue.due.rewind(ranked);
         }
-        self.adjust(queue_id, position.ready_at_ms, 1);
+        queue.due.insert(store, ranked, ticket);
+        self.releases.insert(queue, ranked, ticket);
+        self.adjust(queue, position.ready_at_ms, &ticket, 1);
     }
 
-    /// Removes a message, which must be in the index.
-    pub fn remove(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
-        store.delete(Table::Due, &key::due(queue_id, position));
-        self.releases.remove(queue_id, position);
-        self.adjust(queue_id, position.ready_at_ms, -1);
+    /// Removes a message, which must be scheduled.
+    pub fn remove(&mut self, store: &mut impl Store, queue: &mut Queue, position: Position, ticket: &Ticket) {
+        let ranked = position.ranked(ticket.rank_offset);
+        queue.due.remove(store, ticket.priority, ranked);
+        self.releases.remove(queue, ticket.priority, ranked);
+        self.adjust(queue, position.ready_at_ms, ticket, -1);
+    }
+
+    /// Removes the [next release](Self::next_release) by advancing its queue's watermark. The message must have no group.
+    /// The caller becomes responsible for its row.
+    #[inline]
+    pub fn release_in_place(&mut self, queue: &mut Queue, position: Position, ticket: &Ticket) {
+        queue.due.release_in_place(ticket.priority, position);
+        self.releases.remove(queue, ticket.priority, position);
+        self.adjust(queue, position.ready_at_ms, ticket, -1);
     }
 
     /// Stops releasing a queue's messages, until the index is loaded again. Their rows remain.
@@ -75,8 +89,8 @@ impl DueIndex {
     }
 
     /// Reverts [`Self::cancel_releases`].
-    pub fn resume_releases(&mut self, store: &impl StoreRead, queue_id: u64) -> StoreResult<()> {
-        self.releases.load(store, queue_id)
+    pub fn resume_releases(&mut self, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
+        self.releases.load(store, queue)
     }
 
     /// Returns a lower bound on the due time of the next release.
@@ -85,13 +99,18 @@ impl DueIndex {
     }
 
     /// Returns the next message to release, provided that its timer precedes `until`. Does not remove the message.
-    pub fn next_release(&mut self, store: &impl StoreRead, until: Timer) -> StoreResult<Option<(Timer, Ticket)>> {
-        self.releases.first_before(store, until)
+    pub fn next_release(
+        &mut self,
+        store: &impl StoreRead,
+        queues: &Queues,
+        until: Timer,
+    ) -> StoreResult<Option<(Timer, Ticket)>> {
+        self.releases.first_before(store, queues, until)
     }
 
     /// Returns whether a queue has a message to release that precedes `until`.
-    pub fn has_release_before(&mut self, store: &impl StoreRead, queue_id: u64, until: Position) -> StoreResult<bool> {
-        self.releases.has_before(store, queue_id, until)
+    pub fn has_release_before(&mut self, store: &impl StoreRead, queue: &Queue, until: Position) -> StoreResult<bool> {
+        self.releases.has_before(store, queue, until)
     }
 
     /// Like [`Resolution::for_each`], but caches the counts. Use it for a range that can have many non-empty buckets.
@@ -115,8 +134,9 @@ impl DueIndex {
         self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn adjust(&mut self, queue_id: u64, due_ms: u64, by: i64) {
-        *self.changes.entry((queue_id, due_ms >> LEVEL_BITS[0])).or_default() += by;
+    fn adjust(&mut self, queue: &mut Queue, due_ms: u64, ticket: &Ticket, by: i64) {
+        queue.count_scheduled(due_ms, ticket, by);
+        *self.changes.entry((queue.id, due_ms >> LEVEL_BITS[0])).or_default() += by;
     }
 
     /// Writes the bucket counts that the current log entry changed.
@@ -191,25 +211,27 @@ fn read_counts(
 }
 
 /// Returns the number of messages in a queue that are due before `before_ms`, and whether that number is exact.
-pub fn due_before(store: &impl StoreRead, queue_id: u64, before_ms: u64) -> StoreResult<(u64, bool)> {
+pub fn due_before(store: &impl StoreRead, queue: &Queue, before_ms: u64) -> StoreResult<(u64, bool)> {
     let mut total = 0_u64;
     let mut from_ms = 0;
     for (level, bits) in LEVEL_BITS.iter().enumerate().rev() {
         let add = |_, count| total = total.saturating_add(count);
-        Resolution(level as u8).for_each(store, queue_id, from_ms..before_ms, add)?;
+        Resolution(level as u8).for_each(store, queue.id, from_ms..before_ms, add)?;
         from_ms = before_ms >> bits << bits;
     }
     if from_ms == before_ms {
         return Ok((total, true));
     }
-    let in_bucket = count(store, &key::due_count(queue_id, 0, before_ms >> LEVEL_BITS[0]))?;
+    let in_bucket = count(store, &key::due_count(queue.id, 0, before_ms >> LEVEL_BITS[0]))?;
     if in_bucket > EDGE_ROWS_MAX as u64 {
         let share = (u128::from(in_bucket) * u128::from(before_ms - from_ms)) >> LEVEL_BITS[0];
         return Ok((total.saturating_add(u64::try_from(share).unwrap_or(in_bucket)), false));
     }
-    let at = |ready_at_ms| key::due(queue_id, Position { ready_at_ms, sequence: 0 });
-    let edge = store.scan(Table::Due, &at(from_ms), &at(before_ms), EDGE_ROWS_MAX)?;
-    Ok((total.saturating_add(edge.len() as u64), true))
+    let [from, until] = [from_ms, before_ms].map(|ready_at_ms| Position { ready_at_ms, sequence: 0 });
+    for priority in queue.due.priorities().filter(|_| in_bucket > 0) {
+        total = total.saturating_add(queue.due.scan(store, priority, from, until, EDGE_ROWS_MAX)?.len() as u64);
+    }
+    Ok((total, true))
 }
 
 fn count(store: &impl StoreRead, row_key: &[u8]) -> StoreResult<u64> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::clock::Clock;
+use super::due_scan::scan_due;
 use super::held::{self, Held, Upstream};
 use super::message_records;
 use super::messages;
@@ -21,7 +21,7 @@ use super::versions::Arrival;
 use crate::command::{Filter, MutateMatching, Mutation, RedriveMatching, Reschedule};
 use crate::record::{MessageRecord, MutationOutcome};
 use crate::reply::{NotRedriven, Refusal, Reply};
-use crate::store::{Position, RowKey, StoreRead, StoreResult, Table, Value, corrupt, key};
+use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, corrupt, key};
 
 /// The number of index entries to read at a time.
 const PAGE: usize = 250;
@@ -254,7 +254,13 @@ impl<'a> FilterScan<'a> {
 
     fn rows(&self, store: &impl StoreRead, upstream: Upstream<'_>) -> StoreResult<Vec<(RowKey, Value)>> {
         if self.phase() == Phase::Held {
-            return held::scan(store, &upstream.holding_queues(), self.filter, &self.cursor.from, PAGE);
+            return scan_due(
+                store,
+                upstream.queues.select(&upstream.holding_queues()),
+                self.filter,
+                &self.cursor.from,
+                PAGE,
+            );
         }
         if self.phase() == Phase::Rerouted {
             return upstream.scan_retained(store, &self.cursor.from, PAGE);
@@ -287,11 +293,6 @@ impl<'a> FilterScan<'a> {
             Table::Leases => {
                 key::parse_message(&row_key).and_then(|(_, sequence)| messages::locate_leased(queue, sequence))
             }
-            // Processing an earlier message on this page may have removed this index entry.
-            Table::Ready => match messages::read_ready(store, &row_key)? {
-                Some(value) => messages::locate_by_index(store, queue, Table::Ready, &row_key, value)?,
-                None => None,
-            },
             table => messages::locate_by_index(store, queue, table, &row_key, value)?,
         };
         let Some(found) = found else { return Ok(None) };
@@ -383,13 +384,10 @@ impl<'a> FilterScan<'a> {
     pub fn is_superseded(
         &mut self,
         store: &impl StoreRead,
-        clock: &Clock,
         patterns: &mut RecallPatterns,
-        found: &Located,
         arrival: &Arrival<'_>,
     ) -> StoreResult<bool> {
-        let is_superseded = arrival.is_superseded(store, patterns, &mut self.progress.bytes_read)?
-            || arrival.queue.id == self.queue_id && messages::is_duplicate(store, clock, arrival.queue, found)?;
+        let is_superseded = arrival.is_superseded(store, patterns, &mut self.progress.bytes_read)?;
         self.progress.not_redriven.superseded += u64::from(is_superseded);
         Ok(is_superseded)
     }
@@ -418,14 +416,10 @@ pub fn scan_index(
     from: &[u8],
     limit: usize,
 ) -> StoreResult<Vec<(RowKey, Value)>> {
-    let scan = |first: &[u8], until: &[u8]| store.scan(table, first.max(from), until, limit);
-    let due = |ready_at_ms| key::due(queue.id, Position { ready_at_ms, sequence: 0 });
-    let end = key::id(queue.id.saturating_add(1));
     match table {
-        Table::Due if filter.due_before_ms != 0 => scan(&due(filter.due_from_ms), &due(filter.due_before_ms)),
-        Table::Due => scan(&due(filter.due_from_ms), &end),
+        Table::Due => scan_due(store, [queue], filter, from, limit),
         Table::Ready => queue.ready.scan(store, from, limit),
-        _ => scan(&key::id(queue.id), &end),
+        _ => store.scan(table, from.max(&key::id(queue.id)), &key::id(queue.id.saturating_add(1)), limit),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::limits::{
 };
 use crate::record::{MessageRecord, Ticket, min_nonzero};
 use crate::routing::Destination;
-use crate::store::{Position, RowKey, StoreRead, StoreResult, Table, Value, key};
+use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key};
 
 const DELAY_HEADER: &str = "x-delay";
 /// The charge for looking for a message in one holding queue, in bytes.
@@ -48,7 +48,7 @@ impl Held {
             0 => ticket.expires_at_ms,
             ttl_ms => min_nonzero(ticket.expires_at_ms, position.ready_at_ms.saturating_add(ttl_ms)),
         };
-        Located { ticket: Ticket { priority, expires_at_ms, ..ticket }, ..self.found }
+        Located { ticket: Ticket { priority, expires_at_ms, rank_offset: 0, ..ticket }, ..self.found }
     }
 
     /// Returns whether the copy for `queue` matches a filter, regardless of the filter's states.
@@ -139,7 +139,7 @@ impl Upstream<'_> {
         Ok(None)
     }
 
-    /// Looks up a row that [`scan`] or [`Self::scan_retained`] returned.
+    /// Looks up a row that [`super::scan_due`] or [`Self::scan_retained`] returned.
     pub fn at_row(
         self,
         store: &impl StoreRead,
@@ -158,7 +158,7 @@ impl Upstream<'_> {
         let (sequences, has_more) = messages::find_by_id(store, &self.queues[self.queue_id], hash, after)?;
         let mut page = IdPage { sequences, has_more, ..IdPage::default() };
         for holding in self.holding_queues() {
-            let found = id_index::scan(store, holding, hash, after, HELD_SCAN_MAX - candidates.len())?;
+            let found = id_index::scan(store, &self.queues[holding], hash, after, HELD_SCAN_MAX - candidates.len())?;
             candidates.extend(found.into_iter().map(|sequence| (sequence, holding)));
         }
         page.is_truncated = candidates.len() == HELD_SCAN_MAX;
@@ -211,43 +211,6 @@ impl Upstream<'_> {
         }
         Ok(targets.contains(&self.queue_id).then_some(Held { holding, found, row, is_shared: targets.len() > 1 }))
     }
-}
-
-/// Reads up to `limit` rows of [`Table::Due`] from several queues, in due order and within the filter's due times.
-/// `from` is a key whose queue ID is ignored. Of two rows at the same position, that of the earlier queue is returned.
-pub fn scan(
-    store: &impl StoreRead,
-    queue_ids: &[u64],
-    filter: &Filter,
-    from: &[u8],
-    limit: usize,
-) -> StoreResult<Vec<(RowKey, Value)>> {
-    let chunk = limit.div_ceil(queue_ids.len().max(1));
-    let until_ms = min_nonzero(filter.due_before_ms, u64::MAX);
-    let read = |index: usize, from: &[u8]| {
-        let at = |ready_at_ms| key::due(queue_ids[index], Position { ready_at_ms, sequence: 0 });
-        let from = with_queue(queue_ids[index], from).max(at(filter.due_from_ms).to_vec());
-        let entry = move |(row, number): ((RowKey, Value), usize)| {
-            ((key::parse_position(&row.0), index), (row, number == chunk))
-        };
-        store.scan(Table::Due, &from, &at(until_ms), chunk).map(|rows| rows.into_iter().zip(1..).map(entry))
-    };
-    let (mut fronts, mut rows, mut last) = (BTreeMap::new(), Vec::new(), None);
-    for index in 0..queue_ids.len() {
-        fronts.extend(read(index, from)?);
-    }
-    while rows.len() < limit
-        && let Some(((position, index), (row, ends_chunk))) = fronts.pop_first()
-    {
-        let next = ends_chunk.then(|| key::successor(&row.0));
-        if last.replace(position) != Some(position) {
-            rows.push(row);
-        }
-        if let Some(next) = next.filter(|_| rows.len() < limit) {
-            fronts.extend(read(index, &next)?);
-        }
-    }
-    Ok(rows)
 }
 
 /// Replaces the queue ID at the start of a key.

@@ -8,6 +8,7 @@ use std::collections::hash_map::Entry;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
+use super::queue::Queue;
 use crate::limits::CONFLICTS_MAX;
 use crate::store::{Store, StoreRead, StoreResult, Table, key, malformed};
 
@@ -41,6 +42,12 @@ impl IdIndex {
             return;
         }
         store.delete(Table::MessageIds, &key::message_id(queue_id, hash, sequence));
+        self.uncache(queue_id, hash);
+    }
+
+    /// Updates the cache for a message whose row has been deleted or has become garbage.
+    #[inline]
+    pub(super) fn uncache(&mut self, queue_id: u64, hash: u64) {
         if let Some(only) = self.cache.get_mut(&(queue_id, hash)) {
             *only = None;
         }
@@ -57,14 +64,14 @@ impl IdIndex {
     }
 
     /// Returns the sequence numbers of the oldest [`CONFLICTS_MAX`] messages with a hash, except parked ones.
-    pub fn oldest(&mut self, store: &impl StoreRead, queue_id: u64, hash: u64) -> StoreResult<Vec<u64>> {
+    pub fn oldest(&mut self, store: &impl StoreRead, queue: &Queue, hash: u64) -> StoreResult<Vec<u64>> {
         if self.cache.len() == CACHED_MAX {
             self.cache.clear();
         }
-        match self.cache.entry((queue_id, hash)) {
+        match self.cache.entry((queue.id, hash)) {
             Entry::Occupied(only) => Ok(Vec::from_iter(*only.get())),
             Entry::Vacant(slot) => {
-                let sequences = scan(store, queue_id, hash, 0, CONFLICTS_MAX)?;
+                let sequences = scan(store, queue, hash, 0, CONFLICTS_MAX)?;
                 if sequences.len() <= 1 {
                     slot.insert(sequences.first().copied());
                 }
@@ -75,11 +82,16 @@ impl IdIndex {
 }
 
 /// Returns up to `limit` sequence numbers greater than `after` that are indexed under `hash`, in ascending order.
-pub fn scan(store: &impl StoreRead, queue_id: u64, hash: u64, after: u64, limit: usize) -> StoreResult<Vec<u64>> {
-    let from = key::message_id(queue_id, hash, after.saturating_add(1));
-    let rows = store.scan(Table::MessageIds, &from, &key::message_id(queue_id, hash, u64::MAX), limit)?;
-    let parse = |row_key: &[u8]| key::parse_triple(row_key).ok_or_else(|| malformed(Table::MessageIds, row_key));
-    rows.iter().map(|(row_key, _)| Ok(parse(row_key)?.1)).collect()
+pub fn scan(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64, limit: usize) -> StoreResult<Vec<u64>> {
+    let obsolete = queue.garbage.obsolete_id(hash);
+    let [from, until] = [after.saturating_add(1), u64::MAX].map(|sequence| key::message_id(queue.id, hash, sequence));
+    let mut sequences = Vec::new();
+    for (row_key, _) in store.scan(Table::MessageIds, &from, &until, limit + usize::from(obsolete.is_some()))? {
+        let (_, sequence) = key::parse_triple(&row_key).ok_or_else(|| malformed(Table::MessageIds, &row_key))?;
+        sequences.extend((Some(sequence) != obsolete).then_some(sequence));
+    }
+    sequences.truncate(limit);
+    Ok(sequences)
 }
 
 #[cfg(test)]
@@ -87,7 +99,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::record::QueueRecord;
+    use crate::state::user_quotas::UserQuotas;
     use crate::store::MemoryStore;
+
+    fn queue(id: u64) -> Queue {
+        Queue::restore(id, QueueRecord::default(), UserQuotas::default().account(""))
+    }
 
     proptest! {
         #[test]
@@ -96,9 +114,9 @@ mod tests {
         ) {
             let (mut index, mut store) = (IdIndex::default(), MemoryStore::default());
             for (queue_id, hash, sequence, is_lookup) in steps {
-                let stored = scan(&store, queue_id, hash, 0, CONFLICTS_MAX).unwrap();
+                let stored = scan(&store, &queue(queue_id), hash, 0, CONFLICTS_MAX).unwrap();
                 if is_lookup {
-                    prop_assert_eq!(index.oldest(&store, queue_id, hash).unwrap(), stored);
+                    prop_assert_eq!(index.oldest(&store, &queue(queue_id), hash).unwrap(), stored);
                 } else if stored.contains(&sequence) {
                     index.remove(&mut store, queue_id, hash, sequence);
                 } else {
@@ -112,7 +130,7 @@ mod tests {
     fn the_cache_is_bounded() {
         let (mut index, store) = (IdIndex::default(), MemoryStore::default());
         for hash in 1..=2 * CACHED_MAX as u64 {
-            index.oldest(&store, 1, hash).unwrap();
+            index.oldest(&store, &queue(1), hash).unwrap();
             assert!(index.cache.len() <= CACHED_MAX);
         }
     }

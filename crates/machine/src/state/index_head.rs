@@ -1,7 +1,7 @@
 //! A cache of the first entries of a stored message index.
 
 use crate::record::Ticket;
-use crate::store::{Decodable, Position, RowKey, SortedMap, StoreRead, StoreResult, Table, decode, key, malformed};
+use crate::store::{Decodable, Position, RowKey, SortedMap, StoreResult, Table, Value, decode, key, malformed};
 
 /// The maximum number of cached entries. This is also the number of rows that a refill reads.
 const ENTRIES_MAX: usize = 64;
@@ -53,21 +53,18 @@ impl<V: Decodable> IndexHead<V> {
         self.entries.remove(&position);
     }
 
-    /// Reads the next rows if the cache is empty. `key_of` returns the key of a position, and must end with that
-    /// position. Rows without a record are skipped, so the cache can remain empty although its lower bound advances.
-    pub fn refill<const N: usize>(
+    /// Reads the next rows of `table` if the cache is empty. `scan` takes the first position and a limit, and returns rows
+    /// whose keys end with their positions.
+    pub fn refill(
         &mut self,
-        store: &impl StoreRead,
         table: Table,
-        key_of: impl Fn(Position) -> [u8; N],
+        scan: impl FnOnce(Position, usize) -> StoreResult<Vec<(RowKey, Value)>>,
     ) -> StoreResult<()> {
         let Some(from) = self.uncached_from.filter(|_| self.entries.is_empty()) else { return Ok(()) };
-        let rows = store.scan(table, &key_of(from), &key_of(Position::MAX), ENTRIES_MAX)?;
-        let position_of = |row_key: &RowKey| {
-            key::parse_position(row_key).filter(|_| row_key.len() == N).ok_or_else(|| malformed(table, row_key))
-        };
+        let rows = scan(from, ENTRIES_MAX)?;
+        let position_of = |row_key: &RowKey| key::parse_position(row_key).ok_or_else(|| malformed(table, row_key));
         let last = rows.get(ENTRIES_MAX - 1).map(|(row_key, _)| position_of(row_key)).transpose()?;
-        for (row_key, value) in rows.into_iter().filter(|(_, value)| !value.is_empty()) {
+        for (row_key, value) in rows {
             self.entries.insert(position_of(&row_key)?, decode(table, value)?);
         }
         self.uncached_from = last.map(Position::successor);

@@ -4,19 +4,22 @@
 //! keyed by due time, and compaction sorts them while they wait. Delivery then reads each block once, and deletes from
 //! the front of the key range. A message's ticket holds its key. Lookups by sequence number find the key in
 //! [`Table::Places`]. A record never moves, even if its message is rescheduled.
+//!
+//! A record can outlast its message until the next sweep. Use [`super::messages`] to find out whether a message exists.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::id_index::IdIndex;
+use super::queue::Queue;
 use super::shared_bodies;
-use crate::record::{BodyRecord, MessageRecord, PlaceRecord, Ticket};
+use crate::record::{AcknowledgedRecord, BodyRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::reply::Delivery;
 use crate::store::{Position, ReadExt, RecordKey, Store, StoreRead, StoreResult, Table, Value, decode, key};
 
 /// The size from which a delayed message is stored in publish order. A message this large is read individually from a
 /// blob file, so it does not benefit from sorting.
-const SORTED_BYTES_MAX: u64 = 4 << 10;
+pub const SORTED_BYTES_MAX: u64 = 4 << 10;
 
 /// Returns the [`Ticket::key_due_ms`] of a new message.
 #[inline]
@@ -30,14 +33,18 @@ pub fn key_due_ms(message: &MessageRecord, now_ms: u64) -> u64 {
 #[inline]
 pub fn insert(store: &mut impl Store, queue: u64, sequence: u64, ticket: &Ticket, message: Arc<MessageRecord>) {
     if ticket.has_place() {
-        let place =
-            PlaceRecord { ready_at_ms: message.ready_at_ms, expires_at_ms: None, key_due_ms: ticket.key_due_ms };
+        let place = PlaceRecord {
+            ready_at_ms: message.ready_at_ms,
+            expires_at_ms: None,
+            key_due_ms: ticket.key_due_ms,
+            priority: ticket.priority,
+        };
         store.put(Table::Places, &key::message(queue, sequence), place);
     }
     store.put(Table::Messages, &RecordKey { queue, due_ms: ticket.key_due_ms, sequence }.encode(), message);
 }
 
-/// Reads a message's record, or returns `None` if the message no longer exists. Does not load a shared body.
+/// Reads a message's record, or returns `None` if it has been deleted. Does not load a shared body.
 pub fn read(
     store: &impl StoreRead,
     queue: u64,
@@ -67,13 +74,13 @@ pub(super) fn place(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreR
     store.get_record(Table::Places, &key::message(queue, sequence))
 }
 
-/// Reads a stored message, including its body. Returns `None` if the message no longer exists.
+/// Reads a stored message, including its body. Returns `None` if its record has been deleted.
 pub fn read_message(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreResult<Option<Arc<MessageRecord>>> {
     with_body(store, find(store, queue, sequence)?)
 }
 
 /// Reads the message of each delivery, including its body, in one batch. An element of the result is `None` if that
-/// message no longer exists. The caller bounds memory use by the sum of [`Delivery::bytes`].
+/// record has been deleted. The caller bounds memory use by the sum of [`Delivery::bytes`].
 pub fn read_delivered<'a>(
     store: &impl StoreRead,
     deliveries: impl IntoIterator<Item = &'a Delivery>,
@@ -115,8 +122,9 @@ pub fn relocate(store: &mut impl Store, queue: u64, position: Position, ticket: 
         store.delete(Table::Places, &place_key);
     }
     ticket.moved = true;
-    let Ticket { expires_at_ms, key_due_ms, .. } = *ticket;
-    let place = PlaceRecord { ready_at_ms: position.ready_at_ms, expires_at_ms: Some(expires_at_ms), key_due_ms };
+    let Ticket { expires_at_ms, key_due_ms, priority, .. } = *ticket;
+    let place =
+        PlaceRecord { ready_at_ms: position.ready_at_ms, expires_at_ms: Some(expires_at_ms), key_due_ms, priority };
     store.put(Table::Places, &place_key, place);
 }
 
@@ -130,10 +138,29 @@ pub fn erase(store: &mut impl Store, ids: &mut IdIndex, queue: u64, sequence: u6
     shared_bodies::release(store, ticket.shared_body)
 }
 
+/// Like [`erase`], for an acknowledged message. If it is keyed by due time, its rows become garbage instead.
+#[inline]
+pub fn erase_acknowledged(
+    store: &mut impl Store,
+    ids: &mut IdIndex,
+    queue: &mut Queue,
+    sequence: u64,
+    ticket: &Ticket,
+) -> StoreResult<()> {
+    let Ticket { key_due_ms, message_id, .. } = *ticket;
+    // An earlier delivery may still wait in a stalled stream, and is dropped there only if the record is gone.
+    if key_due_ms == 0 || ticket.lease_lost || queue.garbage.obsolete_id(message_id).is_some() {
+        return erase(store, ids, queue.id, sequence, ticket);
+    }
+    queue.garbage.add_acknowledged(AcknowledgedRecord { key_due_ms, sequence, message_id });
+    ids.uncache(queue.id, message_id);
+    shared_bodies::release(store, ticket.shared_body)
+}
+
 fn get(store: &impl StoreRead, record_key: RecordKey) -> StoreResult<Option<Arc<MessageRecord>>> {
     store.get(Table::Messages, &record_key.encode())?.map(decode_shared).transpose()
 }
 
-fn decode_shared(value: Value) -> StoreResult<Arc<MessageRecord>> {
+pub(super) fn decode_shared(value: Value) -> StoreResult<Arc<MessageRecord>> {
     value.shared_record().map_or_else(|| decode(Table::Messages, value).map(Arc::new), Ok)
 }

@@ -73,6 +73,10 @@ impl Meta {
         self.0.exclusions = self.0.exclusions.saturating_add_signed(by);
     }
 
+    pub(super) fn adjust_garbage(&mut self, by: i64) {
+        self.0.garbage = self.0.garbage.saturating_add_signed(by);
+    }
+
     pub fn set_policy_cursor(&mut self, cursor: Option<PolicyCursor>) {
         self.0.policy_cursor = cursor;
     }

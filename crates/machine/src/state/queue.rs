@@ -1,6 +1,8 @@
 //! A queue's settings, counters and indexes.
 
 mod lane;
+mod due_rows;
+mod garbage;
 pub(crate) mod ready_index;
 mod history;
 mod roster;
@@ -10,13 +12,15 @@ pub(crate) mod outcome_log;
 use bytes::Bytes;
 
 use super::clock::Clock;
-use super::leases::LeaseTable;
+use super::lease_table::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
 use crate::record::{AppliedPolicies, Counts, FailedRecord, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals};
 use crate::store::{Store, StoreRead, StoreResult, Timer, TimerKind, key};
 use dedupe::DedupeIndex;
+use due_rows::DueRows;
+use garbage::Garbage;
 use history::History;
 use outcome_log::OutcomeLog;
 use ready_index::{Next, ReadyIndex, Suspects};
@@ -46,7 +50,9 @@ pub(crate) struct Queue {
     pub last_lost_ending: u64,
     /// The highest version of any message that was stored with a conflict action, or 0 if there has been none.
     pub newest_version: u64,
+    pub due: DueRows,
     pub ready: ReadyIndex,
+    pub garbage: Garbage,
     pub leases: LeaseTable,
     pub roster: Roster,
     pub dedupe: DedupeIndex,
@@ -127,10 +133,13 @@ impl From<&Content> for Load {
 impl Queue {
     /// Builds a queue from its stored record. Leases and consumers are loaded separately.
     pub(super) fn restore(id: u64, row: QueueRecord, owner: Account) -> Queue {
+        let due = DueRows::restore(id, &row);
         Queue {
             id,
             owner,
-            ready: ReadyIndex::restore(id, &row),
+            ready: ReadyIndex::restore(id, &row, due.watermark()),
+            due,
+            garbage: Garbage::restore(id, row.garbage),
             leases: LeaseTable::new(id),
             roster: Roster::restore(&row),
             dedupe: DedupeIndex::restore(id, row.dedupe_entries),
@@ -174,6 +183,8 @@ impl Queue {
             counts: self.counts(),
             conditional: self.conditional,
             totals: self.totals,
+            due: self.due.record(),
+            garbage: self.garbage.record(),
             lanes: self.ready.lane_records(),
             rotation: self.ready.rotation_record(),
             last_served,
@@ -200,6 +211,11 @@ impl Queue {
             throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
             history: *self.history.row(),
         }
+    }
+
+    /// Returns whether the current log entry has changed the queue.
+    pub fn is_modified(&self) -> bool {
+        self.is_dirty
     }
 
     /// Returns the effective settings, which include the effect of policies.
@@ -255,7 +271,7 @@ impl Queue {
 
     /// Counts a message that enters (1) or leaves (-1) the scheduled state.
     #[inline]
-    pub fn count_scheduled(&mut self, due_ms: u64, ticket: &Ticket, by: i64) {
+    pub(super) fn count_scheduled(&mut self, due_ms: u64, ticket: &Ticket, by: i64) {
         self.scheduled = self.scheduled.wrapping_add_signed(by);
         if ticket.is_conditional(due_ms) {
             self.conditional = self.conditional.saturating_add_signed(by);

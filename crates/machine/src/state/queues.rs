@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::FxHashMap;
 
 use super::clock::Clock;
+use super::meta::Meta;
 use super::queue::{Occupancy, Queue};
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
@@ -72,6 +73,11 @@ impl Queues {
                 queue.count_into(&mut self.counted);
             }
         }
+    }
+
+    /// Returns the queues with the given IDs, which must exist.
+    pub fn select(&self, ids: &[u64]) -> impl Iterator<Item = &Queue> {
+        ids.iter().map(|id| &self[*id])
     }
 
     /// Returns a map from queue name to queue ID. Deleted queues are excluded.
@@ -157,14 +163,16 @@ impl Queues {
     }
 
     /// Removes a deleted queue after all of its messages have been cleaned up.
-    pub fn remove(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: u64) {
+    pub fn remove(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: u64) -> StoreResult<()> {
         self.cleanups.remove(&id);
         if let Some(mut queue) = self.by_id.remove(&id) {
             queue.count_into(&mut self.counted);
             quotas.remove(&queue.owner, Resource::Queues, 1);
             queue.outcomes.delete(store, id);
+            queue.leases.flush(store)?;
         }
         store.delete(Table::Queues, &key::id(id));
+        Ok(())
     }
 
     /// Adjusts a queue's count of messages waiting to be dead-lettered. Cleanup of a deleted queue waits until the
@@ -227,11 +235,19 @@ impl Queues {
     }
 
     /// Writes the modified queues to the store.
-    pub(super) fn flush(&mut self, store: &mut impl Store, timers: &mut Timers, clock: &Clock) -> StoreResult<()> {
+    pub(super) fn flush(
+        &mut self,
+        store: &mut impl Store,
+        meta: &mut Meta,
+        timers: &mut Timers,
+        clock: &Clock,
+    ) -> StoreResult<()> {
         for id in self.dirty.drain(..) {
             if let Some(queue) = self.by_id.get_mut(&id) {
                 queue.is_dirty = false;
                 queue.count_into(&mut self.counted);
+                queue.leases.flush(store)?;
+                queue.garbage.flush(store, meta, timers, clock, queue.ready.has_released())?;
                 queue.outcomes.write(store, id);
                 queue.history.flush(store, timers, clock, queue.history_settings())?;
                 store.put(Table::Queues, &key::id(id), queue.record());

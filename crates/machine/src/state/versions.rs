@@ -95,7 +95,7 @@ impl Arrival<'_> {
         // Without the recall permission, a publisher supersedes only messages that asked to be discarded.
         let keeps = row.conflict_action == Some(ConflictAction::Keep.into());
         *bytes_read += LOOKUP_BYTES;
-        for sequence in id_index::scan(store, queue.id, hash, version, CONFLICTS_MAX)? {
+        for sequence in id_index::scan(store, queue, hash, version, CONFLICTS_MAX)? {
             let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
             *bytes_read += LOOKUP_BYTES.max(other.content.size() as u64);
             if other.content.message_id == row.content.message_id

@@ -20,8 +20,7 @@ pub(crate) fn id(id: u64) -> [u8; 8] {
     id.to_be_bytes()
 }
 
-/// Returns a key for the `Leases`, `Places` or `Endings` table. For `Endings`, pass the chunk number as
-/// `sequence`.
+/// Returns a key for the `Places` table, or for a table of numbered runs or pages.
 #[inline]
 pub(crate) fn message(queue: u64, sequence: u64) -> [u8; 16] {
     let mut key = [0; 16];
@@ -106,7 +105,7 @@ pub(crate) fn parse_position(key: &[u8]) -> Option<Position> {
     Some(Position { ready_at_ms, sequence })
 }
 
-/// Returns the key of a `Ready`, `Waiting`, `Turns` or `SuspectTurns` row. Higher priorities sort first.
+/// Returns the key of a `Ready`, `Due`, `Overdue`, `Waiting`, `Turns` or `SuspectTurns` row. Higher priorities sort first.
 #[inline]
 pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
     let mut key = [0; 25];
@@ -138,7 +137,7 @@ pub(crate) fn message_id(queue: u64, hash: u64, sequence: u64) -> [u8; 24] {
     key
 }
 
-/// Returns the key of a `Due` or `FailedOrder` row.
+/// Returns the key of a `FailedOrder` row, or the cursor of a scan in due order.
 #[inline]
 pub(crate) fn due(queue: u64, position: Position) -> [u8; 24] {
     message_id(queue, position.ready_at_ms, position.sequence)
@@ -219,6 +218,8 @@ pub(crate) enum TimerKind {
     Drain = 11,
     /// Deletes a queue's oldest failed messages.
     Failed = 12,
+    /// Deletes a queue's garbage.
+    Sweep = 13,
 }
 
 /// The decoded key of a `Timers` row.
@@ -269,6 +270,7 @@ impl Timer {
             10 => TimerKind::History,
             11 => TimerKind::Drain,
             12 => TimerKind::Failed,
+            13 => TimerKind::Sweep,
             _ => return None,
         };
         Some(Timer { at_ms: number(0..8)?, kind, queue: number(9..17)?, sequence: number(17..25)? })

@@ -174,6 +174,11 @@ impl<K: Ord, V> SortedMap<K, V> {
         self.lists.back()?.back()
     }
 
+    /// Returns the last entry, with a mutable reference to its value.
+    pub fn last_mut(&mut self) -> Option<(&K, &mut V)> {
+        self.lists.back_mut()?.back_mut().map(|(key, value)| (&*key, value))
+    }
+
     /// Removes and returns the first entry.
     pub fn pop_first(&mut self) -> Option<(K, V)> {
         self.first()?;

@@ -23,7 +23,7 @@ pub enum Table {
     Ready = 7,
     /// Timers, ordered by due time.
     Timers = 8,
-    /// Leases, keyed by queue and sequence number.
+    /// Runs of leases, keyed by queue and run number.
     Leases = 9,
     /// The current due time and expiry time of messages that were rescheduled, requeued or keyed by due time. Keyed by
     /// queue and sequence number.
@@ -36,8 +36,8 @@ pub enum Table {
     Bodies = 13,
     /// The reference counts of shared bodies, keyed by body ID.
     BodyShares = 14,
-    /// An index of scheduled messages by queue, due time and sequence number. The value is the message's summary, or
-    /// is empty if the message expires before it is due.
+    /// Delayed messages, stored like those in `Ready`. The rows from a queue's watermark on are scheduled. The earlier
+    /// ones are ready, or are garbage.
     Due = 15,
     /// The number of messages due in each time bucket, keyed by queue, level and bucket.
     DueCounts = 16,
@@ -87,11 +87,15 @@ pub enum Table {
     Versions = 37,
     /// The queues that a held message must not be routed to, keyed by holding queue and sequence number.
     Exclusions = 38,
+    /// The scheduled messages whose position is behind their queue's watermark, stored like those in `Due`.
+    Overdue = 39,
+    /// Lists of rows that await a sweep, keyed by queue and page number.
+    Garbage = 40,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 38] = [
+    pub const ALL: [Table; 40] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -130,10 +134,12 @@ impl Table {
         Table::FailedOrder,
         Table::Versions,
         Table::Exclusions,
+        Table::Overdue,
+        Table::Garbage,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 39;
+    pub const TAGS_END: usize = 41;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.
@@ -158,6 +164,8 @@ impl Table {
                 | Table::SuspectTurns
                 | Table::Failed
                 | Table::FailedOrder
+                | Table::Overdue
+                | Table::Garbage
         )
     }
 }

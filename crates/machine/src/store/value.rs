@@ -4,14 +4,14 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use prost::Message;
 
 use super::error::{StoreResult, corrupt};
 use super::table::Table;
 use crate::record::{
-    EndingsRecord, GroupRecord, LeaseRecord, MemberRecord, MessageRecord, PlaceRecord, QueueRecord, RECORD_VERSION,
-    Ticket, TurnRecord, encode,
+    EndingsRecord, GroupRecord, LeaseRecord, LeaseRun, MemberRecord, MessageRecord, PlaceRecord, QueueRecord,
+    RECORD_VERSION, Ticket, TurnRecord, encode,
 };
 
 /// A value in the state store.
@@ -51,9 +51,17 @@ impl<R: LazilyEncoded> Record for R {
     }
 }
 
-impl LazilyEncoded for Ticket {}
+impl Record for LeaseRun {
+    fn encode(&self) -> Bytes {
+        encode(&self.record())
+    }
 
-impl LazilyEncoded for LeaseRecord {}
+    fn size(&self) -> usize {
+        size_of::<LeaseRun>() + self.capacity() * size_of::<LeaseRecord>()
+    }
+}
+
+impl LazilyEncoded for Ticket {}
 
 impl LazilyEncoded for PlaceRecord {}
 
@@ -102,11 +110,6 @@ impl Value {
         }
     }
 
-    /// Returns whether the row consists of only its key. An encoded record is never empty.
-    pub(crate) fn is_empty(&self) -> bool {
-        matches!(&self.0, Form::Encoded(bytes) if bytes.is_empty())
-    }
-
     /// Returns the record if the value holds an unencoded `R`.
     pub(crate) fn record<R: 'static>(&self) -> Option<&R> {
         match &self.0 {
@@ -139,6 +142,12 @@ impl From<Bytes> for Value {
     }
 }
 
+impl From<LeaseRun> for Value {
+    fn from(run: LeaseRun) -> Value {
+        Value(Form::Record(Arc::new(run)))
+    }
+}
+
 impl<R: LazilyEncoded> From<Arc<R>> for Value {
     fn from(record: Arc<R>) -> Value {
         Value(Form::Record(record))
@@ -160,9 +169,10 @@ pub(crate) fn decode<R: Decodable>(table: Table, value: Value) -> StoreResult<R>
     if let Some(record) = value.record::<R>() {
         return Ok(record.clone());
     }
-    let mut bytes = value.encode();
-    match bytes.first() {
-        Some(&RECORD_VERSION) => R::decode(bytes.split_off(1)).map_err(|error| corrupt(table, error)),
+    // Cloning or splitting the bytes would allocate a reference count.
+    let mut bytes = if let Form::Encoded(bytes) = value.0 { bytes } else { value.encode() };
+    match bytes.try_get_u8().ok() {
+        Some(RECORD_VERSION) => R::decode(bytes).map_err(|error| corrupt(table, error)),
         Some(other) => Err(corrupt(table, format!("unsupported format version {other} (expected {RECORD_VERSION})"))),
         None => Err(corrupt(table, "empty value")),
     }
@@ -172,6 +182,7 @@ pub(crate) fn decode<R: Decodable>(table: Table, value: Value) -> StoreResult<R>
 mod tests {
 
     use super::*;
+    use crate::record::LeaseRunRecord;
 
     #[test]
     fn encoded_and_unencoded_values_decode_to_the_same_record() {
@@ -183,7 +194,10 @@ mod tests {
             assert_eq!(decode::<Ticket>(Table::Ready, value).unwrap(), ticket);
         }
         let lease = LeaseRecord { ticket, token: 7, ..LeaseRecord::default() };
-        assert_eq!(decode::<LeaseRecord>(Table::Leases, lease.into()).unwrap(), lease);
+        let mut run = LeaseRun::default();
+        let [ended, _] = [LeaseRecord::default(), lease].map(|it| run.push(it));
+        run.end(ended);
+        assert_eq!(decode::<LeaseRunRecord>(Table::Leases, run.into()).unwrap().leases, [lease]);
         let message = MessageRecord { routing_key: "key".into(), ..MessageRecord::default() };
         let value = Value::from(Arc::new(message.clone()));
         assert_eq!(decode::<MessageRecord>(Table::Messages, value.encode().into()).unwrap(), message);

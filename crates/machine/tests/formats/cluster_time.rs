@@ -162,3 +162,21 @@ fn time_corrections_match_the_recorded_files() {
     let machine = Machine::open(&store).unwrap();
     assert_eq!((machine.now_ms(), machine.time_changes()), (START_MS + 1_500, 2));
 }
+
+#[test]
+fn rows_on_both_sides_of_the_watermark_match_the_recorded_files() {
+    let publish = |bodies: &[&'static str]| {
+        let messages = bodies.iter().map(|body| PublishMessage { delay_ms: 100, ..message(body) }).collect();
+        Command::Publish(Publish { messages, producer: None })
+    };
+    let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), ..Default::default() });
+    let receive = Command::Receive(Receive { queue: orders(), messages_max: 2, lease_timeout_ms: 9000, bytes_max: 0 });
+    let ack = Command::Ack(Ack { queue: orders(), leases: vec![Lease { sequence: 1, token: 1 }] });
+    let set = SetClusterTime { at_ms: START_MS - 1000, expected_now_ms: START_MS + 100, expected_epoch: 0 };
+    let log = vec![
+        (START_MS, vec![declare, publish(&["acknowledged", "leased", "ready"])]),
+        (START_MS + 100, vec![Command::Release(Release::default()), receive, ack]),
+        (START_MS + 100, vec![Command::SetClusterTime(set), publish(&["overdue"])]),
+    ];
+    check_log("watermark", log);
+}

@@ -110,7 +110,7 @@ fn the_basic_lifecycle_matches_the_recorded_files() {
     let counts = machine.queue("orders").unwrap().counts;
     assert_eq!((counts.scheduled, counts.leased), (0, 0));
     assert!(counts.ready > 0);
-    assert!(!tables_of(&store).contains(&Table::Due), "no scheduled messages must remain");
+    assert!(!tables_of(&store).contains(&Table::DueCounts), "no scheduled messages must remain");
     // The producer's state expires after a day.
     machine.apply(&mut store, START_MS + 2 * 86_400_000, vec![Command::Release(Release::default())]).unwrap();
     assert!(!tables_of(&store).contains(&Table::Producers));

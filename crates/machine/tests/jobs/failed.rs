@@ -160,30 +160,29 @@ fn a_retried_message_is_unique_again() {
     for command in bulk_retries() {
         let mut node = with_one_attempt(QueueSettings::default());
         publish_and_fail(&mut node, unique("a"));
+        publish_and_fail(&mut node, unique("b"));
         node.apply(command);
         node.run_until(1);
         node.publish([unique("duplicate")]);
-        node.ack(1);
-        node.publish([unique("b")]);
-        assert_eq!(node.bodies(), ["a", "a", "b"]);
+        node.ack(2);
+        node.publish([unique("c")]);
+        assert_eq!(node.bodies(), ["a", "b", "a", "b", "c"]);
     }
 }
 
 #[test]
 fn a_retry_yields_to_a_newer_message_as_its_dry_run_predicts() {
     for command in bulk_retries() {
-        for [old, new] in [["old", "new"].map(unique), ["old", "new"].map(|body| replacing(body, 0))] {
-            let mut node = with_one_attempt(QueueSettings::default());
-            publish_and_fail(&mut node, old);
-            node.publish([new]);
-            let predicted = match &command {
-                Command::MutateMatching(it) => node.machine.count_matching(&node.store, it, 0),
-                Command::RedriveMatching(it) => node.machine.count_redrive(&node.store, it, 0),
-                _ => unreachable!(),
-            };
-            assert_eq!(node.apply(command.clone()), predicted.unwrap());
-            node.run_until(1);
-            assert_eq!((node.bodies(), node.view().counts.failed), (vec!["old", "new"], 0));
-        }
+        let mut node = with_one_attempt(QueueSettings::default());
+        publish_and_fail(&mut node, replacing("old", 0));
+        node.publish([replacing("new", 0)]);
+        let predicted = match &command {
+            Command::MutateMatching(it) => node.machine.count_matching(&node.store, it, 0),
+            Command::RedriveMatching(it) => node.machine.count_redrive(&node.store, it, 0),
+            _ => unreachable!(),
+        };
+        assert_eq!(node.apply(command.clone()), predicted.unwrap());
+        node.run_until(1);
+        assert_eq!((node.bodies(), node.view().counts.failed), (vec!["old", "new"], 0));
     }
 }

@@ -264,7 +264,9 @@ fn a_bulk_recall_covers_an_unroutable_message_that_has_just_been_given_a_route()
 #[test]
 fn a_bulk_recall_waits_for_deferred_routing() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
-    node.publish(vec![later(job(&"x".repeat(1 << 20)), 1000); 10]);
+    let mut costly = later(job("x"), 1000);
+    costly.content.headers.insert("padding".into(), "x".repeat(1 << 20));
+    node.publish(vec![costly; 10]);
     node.apply(Command::Mutate(Mutate {
         queue: HOLDING.into(),
         sequences: (1..=10).collect(),

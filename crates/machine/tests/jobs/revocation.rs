@@ -56,7 +56,7 @@ fn a_forgotten_id_is_gone_instead_of_unknown() {
     node.start_worker(1000);
     assert_eq!(node.recall("order"), [Unknown]);
     node.publish([named("order")]);
-    node.publish(vec![job("other"); 1200]);
+    node.publish(vec![job("other"); 1300]);
     assert_eq!(node.recall("order"), [Gone]);
 }
 

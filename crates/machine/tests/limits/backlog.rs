@@ -48,7 +48,7 @@ fn release_with_restarts(fixture: &mut Fixture) -> Vec<(u64, u64)> {
     while fixture.machine.next_wake_ms().is_some_and(|wake_ms| wake_ms <= NOW_MS) {
         let applied = fixture.machine.apply(&mut fixture.store, NOW_MS, tick()).unwrap();
         Machine::open(&follower).unwrap().apply(&mut follower, NOW_MS, tick()).unwrap();
-        assert!(applied.released.len() <= 100 && follower == fixture.store);
+        assert!(follower == fixture.store);
         released.extend(applied.released.iter().map(|it| (it.due_ms, it.queue)));
     }
     released

@@ -70,7 +70,10 @@ fn with_delayed_backlog(delay_ms: u64) -> Fixture {
         ..Default::default()
     }));
     fixture.bind("later", "q", "");
-    fixture.publish(with_body(PublishMessage { delay_ms, ..published("later", "") }, BODY_BYTES), 6);
+    // Routing copies the header, but not the body.
+    let mut message = with_body(PublishMessage { delay_ms, ..published("later", "") }, BODY_BYTES);
+    message.content.headers.insert("padding".into(), "x".repeat(BODY_BYTES));
+    fixture.publish(message, 6);
     fixture
 }
 

@@ -210,6 +210,14 @@ impl Reference {
         self.is_time_being_set = false;
         while let Some((at_ms, timer)) = self.timers().into_iter().filter(|due| due.0 <= now_ms).min() {
             match timer {
+                Timer::Release { queue, sequence, .. } if self.messages[&sequence].expires_at_ms == at_ms => {
+                    let is_held = self.messages[&sequence].routes_due;
+                    self.expire(sequence);
+                    self.allow_wake(queue);
+                    if is_held {
+                        self.process_deaths();
+                    }
+                }
                 Timer::Release { sequence, .. } if self.messages[&sequence].routes_due => {
                     self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
                     self.leave_holding_queue(sequence);
@@ -250,7 +258,7 @@ impl Reference {
         }
         self.process_deaths();
         self.retry_retained();
-        self.has_unswept_letters = false;
+        self.has_letters_to_clean_up = false;
         Reply::Done
     }
 
@@ -266,8 +274,7 @@ impl Reference {
         let mut timers = Vec::new();
         for (&sequence, message) in &self.messages {
             let (queue, expires_at_ms) = (message.queue, message.expires_at_ms);
-            let expires_first = expires_at_ms != 0 && expires_at_ms <= message.ready_at_ms;
-            if message.place == Place::Scheduled && !expires_first {
+            if message.place == Place::Scheduled {
                 timers.push((
                     message.ready_at_ms,
                     Timer::Release { queue, rank: sequence - message.record.rank_offset, sequence },

@@ -163,15 +163,12 @@ impl Reference {
         let is_retained = self.messages[&sequence].is_retained();
         let (expire_at_ms, published_ttl_ms) =
             if is_retained { (0, 0) } else { (record.expire_at_ms, record.published_ttl_ms) };
-        let (was_unique, is_taken) = (self.unique.contains(&sequence), self.known(target, &record.dedupe_id).is_some());
-        let is_unique = was_unique && !is_taken;
+        let is_unique = self.unique.contains(&sequence) && self.known(target, &record.dedupe_id).is_none();
         let lineage = self.lineage(sequence, &self.messages[&sequence]);
-        if was_unique && is_taken && target == queue
-            || self.is_superseded(
-                target,
-                &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
-            )
-        {
+        if self.is_superseded(
+            target,
+            &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
+        ) {
             self.remove_replaced(sequence);
             not_redriven.superseded += 1;
             return false;
@@ -228,9 +225,6 @@ impl Reference {
         let message = &self.messages[&sequence];
         let (priority, ready_at_ms, rank) = lane_position(sequence, message);
         match message.place {
-            Place::Scheduled if (1..=ready_at_ms).contains(&message.expires_at_ms) => {
-                (0, Reverse(0), ready_at_ms, sequence)
-            }
             Place::Scheduled => (0, Reverse(0), ready_at_ms, rank),
             Place::Ready => (1, priority, ready_at_ms, rank),
             Place::Leased { .. } => (2, Reverse(0), 0, sequence),
@@ -278,7 +272,7 @@ impl Reference {
                 self.notify_revoked(sequence, RevokeReason::Expired);
                 self.expire(sequence);
             }
-            Mutation::Reschedule(new) if !(is_leased || self.reserve_id(sequence) && self.revive(sequence, new)) => {
+            Mutation::Reschedule(new) if !is_leased && !self.revive(sequence, new) => {
                 return MutationOutcome::Replaced;
             }
             Mutation::Reschedule(new) => {
@@ -289,22 +283,13 @@ impl Reference {
         if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done }
     }
 
-    /// Gives a retained message its unique ID back. If the ID is taken, removes the message and returns `false`.
-    fn reserve_id(&mut self, sequence: u64) -> bool {
-        let message = &self.messages[&sequence];
-        if message.is_retained() && self.unique.contains(&sequence) {
-            if self.known(message.queue, &message.record.dedupe_id).is_some() {
-                self.remove_replaced(sequence);
-                return false;
-            }
-            self.dedupe.insert((message.queue, message.record.dedupe_id.clone()), (sequence, None));
-        }
-        true
-    }
-
     pub fn reschedule(&mut self, sequence: u64, new: Reschedule) {
         if let Some(successor) = self.release_successor(sequence) {
             return self.yield_to(sequence, successor);
+        }
+        let message @ Message { queue, record, .. } = &self.messages[&sequence];
+        if message.is_retained() && self.unique.contains(&sequence) && self.known(*queue, &record.dedupe_id).is_none() {
+            self.dedupe.insert((*queue, record.dedupe_id.clone()), (sequence, None));
         }
         let now_ms = self.now_ms;
         let due_ms = match new.deliver_at_ms {

@@ -165,7 +165,7 @@ impl Reference {
         self.dedupe.retain(|(queue, _), _| *queue != id);
         self.endings.remove(&id);
         self.consumers.retain(|_, consumer| consumer.queue != id);
-        self.has_unswept_letters |= self.counts(id).retained > 0;
+        self.has_letters_to_clean_up |= self.counts(id).retained > 0;
         self.messages.retain(|_, message| message.queue != id);
         self.queues.retain(|queue| queue.id != id);
     }
@@ -284,12 +284,11 @@ impl Reference {
     /// Returns whether a new message has a group and follows a message that has yet to be released.
     pub fn follows_release(&self, sequence: u64) -> bool {
         let new = &self.messages[&sequence];
-        let is_released = |it: &Message| it.queue == new.queue && !(1..=it.ready_at_ms).contains(&it.expires_at_ms);
         !new.record.group.is_empty()
             && self
                 .messages
                 .iter()
-                .any(|(at, it)| is_released(it) && self.walk_position(*at) < self.walk_position(sequence))
+                .any(|(at, it)| it.queue == new.queue && self.walk_position(*at) < self.walk_position(sequence))
     }
 
     /// Returns the next ready message that has not expired. Expired messages ahead of it are removed immediately,

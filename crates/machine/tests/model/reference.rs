@@ -200,7 +200,7 @@ pub struct Reference {
     pub is_retry_pending: bool,
     pub retry_paused_until_ms: u64,
     /// Whether a deleted queue has retained dead letters that the next tick will clean up.
-    pub has_unswept_letters: bool,
+    pub has_letters_to_clean_up: bool,
     /// Queues in ascending ID order.
     pub queues: Vec<Queue>,
     /// Messages by sequence number.

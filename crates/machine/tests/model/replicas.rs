@@ -83,9 +83,12 @@ impl<I: Invariants> Replicas<I> {
         let (stored, prefix) = (scheduled + ready + leased + retained + failed, queue.id.to_be_bytes());
         let rows =
             |table: Table| self.store.rows().filter(|row| row.0 == table && row.1.starts_with(&prefix)).count() as u64;
-        let tables = [Table::Messages, Table::Due, Table::Leases, Table::Retained, Table::Failed];
-        prop_assert_eq!(tables.map(rows), [stored, scheduled, leased, retained, failed], "rows of {:?}", queue);
-        prop_assert_eq!(rows(Table::Ready) + rows(Table::Waiting), ready, "ready rows of {:?}", queue);
+        prop_assert_eq!([Table::Retained, Table::Failed].map(rows), [retained, failed], "parked rows of {:?}", queue);
+        prop_assert!((leased.min(1)..=leased).contains(&rows(Table::Leases)), "runs of {:?}", queue);
+        if rows(Table::Garbage) == 0 {
+            let indexed: u64 = [Table::Due, Table::Overdue, Table::Ready, Table::Waiting].map(rows).iter().sum();
+            prop_assert_eq!([rows(Table::Messages), indexed], [stored, scheduled + ready], "rows of {:?}", queue);
+        }
         prop_assert_eq!(bytes == 0, stored == 0, "size of {:?}", queue);
         self.invariants.check_queue(queue)
     }

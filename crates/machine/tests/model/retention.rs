@@ -22,7 +22,7 @@ impl Reference {
     /// Keeps a dead letter in its source queue, unless that queue has been deleted.
     pub fn retain(&mut self, dead: &Dead) {
         if !self.queues.iter().any(|queue| queue.id == dead.message.queue) {
-            self.has_unswept_letters = true;
+            self.has_letters_to_clean_up = true;
             return;
         }
         if !dead.was_retained {
@@ -54,7 +54,8 @@ impl Reference {
                 | Command::Bind(_)
                 | Command::Unbind(_)
                 | Command::SetWriteGrants(_)
-        ) && (self.has_unswept_letters || self.messages.values().any(Message::is_retained));
+        ) && (self.has_letters_to_clean_up
+            || self.messages.values().any(Message::is_retained));
     }
 
     pub fn retry_due_ms(&self) -> Option<u64> {

@@ -384,13 +384,15 @@ impl Pair {
         let rows_max = (ENDINGS_KEPT_MIN / ENDINGS_PER_ROW) as usize + 1;
         let endings: usize = reference.endings.values().map(|endings| noted(endings).min(rows_max)).sum();
         prop_assert_eq!(rows(Table::Endings), endings, "rows of final outcomes");
-        prop_assert_eq!(rows(Table::Messages), reference.messages.len(), "rows of messages");
-        prop_assert_eq!(rows(Table::Due), with(|message| message.place == Place::Scheduled), "rows of due times");
-        prop_assert_eq!(rows(Table::Ready) + rows(Table::Waiting), ready, "rows of ready messages");
-        prop_assert_eq!(rows(Table::Leases), with(|at| state_of(at) == MessageState::Leased), "rows of leases");
+        prop_assert!(rows(Table::Leases) <= with(|at| state_of(at) == MessageState::Leased), "runs of leases");
         prop_assert_eq!(rows(Table::Retained), with(Message::is_retained), "rows of retained dead letters");
-        let with_id = with(|message| !message.record.content.message_id.is_empty());
-        prop_assert_eq!(rows(Table::MessageIds), with_id, "rows of message IDs");
+        if rows(Table::Garbage) == 0 {
+            prop_assert_eq!(rows(Table::Messages), reference.messages.len(), "rows of messages");
+            let indexed: usize = [Table::Due, Table::Overdue, Table::Ready, Table::Waiting].map(rows).iter().sum();
+            prop_assert_eq!(indexed, ready + with(|message| message.place == Place::Scheduled), "index rows");
+            let with_id = with(|message| !message.record.content.message_id.is_empty());
+            prop_assert_eq!(rows(Table::MessageIds), with_id, "rows of message IDs");
+        }
         Ok(())
     }
 }

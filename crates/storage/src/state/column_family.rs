@@ -35,6 +35,7 @@ impl Family {
             | Table::Timers
             | Table::Outcomes
             | Table::Due
+            | Table::Overdue
             | Table::MessageIds
             | Table::Waiting
             | Table::GroupMembers
@@ -66,6 +67,7 @@ impl Family {
             | Table::Catalog
             | Table::Policies
             | Table::WriteGrants
+            | Table::Garbage
             | Table::History
             | Table::HistoryIndex
             // In `Endings`, each queue repeatedly overwrites the same key.

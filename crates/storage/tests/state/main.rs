@@ -3,6 +3,8 @@
 
 mod backup;
 mod batch_read;
+mod burst;
+mod counting_store;
 mod digest;
 mod directory;
 mod groups;

@@ -4,6 +4,7 @@ use dwell_machine::*;
 use dwell_storage::state::{StateOptions, StateResources, StateStore};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
+use crate::counting_store::CountingStore;
 use crate::support::incompressible;
 
 const MESSAGES: u64 = 40_000;
@@ -12,51 +13,10 @@ const BODY_BYTES: usize = 1024;
 /// The memory limit, which holds a fifth of the backlog.
 const MEMORY_BYTES: usize = 8 << 20;
 
-/// A store that counts puts and deletes.
-struct CountingStore {
-    store: StateStore,
-    writes: u64,
-}
-
-impl StoreRead for CountingStore {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StoreError> {
-        self.store.get(table, key)
-    }
-
-    fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(RowKey, Value)>, StoreError> {
-        self.store.scan(table, from, to, limit)
-    }
-}
-
-impl Store for CountingStore {
-    fn put(&mut self, table: Table, key: &[u8], value: impl Into<Value>) {
-        self.writes += 1;
-        self.store.put(table, key, value);
-    }
-
-    fn insert(&mut self, table: Table, key: &[u8], value: impl Into<Value>) {
-        self.writes += 1;
-        self.store.insert(table, key, value);
-    }
-
-    fn delete(&mut self, table: Table, key: &[u8]) {
-        self.writes += 1;
-        self.store.delete(table, key);
-    }
-}
-
-impl CountingStore {
-    fn apply(&mut self, machine: &mut Machine, at_ms: u64, command: Command) -> Applied {
-        let applied = machine.apply(self, at_ms, vec![command]).unwrap();
-        self.store.commit(b"applied").unwrap();
-        applied
-    }
-}
-
 /// The average cost of a message.
 #[derive(Debug)]
 struct Cost {
-    /// Puts and deletes from publish to ack.
+    /// Puts and deletes from publish to sweep.
     rows_written: f64,
     /// Bytes read from files to deliver the message, excluding compaction.
     bytes_read: f64,
@@ -105,17 +65,18 @@ fn measure() -> Cost {
             store.store.flush().unwrap();
         }
     }
-    let per_message = |total: u64| total as f64 / MESSAGES as f64;
-    Cost {
-        rows_written: per_message(store.writes),
-        bytes_read: per_message(counters.metric(PerfMetric::BlockReadByte)),
+    let bytes_read = counters.metric(PerfMetric::BlockReadByte);
+    while let Some(at_ms) = machine.next_wake_ms() {
+        store.apply(machine, at_ms, Command::Release(Release::default()));
     }
+    let per_message = |total: u64| total as f64 / MESSAGES as f64;
+    Cost { rows_written: per_message(store.writes), bytes_read: per_message(bytes_read) }
 }
 
 #[test]
-fn a_shuffled_message_is_read_once_and_writes_ten_rows() {
+fn a_shuffled_message_is_read_once_and_writes_six_rows() {
     let cost = measure();
     assert!(cost.bytes_read < 1.5 * BODY_BYTES as f64, "{cost:?}");
-    // There is a put and a delete in `Messages`, `Places`, `Due`, `Ready` and `Leases`. The rest is shared by a batch.
-    assert!(cost.rows_written < 10.25, "{cost:?}");
+    // There is a put and a delete in `Messages`, `Places` and `Due`. The rest is shared by a batch.
+    assert!(cost.rows_written < 6.25, "{cost:?}");
 }

@@ -115,6 +115,7 @@ pub fn claim_window(store: &mut impl Store, queues: &mut Queues, schedules: &mut
         | TimerKind::Group
         | TimerKind::Drain
         | TimerKind::Failed
+        | TimerKind::Sweep
         | TimerKind::History => true,
         TimerKind::Schedule => schedules.claim_window(store, timer.queue),
         TimerKind::IdleQueue => {

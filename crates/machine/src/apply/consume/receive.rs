@@ -6,7 +6,7 @@ use crate::apply::message::{dispatch, throttle};
 use crate::apply::step::Step;
 use crate::command::Receive;
 use crate::reply::{Refusal, Reply};
-use crate::state::{Leases, NO_CONSUMER, Resource, Suspects};
+use crate::state::{NO_CONSUMER, Resource, Suspects};
 use crate::store::Store;
 
 /// Leases ready messages, up to the command's limits.
@@ -38,7 +38,7 @@ pub fn receive(step: &mut Step<'_, impl Store>, command: &Receive) -> ApplyResul
     }
     let queue = step.queues.modify(queue_id);
     if let [first, _, ..] = &deliveries[..] {
-        Leases::set_shared(step.store, &mut queue.leases, first.sequence);
+        step.leases.update(&mut queue.leases, first.sequence, |it| it.is_shared = true);
     }
     // Isolation can cut a batch short, which leaves messages for other receivers.
     let is_isolated = deliveries.first().and_then(|it| queue.leases.get(it.sequence)).is_some_and(|it| it.ticket.alone);

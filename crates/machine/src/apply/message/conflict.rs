@@ -228,7 +228,7 @@ impl Conflicts {
             removal::end(step, queue_id, old.position.sequence, &old.ticket, Removal::Replaced)?;
         }
         for leased in &self.leased {
-            step.leases.set_successor(step.store, &mut step.queues.modify(queue_id).leases, *leased, successor);
+            step.leases.update(&mut step.queues.modify(queue_id).leases, *leased, |it| it.successor = successor);
         }
         Ok(())
     }
@@ -288,7 +288,7 @@ fn find_for(
 pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
     let queue = &step.queues[queue_id];
     let hash = key::hash(identity.message_id);
-    let mut sequences = step.ids.oldest(step.store, queue_id, hash)?;
+    let mut sequences = step.ids.oldest(step.store, queue, hash)?;
     // A lease has only one successor, so that message must be found even if it is beyond the limit.
     let leases = sequences.iter().filter_map(|sequence| queue.leases.get(*sequence));
     sequences.extend(leases.map(|lease| lease.successor).filter(|successor| *successor != 0).collect::<Vec<_>>());

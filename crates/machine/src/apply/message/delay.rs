@@ -1,5 +1,6 @@
 //! Schedules delayed messages and releases them when they are due.
 
+use super::dispatch::Origin;
 use super::removal::Removal;
 use super::{dispatch, removal};
 use crate::apply::step::Step;
@@ -10,23 +11,13 @@ use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Schedules a message for a time in the future.
 pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: Ticket) {
-    let becomes_ready = !ticket.is_expired(position.ready_at_ms);
-    step.queues.modify(queue_id).count_scheduled(position.ready_at_ms, &ticket, 1);
-    step.due.insert(step.store, queue_id, key_position(position, &ticket), becomes_ready.then_some(ticket));
+    step.due.insert(step.store, step.queues.modify(queue_id), position, ticket);
     step.timers.arm_expiry(step.store, queue_id, position, ticket);
 }
 
 /// Cancels the scheduled delivery of a message that is not yet due. The message's expiry timer is not cancelled.
 pub fn unschedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: &Ticket) {
-    step.queues.modify(queue_id).count_scheduled(position.ready_at_ms, ticket, -1);
-    step.due.remove(step.store, queue_id, key_position(position, ticket));
-}
-
-/// Returns the position in the key of a scheduled message. The row of a message that expires before it is due has no
-/// ticket, so its key must have the sequence number instead of the rank.
-#[inline]
-pub fn key_position(position: Position, ticket: &Ticket) -> Position {
-    if ticket.is_expired(position.ready_at_ms) { position } else { position.ranked(ticket.rank_offset) }
+    step.due.remove(step.store, step.queues.modify(queue_id), position, ticket);
 }
 
 /// Returns whether a due message must wait for a release, because it could otherwise overtake an overdue message of
@@ -40,24 +31,33 @@ pub fn must_follow_release(
 ) -> StoreResult<bool> {
     Ok(ticket.group != 0
         && !step.queues[queue_id].name.ends_with(HOLDING_QUEUE_SUFFIX)
-        && step.due.has_release_before(step.store, queue_id, key_position(position, ticket))?)
+        && step.due.has_release_before(step.store, &step.queues[queue_id], position.ranked(ticket.rank_offset))?)
 }
 
-/// Releases a delayed message that has become due. Returns `true` if the message was waiting in an exchange's holding
-/// queue and must now be routed.
+/// Releases the first scheduled message of a live queue, which has become due. Returns whether that wrote no rows.
 pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<bool> {
-    if step.queues.live(timer.queue).is_none() {
-        return Ok(false);
+    let position = Position { ready_at_ms: timer.at_ms, sequence: timer.sequence }.unranked(ticket.rank_offset);
+    if ticket.is_expired(position.ready_at_ms) {
+        unschedule(step, timer.queue, position, &ticket);
+        return removal::expire(step, timer.queue, position.sequence, &ticket).map(|()| false);
     }
-    let position = Position { ready_at_ms: timer.at_ms, sequence: timer.sequence };
-    step.queues.modify(timer.queue).count_scheduled(position.ready_at_ms, &ticket, -1);
-    step.due.remove(step.store, timer.queue, position);
-    let position = position.unranked(ticket.rank_offset);
     step.applied.released.push(Released { queue: timer.queue, due_ms: timer.at_ms });
+    // The first change to a queue in a log entry pays for writing its record, counts and leases.
+    let is_modified = step.queues[timer.queue].is_modified();
+    let queue = step.queues.modify(timer.queue);
+    let may_leave = ticket.routes_due || ticket.zero_ttl || ticket.is_expired(step.clock.now_ms());
+    let must_wait = ticket.is_group_member() || queue.leases.is_successor(position.sequence);
+    if !may_leave && !must_wait && queue.due.can_release_in_place(position) {
+        let overflowed = queue.totals.overflowed;
+        step.due.release_in_place(queue, position, &ticket);
+        dispatch::admit(step, timer.queue, position, ticket, Origin::ReleasedInPlace)?;
+        return Ok(is_modified && step.queues[timer.queue].totals.overflowed == overflowed);
+    }
+    unschedule(step, timer.queue, position, &ticket);
     if ticket.routes_due {
         removal::end(step, timer.queue, position.sequence, &ticket, Removal::Routed)?;
     } else {
-        dispatch::admit(step, timer.queue, position, ticket, None)?;
+        dispatch::admit(step, timer.queue, position, ticket, Origin::Unindexed(None))?;
     }
-    Ok(ticket.routes_due)
+    Ok(false)
 }

@@ -12,15 +12,26 @@ use crate::reply::{Delivery, Effect};
 use crate::state::{Consumer, Load, Next, Queue, Suspects};
 use crate::store::{Position, Store, StoreResult, Table, corrupt};
 
-/// Marks a message as ready, or delivers it immediately if a consumer is waiting. Pass the record in `message` if it is
-/// already in memory, so that the leader does not have to read it from the store.
+/// The way in which a message becomes ready.
+pub(crate) enum Origin {
+    /// The message has no index row. If its record is in memory, the leader need not read it from the store.
+    Unindexed(Option<Arc<MessageRecord>>),
+    /// The message keeps its `Due` row. It has not expired, and waits for nothing but a consumer.
+    ReleasedInPlace,
+}
+
+/// Marks a message as ready, or delivers it immediately if a consumer is waiting.
 pub fn admit(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     position: Position,
     ticket: Ticket,
-    message: Option<Arc<MessageRecord>>,
+    origin: Origin,
 ) -> StoreResult<()> {
+    let (is_in_place, message) = match origin {
+        Origin::Unindexed(message) => (false, message),
+        Origin::ReleasedInPlace => (true, None),
+    };
     if ticket.is_expired(step.clock.now_ms()) || ticket.zero_ttl && expires_on_arrival(&step.queues[queue_id], &ticket)
     {
         return removal::expire(step, queue_id, position.sequence, &ticket);
@@ -44,10 +55,17 @@ pub fn admit(
         return run_and_wake(step, queue_id);
     }
     if is_next && let Some(consumer) = queue.roster.pick(&ticket) {
+        if is_in_place {
+            queue.garbage.add_dispatched(ticket.priority, position);
+        }
         deliver(step, queue_id, consumer, position, ticket, message);
         return Ok(());
     }
-    queue.ready.insert(step.store, position, ticket);
+    if is_in_place {
+        queue.ready.insert_released(position, ticket);
+    } else {
+        queue.ready.insert(step.store, position, ticket);
+    }
     if queue.roster.has_available() || queue.settings().throttles() || queue.settings().trims_front() {
         return run_and_wake(step, queue_id);
     }
@@ -151,7 +169,7 @@ pub fn take_next(
         let Some(suspects) = demand(queue).filter(is_open) else { break };
         match queue.next(step.store, suspects)? {
             None => break,
-            Some(Next::Ungrouped(priority)) => match queue.ready.pop(step.store, priority)? {
+            Some(Next::Ungrouped(priority)) => match queue.ready.pop(step.store, &mut queue.garbage, priority)? {
                 Some((position, ticket)) if ticket.is_expired(now_ms) => {
                     removal::expire(step, queue_id, position.sequence, &ticket)?
                 }

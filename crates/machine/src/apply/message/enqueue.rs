@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::dispatch::Origin;
 use super::removal::Removal;
 use super::targets::Targets;
 use super::{delay, dispatch, overflow, removal};
@@ -135,6 +136,11 @@ impl Draft {
 /// Stores a message and returns its sequence number. The caller decides whether a full queue accepts the message. A
 /// full queue with `reject-publish-dlx` dead-letters it immediately.
 pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) -> StoreResult<u64> {
+    if draft.routes_due && draft.row.content.body.len() as u64 >= message_records::SORTED_BYTES_MAX {
+        // Routing then passes on a reference. A smaller body costs less to copy in due order than to look up.
+        let body = std::mem::take(&mut draft.row.content.body);
+        draft.row.shared_body = shared_bodies::insert(step.store, step.meta, body, 1);
+    }
     let sequence = step.meta.next(Counter::Sequence);
     let (ticket, overflows) = register(step, queue_id, sequence, &mut draft)?;
     place(step, queue_id, sequence, Arc::new(draft.row), ticket, overflows)?;
@@ -257,7 +263,7 @@ fn place(
         step.timers.arm_expiry(step.store, queue_id, position, ticket);
         // Pass the message record to the delivery code only if the body is stored inline. If the body is shared between
         // queues, the leader must read the message from the state store.
-        dispatch::admit(step, queue_id, position, ticket, (row.shared_body == 0).then_some(row))?;
+        dispatch::admit(step, queue_id, position, ticket, Origin::Unindexed((row.shared_body == 0).then_some(row)))?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::{dead_letter, delayed_routing, dispatch, failed, removal, retention};
 use crate::apply::step::{Departure, Step};
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::{DeathRecord, Disposition, encode};
-use crate::state::{message_records, versions};
+use crate::state::versions;
 use crate::store::{Store, StoreResult, Timer, TimerKind};
 
 /// Runs all work that the last command queued. Routing that exceeds the log entry's work budget is deferred to a later
@@ -83,9 +83,9 @@ fn route(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<
         step.meta.retention().awaits_space = true;
         return Ok(Progress::Blocked);
     }
-    match message_records::read(step.store, departure.queue_id, departure.sequence, &departure.row.ticket)?
-        .map(Arc::unwrap_or_clone)
-    {
+    let Departure { queue_id, sequence, row } = departure;
+    let message = step.read_ahead.read(step.store, *queue_id, *sequence, &row.ticket, step.clock.now_ms())?;
+    match message.map(Arc::unwrap_or_clone) {
         Some(message) if departure.row.is_routed => delayed_routing::send(step, departure, message),
         Some(message) => dead_letter::send(step, departure, message),
         None => Ok(Progress::Done),

@@ -27,7 +27,7 @@ pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position
     } else if ticket.is_group_member() {
         step.ordering_groups(queue_id).remove(position, ticket)?;
     } else {
-        queue.ready.remove(step.store, position, ticket);
+        queue.ready.remove(step.store, position, ticket)?;
     }
     Ok(())
 }

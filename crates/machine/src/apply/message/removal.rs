@@ -125,6 +125,9 @@ pub fn end(
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
         _ => {
             queue.record_event(sequence, ticket, || removal.event().into());
+            if removal == Removal::Acknowledged && !ticket.is_tracked && !ticket.routes_due {
+                return message_records::erase_acknowledged(step.store, step.ids, queue, sequence, ticket);
+            }
             return erase(step, queue_id, sequence, ticket);
         }
     };

@@ -3,7 +3,7 @@
 use super::removal::Removal;
 use super::{delay, failed, ready, removal, retention};
 use crate::apply::step::Step;
-use crate::record::{HistoryEvent, HistoryEventKind, Ticket};
+use crate::record::{DedupeKind, HistoryEvent, HistoryEventKind, Ticket};
 use crate::state::{Located, MessageState, message_records, messages};
 use crate::store::{Position, Store, StoreResult};
 
@@ -42,6 +42,9 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
             ticket.expires_at_ms = 0;
         }
     }
+    if found.state.is_parked() && ticket.dedupe() == DedupeKind::Unique {
+        reserve_unique_id(step, queue_id, to.sequence, &ticket)?;
+    }
     // Only releases are limited while the disk is critically low, so leave the routing to them. An overdue message
     // keeps its place, because a bulk reschedule would otherwise meet it again and again.
     let is_due = to.ready_at_ms <= step.clock.now_ms();
@@ -64,6 +67,22 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         ready::insert(step, queue_id, to, ticket)?;
         // Defer delivery until the command has finished examining the other messages.
         step.unblocked.insert(queue_id);
+    }
+    Ok(())
+}
+
+/// Gives a message the ID back that it freed when it was parked, unless another message has taken it.
+fn reserve_unique_id(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    ticket: &Ticket,
+) -> StoreResult<()> {
+    let dedupe = &mut step.queues.modify(queue_id).dedupe;
+    if let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
+        && dedupe.find(step.store, step.clock, &row.dedupe_id)?.is_none()
+    {
+        dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, None)?;
     }
     Ok(())
 }

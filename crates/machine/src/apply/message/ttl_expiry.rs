@@ -3,7 +3,7 @@
 use super::{delay, ready, removal};
 use crate::apply::step::Step;
 use crate::record::ExpiryRecord;
-use crate::store::{Position, Store, StoreResult, Table, Timer, key};
+use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Removes a message whose expiry timer has fired. Does nothing if the message is leased.
 pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord) -> StoreResult<()> {
@@ -14,7 +14,10 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
     if row.ticket.is_expired(row.ready_at_ms) {
         delay::unschedule(step, timer.queue, position, &row.ticket);
     } else if row.ticket.routes_due
-        && step.store.get(Table::Due, &key::due(timer.queue, delay::key_position(position, &row.ticket)))?.is_some()
+        && step.queues[timer.queue]
+            .due
+            .get(step.store, row.ticket.priority, position.ranked(row.ticket.rank_offset))?
+            .is_some()
     {
         // The message is due, but its routing waits for disk space. It can expire only in its target queues.
         return Ok(());

@@ -6,7 +6,7 @@ use super::{conflict, delay, removal, reschedule};
 use crate::apply::step::Step;
 use crate::record::{MessageRecord, Ticket};
 use crate::state::versions::Arrival;
-use crate::state::{Held, Located, MessageState, message_records, messages};
+use crate::state::{Held, Located, MessageState, message_records};
 use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Returns whether a message with the given version must not be stored in a queue, because of a newer message.
@@ -27,13 +27,6 @@ pub fn is_superseded(
 ///
 /// A message that was parked or about to expire did not exclude other versions, so its conflicts are resolved again.
 pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located, to: Position) -> StoreResult<bool> {
-    let queue = step.queues.modify(queue_id);
-    if let Some(id) = messages::freed_unique_id(step.store, queue, found)? {
-        if queue.dedupe.find(step.store, step.clock, &id)?.is_some() {
-            return removal::end(step, queue_id, to.sequence, &found.ticket, Removal::Replaced).map(|()| false);
-        }
-        queue.dedupe.insert(step.store, step.timers, &id, to.sequence, None)?;
-    }
     let could_run = match found.state {
         MessageState::Leased => true,
         MessageState::Retained | MessageState::Failed => false,

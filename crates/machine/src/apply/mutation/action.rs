@@ -82,7 +82,7 @@ pub fn redrive(
 ) -> StoreResult<()> {
     let Some((target, mut row)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
     let arrival = Arrival { queue: &step.queues[target], row: &row, version: row.version, now_ms: step.clock.now_ms() };
-    if scan.is_superseded(step.store, step.clock, step.recall_patterns, found, &arrival)? {
+    if scan.is_superseded(step.store, step.recall_patterns, &arrival)? {
         reschedule::withdraw(step, scan.queue_id, found)?;
         return removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Replaced);
     }

@@ -8,7 +8,7 @@ use crate::command::{MutateMatching, Mutation, RedriveMatching};
 use crate::limits::{BACKGROUND_COST_MAX, MUTATE_BYTES_MAX, MUTATE_STEP_MAX};
 use crate::reply::Refusal;
 use crate::state::{FilterScan, Load, Located, MessageState, Phase, Plan, Queue, messages};
-use crate::store::{Position, Store, StoreResult, Table, key};
+use crate::store::{Position, Store, StoreResult, key};
 
 /// Recalls, reschedules or expires the next batch of messages that match the command's filter.
 pub fn mutate(step: &mut Step<'_, impl Store>, command: &MutateMatching) -> ApplyResult {
@@ -95,13 +95,12 @@ fn will_revisit(
         return Ok(false);
     }
     // Check that the message still exists, because rescheduling may have caused it to expire.
-    if ready_at_ms > now_ms || found.ticket.group != 0 {
-        for offset in [found.ticket.rank_offset, 0] {
-            let row_key = key::due(scan.queue_id, Position { ready_at_ms, sequence }.ranked(offset));
-            if row_key[..] > *page_end && step.store.get(Table::Due, &row_key)?.is_some() {
-                return Ok(true);
-            }
-        }
+    let ranked = Position { ready_at_ms, sequence }.ranked(found.ticket.rank_offset);
+    if key::due(scan.queue_id, ranked)[..] > *page_end
+        && (ready_at_ms > now_ms || found.ticket.group != 0)
+        && step.queues[scan.queue_id].due.get(step.store, found.ticket.priority, ranked)?.is_some()
+    {
+        return Ok(true);
     }
     Ok(ready_at_ms == now_ms
         && scan.includes(Phase::Ready)

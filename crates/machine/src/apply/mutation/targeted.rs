@@ -126,7 +126,7 @@ fn report_routed(
 
 /// Returns a page of the failed messages with an ID, however many waiting messages share it.
 fn find_failed(step: &Step<'_, impl Store>, queue_id: u64, hash: u64, after: u64) -> StoreResult<IdPage> {
-    let parked = id_index::scan(step.store, queue_id, !hash, after, MUTATE_HANDLES_MAX + 1)?;
+    let parked = id_index::scan(step.store, &step.queues[queue_id], !hash, after, MUTATE_HANDLES_MAX + 1)?;
     let mut sequences = Vec::new();
     for &sequence in parked.iter().take(MUTATE_HANDLES_MAX) {
         sequences.extend(is_failed(step, queue_id, sequence)?.then_some(sequence));

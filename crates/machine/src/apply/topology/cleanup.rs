@@ -23,6 +23,12 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
         && bytes < CLEANUP_BYTES_MAX
         && let Some(queue_id) = step.queues.next_cleanup()
     {
+        // The scan below would take the records of acknowledged messages for live ones.
+        let garbage = &mut step.queues.modify(queue_id).garbage;
+        if !garbage.is_empty() {
+            limit = limit.saturating_sub(garbage.sweep(step.store, step.meta, step.timers, step.clock, false)?);
+            continue;
+        }
         let Queue { cleaned_due_ms, cleaned_below, .. } = step.queues[queue_id];
         let from = RecordKey { queue: queue_id, due_ms: cleaned_due_ms, sequence: cleaned_below }.encode();
         let rows = step.store.scan(Table::Messages, &from, &key::id(queue_id + 1), limit.min(CLEANUP_PAGE))?;
@@ -52,7 +58,7 @@ fn clean_up_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult
         Timers::cancel_window(step.store, queue.throttle_timer())?;
         drain::stop(step, queue_id)?;
         step.due.cancel_releases(queue_id);
-        step.queues.remove(step.store, step.quotas, queue_id);
+        step.queues.remove(step.store, step.quotas, queue_id)?;
     }
     Ok(deleted)
 }
@@ -86,9 +92,9 @@ fn clean_up_message(
         step.timers.disarm_expiry(store, queue_id, sequence, expires_at_ms)?;
     }
     let ranked = position.ranked(message.rank_offset);
-    let due = if (1..=ready_at_ms).contains(&expires_at_ms) { position } else { ranked };
-    if store.get(Table::Due, &key::due(queue_id, due))?.is_some() {
-        step.due.remove(store, queue_id, due);
+    match step.queues[queue_id].due.get(store, message.priority, ranked)? {
+        Some(ticket) => step.due.remove(store, step.queues.modify(queue_id), position, &ticket),
+        None => drop(store.delete_if_present(Table::Due, &key::ready(queue_id, priority, position))?),
     }
     if !message.content.message_id.is_empty() {
         let hash = key::hash(&message.content.message_id);

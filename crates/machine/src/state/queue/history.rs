@@ -13,7 +13,9 @@ use crate::state::clock::Clock;
 use crate::state::timers::Timers;
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
 
-const EVENTS_PER_PAGE: usize = 64;
+/// The bounds on the events in a full page. A small history has smaller pages, because it is trimmed page by page.
+const PAGE_EVENTS_MIN: u64 = 64;
+const PAGE_EVENTS_MAX: u64 = 256;
 const PAGES_PER_SEGMENT: u64 = 64;
 /// The size of a page's key, times and framing.
 const PAGE_OVERHEAD_BYTES: usize = 48;
@@ -64,7 +66,8 @@ impl History {
         }
         // If the limit was lowered, the timer deletes the excess in batches.
         let bytes_max = settings.effective_bytes_max().max(self.row.bytes);
-        for events in std::mem::take(&mut self.pending).chunks(EVENTS_PER_PAGE) {
+        let page_events = (bytes_max / PAGES_PER_SEGMENT / EVENT_BYTES as u64).clamp(PAGE_EVENTS_MIN, PAGE_EVENTS_MAX);
+        for events in std::mem::take(&mut self.pending).chunks(page_events as usize) {
             self.append(store, &encode_page(events, clock))?;
         }
         while self.row.bytes > bytes_max
@@ -105,13 +108,15 @@ impl History {
     }
 
     /// Searches the segment that contains the page before `before`, for a sequence number or a message ID hash. Adds
-    /// the events of the pages that may match to `found`, newest first. Returns the first page of the segment.
+    /// the events of the pages that may match to `found`, newest first, and the size of the index to `bytes_read`. Returns
+    /// the first page of the segment.
     pub fn search_segment(
         &self,
         store: &impl StoreRead,
         wanted: u64,
         before: u64,
         found: &mut Vec<HistoryEvent>,
+        bytes_read: &mut u64,
     ) -> StoreResult<u64> {
         let segment = (before - 1) / PAGES_PER_SEGMENT;
         let (pages, wanted) = (self.pages_of(segment), fingerprint(wanted));
@@ -119,6 +124,7 @@ impl History {
             Some(index) => index,
             None => self.build_index(store, segment)?,
         };
+        *bytes_read += index.encoded_len() as u64;
         for (number, fingerprints) in pages.clone().rev().zip(index.pages.iter().rev()) {
             if number < before && fingerprints.as_chunks().0.contains(&wanted) {
                 found.extend(decode_events(self.read(store, number)?)?.into_iter().rev());

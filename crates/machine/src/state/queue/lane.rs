@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::record::LaneRecord;
 use crate::state::index_head::IndexHead;
-use crate::store::{Decodable, Position, Store, StoreRead, StoreResult, Table, Value, corrupt, decode, key, malformed};
+use crate::store::{
+    Decodable, Position, ReadExt, RowKey, Store, StoreRead, StoreResult, Table, Value, corrupt, decode, key, malformed,
+};
 
 /// A queue's rows of one table: one non-empty [`Lane`] per priority, highest first.
 #[derive(Debug)]
@@ -16,12 +18,12 @@ pub(super) struct Lanes<V> {
 }
 
 impl<V: Decodable + Copy + Into<Value>> Lanes<V> {
-    /// Restores the lanes of `table` from those of `records` that belong to it.
-    pub fn restore(table: Table, queue: u64, records: &[LaneRecord]) -> Self {
+    /// Restores the lanes of `table` from those of `records` that belong to it. Their rows precede `end`.
+    pub fn restore(table: Table, queue: u64, records: &[LaneRecord], end: Position) -> Self {
         let lanes = records.iter().filter(|record| record.table == table as u32).map(|record| {
             let head = Position { ready_at_ms: record.head_ready_at_ms, sequence: record.head_sequence };
             let (priority, cache) = (key::priority(record.priority), IndexHead::starting_at(head));
-            (Reverse(priority), Lane { table, queue, priority, count: record.count, head, cache })
+            (Reverse(priority), Lane { table, queue, priority, count: record.count, head, end, cache })
         });
         Lanes { table, queue, by_priority: lanes.collect() }
     }
@@ -57,10 +59,18 @@ impl<V: Decodable + Copy + Into<Value>> Lanes<V> {
 
     #[inline]
     pub fn insert(&mut self, store: &mut impl Store, priority: u8, position: Position, value: V) {
+        store.put(self.table, &key::ready(self.queue, priority, position), value);
+        self.adopt(priority, position, value);
+    }
+
+    /// Adds a row that is already stored. The table must have no other rows between it and the lane.
+    #[inline]
+    pub fn adopt(&mut self, priority: u8, position: Position, value: V) {
         let Lanes { table, queue, .. } = *self;
-        let empty = || Lane { table, queue, priority, count: 0, head: position, cache: IndexHead::default() };
+        let empty =
+            || Lane { table, queue, priority, count: 0, head: position, end: position, cache: IndexHead::default() };
         let lane = self.by_priority.entry(Reverse(priority)).or_insert_with(empty);
-        store.put(table, &lane.key(position), value);
+        lane.end = lane.end.max(position.successor());
         lane.count += 1;
         lane.head = lane.head.min(position);
         lane.cache.insert(position, value);
@@ -76,23 +86,52 @@ impl<V: Decodable + Copy + Into<Value>> Lanes<V> {
         self.by_priority.values_mut().map(|lane| lane.first(store).copied())
     }
 
-    /// Removes and returns the first row of a lane.
+    /// Removes and returns the first row of a lane, but leaves it in the store.
     #[inline]
-    pub fn pop(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, V)>> {
+    pub fn advance(&mut self, store: &impl StoreRead, priority: u8) -> StoreResult<Option<(Position, V)>> {
         let Some(lane) = self.by_priority.get_mut(&Reverse(priority)) else { return Ok(None) };
         let position = lane.first(store)?.0;
         let first = lane.cache.pop_first();
         lane.head = position.successor();
-        if lane.delete(store, position) {
+        lane.count -= 1;
+        if lane.count == 0 {
             self.by_priority.remove(&Reverse(priority));
         }
         Ok(first)
     }
 
+    /// Removes and returns the first row of a lane.
+    #[inline]
+    pub fn pop(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, V)>> {
+        let first = self.advance(store, priority)?;
+        Ok(first.inspect(|(position, _)| store.delete(self.table, &key::ready(self.queue, priority, *position))))
+    }
+
+    /// Reads a row of a lane.
+    pub fn get(&self, store: &impl StoreRead, priority: u8, position: Position) -> StoreResult<Option<V>> {
+        let lane = self.by_priority.get(&Reverse(priority)).filter(|lane| (lane.head..lane.end).contains(&position));
+        lane.map_or(Ok(None), |lane| store.get_record(self.table, &lane.key(position)))
+    }
+
+    /// Reads up to `limit` rows from the key `from` on.
+    pub fn scan(&self, store: &impl StoreRead, from: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>> {
+        let mut rows = Vec::new();
+        for lane in self.iter() {
+            let first = lane.key(lane.lower_bound());
+            rows.extend(store.scan(self.table, from.max(&first), &lane.key(lane.end), limit - rows.len())?);
+            if rows.len() == limit {
+                break;
+            }
+        }
+        Ok(rows)
+    }
+
     pub fn remove(&mut self, store: &mut impl Store, priority: u8, position: Position) {
         let Some(lane) = self.by_priority.get_mut(&Reverse(priority)) else { return };
         lane.cache.remove(position);
-        if lane.delete(store, position) {
+        store.delete(self.table, &lane.key(position));
+        lane.count -= 1;
+        if lane.count == 0 {
             self.by_priority.remove(&Reverse(priority));
         }
     }
@@ -117,6 +156,8 @@ pub(super) struct Lane<V> {
     /// A lower bound on the first position. Only inserts and removals change this value, so it is the same on every
     /// replica regardless of what is cached.
     head: Position,
+    /// An exclusive upper bound on the positions. Rows outside `head..end` do not belong to the lane.
+    end: Position,
     cache: IndexHead<V>,
 }
 
@@ -143,9 +184,7 @@ impl<V: Decodable + Copy> Lane<V> {
     /// Reads the first `limit` rows from the store.
     pub fn scan(&self, store: &impl StoreRead, limit: usize) -> StoreResult<Vec<(Position, V)>> {
         let mut rows = Vec::new();
-        for (row_key, value) in
-            store.scan(self.table, &self.key(self.lower_bound()), &self.key(Position::MAX), limit)?
-        {
+        for (row_key, value) in store.scan(self.table, &self.key(self.lower_bound()), &self.key(self.end), limit)? {
             let position = key::parse_position(&row_key).ok_or_else(|| malformed(self.table, &row_key))?;
             rows.push((position, decode(self.table, value)?));
         }
@@ -154,20 +193,13 @@ impl<V: Decodable + Copy> Lane<V> {
 
     #[inline]
     fn first(&mut self, store: &impl StoreRead) -> StoreResult<&(Position, V)> {
-        let Lane { table, queue, priority, count, .. } = *self;
+        let Lane { table, queue, priority, count, end, .. } = *self;
         if self.cache.first().is_none() {
-            self.cache.refill(store, table, |position| key::ready(queue, priority, position))?;
+            let at = |position| key::ready(queue, priority, position);
+            self.cache.refill(table, |from, limit| store.scan(table, &at(from), &at(end), limit))?;
         }
         let missing = || corrupt(table, format!("queue {queue} should have {count} rows of priority {priority}"));
         self.cache.first().ok_or_else(missing)
-    }
-
-    /// Deletes a row that is not cached. Returns whether the lane is now empty.
-    #[inline]
-    fn delete(&mut self, store: &mut impl Store, position: Position) -> bool {
-        store.delete(self.table, &self.key(position));
-        self.count -= 1;
-        self.count == 0
     }
 
     fn record(&self) -> LaneRecord {
@@ -213,7 +245,7 @@ mod tests {
         fn a_lane_behaves_like_a_sorted_map(steps in prop::collection::vec(step(), 1..600)) {
             let mut store = MemoryStore::default();
             let mut model = BTreeMap::new();
-            let mut lane = Lanes::restore(Table::Ready, 1, &[]);
+            let mut lane = Lanes::restore(Table::Ready, 1, &[], Position::MAX);
             for (number, step) in steps.into_iter().enumerate() {
                 match step {
                     Step::Put(ready_at_ms) => {
@@ -236,7 +268,7 @@ mod tests {
                         prop_assert_eq!(lane.first(&store, 7).unwrap(), first);
                     }
                     Step::Restart => {
-                        lane = Lanes::restore(Table::Ready, 1, &lane.iter().map(Lane::record).collect::<Vec<_>>());
+                        lane = Lanes::restore(Table::Ready, 1, &lane.iter().map(Lane::record).collect::<Vec<_>>(), Position::MAX);
                     }
                 }
                 prop_assert_eq!(lane.is_empty(), model.is_empty());

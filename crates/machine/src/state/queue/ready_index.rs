@@ -1,12 +1,15 @@
 //! The ready messages of a queue, and the order in which they are delivered.
 //!
 //! Each ready message has one row, ordered by priority and age. It is in [`Table::Ready`] if the message waits for
-//! nothing but a consumer, and otherwise in [`Table::Waiting`]. Eviction and browsing merge the two tables.
+//! nothing but a consumer, and otherwise in [`Table::Waiting`]. A message that was released in place keeps its row in
+//! [`Table::Due`], which then counts as a row of `Ready`. Dispatch does not delete such a row, but advances the head of
+//! its lane, the *cursor*. Eviction and browsing merge the tables.
 //!
 //! Dispatch never searches `Waiting`. Instead, each group that may run has a *turn*, which names its next message. The
 //! messages in `Ready` compete with these turns like one more group. Turns are ordered by the age of their messages or,
 //! with round-robin delivery, by a *number* that a group draws again after each delivery.
 
+use super::garbage::Garbage;
 use super::lane::{Lane, Lanes};
 use crate::command::QueueSettings;
 use crate::record::{LaneRecord, MemberRecord, QueueRecord, RotationRecord, Ticket, TurnRecord};
@@ -33,8 +36,8 @@ pub(crate) enum Next {
 /// A queue's ready messages and turns.
 #[derive(Debug)]
 pub(crate) struct ReadyIndex {
-    queue_id: u64,
     ungrouped: Lanes<Ticket>,
+    released: Lanes<Ticket>,
     waiting: Lanes<Ticket>,
     turns: Lanes<TurnRecord>,
     suspect_turns: Lanes<TurnRecord>,
@@ -49,13 +52,13 @@ pub(crate) struct ReadyIndex {
 }
 
 impl ReadyIndex {
-    pub(super) fn restore(queue_id: u64, row: &QueueRecord) -> ReadyIndex {
+    pub(super) fn restore(queue_id: u64, row: &QueueRecord, watermark: Position) -> ReadyIndex {
         ReadyIndex {
-            queue_id,
-            ungrouped: Lanes::restore(Table::Ready, queue_id, &row.lanes),
-            waiting: Lanes::restore(Table::Waiting, queue_id, &row.lanes),
-            turns: Lanes::restore(Table::Turns, queue_id, &row.lanes),
-            suspect_turns: Lanes::restore(Table::SuspectTurns, queue_id, &row.lanes),
+            ungrouped: Lanes::restore(Table::Ready, queue_id, &row.lanes, Position::MAX),
+            released: Lanes::restore(Table::Due, queue_id, &row.lanes, watermark),
+            waiting: Lanes::restore(Table::Waiting, queue_id, &row.lanes, Position::MAX),
+            turns: Lanes::restore(Table::Turns, queue_id, &row.lanes, Position::MAX),
+            suspect_turns: Lanes::restore(Table::SuspectTurns, queue_id, &row.lanes, Position::MAX),
             rotation: row.rotation.as_deref().cloned().unwrap_or_default(),
             is_round_robin: row.settings.round_robin,
             count: row.counts.ready,
@@ -67,6 +70,7 @@ impl ReadyIndex {
     pub(super) fn lane_records(&self) -> Vec<LaneRecord> {
         let mut records = Vec::new();
         self.ungrouped.save(&mut records);
+        self.released.save(&mut records);
         self.waiting.save(&mut records);
         self.turns.save(&mut records);
         self.suspect_turns.save(&mut records);
@@ -101,7 +105,16 @@ impl ReadyIndex {
 
     #[inline]
     pub fn has_next(&self, suspects: Suspects) -> bool {
-        !self.ungrouped.is_empty() || !self.turns.is_empty() || self.has_suspect() && suspects != Suspects::Skipped
+        !self.ungrouped.is_empty()
+            || self.has_released()
+            || !self.turns.is_empty()
+            || self.has_suspect() && suspects != Suspects::Skipped
+    }
+
+    /// Returns whether dispatch is behind the watermark.
+    #[inline]
+    pub fn has_released(&self) -> bool {
+        !self.released.is_empty()
     }
 
     /// Returns whether a suspect waits for nothing but an idle consumer.
@@ -112,7 +125,7 @@ impl ReadyIndex {
 
     /// Returns the number of messages that their groups allow to start together.
     pub fn startable(&self) -> u64 {
-        self.ungrouped.count().saturating_add(self.rotation.startable)
+        self.ungrouped.count().saturating_add(self.released.count()).saturating_add(self.rotation.startable)
     }
 
     /// Selects the source of the next delivery.
@@ -124,7 +137,7 @@ impl ReadyIndex {
         suspects: Suspects,
     ) -> StoreResult<Option<Next>> {
         if self.waiting.is_empty() && settings.aging_ms == 0 {
-            return Ok(self.ungrouped.highest_priority().map(Next::Ungrouped));
+            return Ok(self.ungrouped.highest_priority().max(self.released.highest_priority()).map(Next::Ungrouped));
         }
         // Without aging, only the highest priority can win.
         let lanes_max = if settings.aging_ms == 0 { 1 } else { usize::MAX };
@@ -138,7 +151,8 @@ impl ReadyIndex {
         }
         if suspects != Suspects::First || fronts.is_empty() {
             self.turns.firsts(store).take(lanes_max).try_for_each(|it| it.map(|it| fronts.push(of_group(it))))?;
-            for first in self.ungrouped.firsts(store).take(lanes_max) {
+            for first in self.ungrouped.firsts(store).take(lanes_max).chain(self.released.firsts(store).take(lanes_max))
+            {
                 let (position, ticket) = first?;
                 let number = self.rotation.ungrouped.get(&ticket.priority).copied().unwrap_or(0);
                 let turn = TurnRecord { group: 0, next: member(position, &ticket), number };
@@ -146,7 +160,7 @@ impl ReadyIndex {
             }
         }
         // Turns decide within a priority, and urgency between priorities.
-        fronts.sort_by_key(|(turn, _)| (turn.next.priority, turn_position(turn)));
+        fronts.sort_by_key(|(turn, _)| (turn.next.priority, turn_position(turn), member_position(&turn.next)));
         fronts.dedup_by_key(|(turn, _)| turn.next.priority);
         Ok(fronts.into_iter().min_by_key(|(turn, _)| delivery_order(settings, &turn.next)).map(|(_, next)| next))
     }
@@ -154,22 +168,42 @@ impl ReadyIndex {
     /// Adds a message that waits for nothing but a consumer.
     #[inline]
     pub fn insert(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
+        self.count_ungrouped(&ticket);
+        self.ungrouped.insert(store, key::priority(ticket.priority), position, ticket);
+    }
+
+    /// Like [`Self::insert`], for the message that the watermark has just passed.
+    #[inline]
+    pub fn insert_released(&mut self, position: Position, ticket: Ticket) {
+        self.count_ungrouped(&ticket);
+        self.released.adopt(key::priority(ticket.priority), position, ticket);
+    }
+
+    #[inline]
+    fn count_ungrouped(&mut self, ticket: &Ticket) {
         if self.is_round_robin && !self.rotation.ungrouped.contains_key(&ticket.priority) {
             let number = self.draw_number();
             self.rotation.ungrouped.insert(ticket.priority, number);
         }
-        self.increment(&ticket);
-        self.ungrouped.insert(store, key::priority(ticket.priority), position, ticket);
+        self.increment(ticket);
     }
 
     /// Removes and returns the message that [`Next::Ungrouped`] refers to.
     #[inline]
-    pub fn pop(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
-        let first = self.ungrouped.pop(store, priority)?;
-        if let Some((_, ticket)) = &first {
-            self.decrement(ticket);
-        }
-        Ok(first)
+    pub fn pop(
+        &mut self,
+        store: &mut impl Store,
+        garbage: &mut Garbage,
+        priority: u8,
+    ) -> StoreResult<Option<(Position, Ticket)>> {
+        let first = match self.released.first(store, priority)? {
+            Some((position, _)) if self.ungrouped.first(store, priority)?.is_none_or(|other| position < other.0) => {
+                garbage.add_dispatched(priority.into(), position);
+                self.released.advance(store, priority)?
+            }
+            _ => self.ungrouped.pop(store, priority)?,
+        };
+        Ok(first.inspect(|(_, ticket)| self.decrement(ticket)))
     }
 
     /// Moves the ungrouped messages of a priority to the back of the round, because one has been delivered.
@@ -177,17 +211,29 @@ impl ReadyIndex {
     pub fn end_ungrouped_turn(&mut self, priority: u8) {
         if self.is_round_robin {
             self.rotation.ungrouped.remove(&priority.into());
-            if self.ungrouped.contains(priority) {
+            if self.ungrouped.contains(priority) || self.released.contains(priority) {
                 let number = self.draw_number();
                 self.rotation.ungrouped.insert(priority.into(), number);
             }
         }
     }
 
-    /// Removes a message that was added with [`Self::insert`].
-    pub fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
-        self.ungrouped.remove(store, key::priority(ticket.priority), position);
+    /// Removes a message that waits for nothing but a consumer.
+    pub fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) -> StoreResult<()> {
+        let priority = key::priority(ticket.priority);
+        let is_released = !self.ungrouped.contains(priority) || self.released.get(store, priority, position)?.is_some();
+        if is_released { &mut self.released } else { &mut self.ungrouped }.remove(store, priority, position);
         self.decrement(ticket);
+        Ok(())
+    }
+
+    /// Returns the ticket of the message that is ready at the [ranked](Position::ranked) `position`.
+    pub fn get(&self, store: &impl StoreRead, priority: u32, position: Position) -> StoreResult<Option<Ticket>> {
+        self.messages().iter().find_map(|it| it.get(store, key::priority(priority), position).transpose()).transpose()
+    }
+
+    fn messages(&self) -> [&Lanes<Ticket>; 3] {
+        [&self.ungrouped, &self.released, &self.waiting]
     }
 
     /// Adds a message that is delivered only if a turn names it.
@@ -232,23 +278,28 @@ impl ReadyIndex {
     }
 
     pub fn highest_priority(&self) -> Option<u8> {
-        self.ungrouped.highest_priority().max(self.waiting.highest_priority())
+        self.ungrouped.highest_priority().max(self.released.highest_priority()).max(self.waiting.highest_priority())
     }
 
     pub fn lowest_priority(&self) -> Option<u8> {
-        [&self.ungrouped, &self.waiting].into_iter().filter_map(|it| Some(it.iter().next_back()?.priority)).min()
+        self.messages().into_iter().filter_map(|it| Some(it.iter().next_back()?.priority)).min()
     }
 
     /// Returns the oldest message of a priority, whether or not it can be delivered.
     pub fn oldest(&mut self, store: &impl StoreRead, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
-        let firsts = self.ungrouped.first(store, priority)?.into_iter().chain(self.waiting.first(store, priority)?);
+        let firsts = self
+            .ungrouped
+            .first(store, priority)?
+            .into_iter()
+            .chain(self.released.first(store, priority)?)
+            .chain(self.waiting.first(store, priority)?);
         Ok(firsts.min_by_key(|first| first.0).map(|(position, ticket)| (position.unranked(ticket.rank_offset), ticket)))
     }
 
     /// Returns up to `limit` messages of at most `priority_max`, lowest priority and oldest first.
     pub fn lowest(&self, store: &impl StoreRead, priority_max: u8, limit: usize) -> StoreResult<Vec<Ticket>> {
         let mut messages = Vec::new();
-        for lanes in [&self.ungrouped, &self.waiting] {
+        for lanes in self.messages() {
             let end = messages.len() + limit;
             for lane in lanes.iter().rev().take_while(|lane| lane.priority <= priority_max) {
                 messages.extend(lane.scan(store, end - messages.len())?);
@@ -263,11 +314,9 @@ impl ReadyIndex {
 
     /// Reads the rows of up to `limit` messages from the key `from` on, highest priority and oldest first.
     pub fn scan(&self, store: &impl StoreRead, from: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>> {
-        let (mut rows, end) = (Vec::new(), key::id(self.queue_id.saturating_add(1)));
-        for (table, lanes) in [(Table::Ready, &self.ungrouped), (Table::Waiting, &self.waiting)] {
-            if let Some(lane) = lanes.iter().next() {
-                rows.extend(store.scan(table, from.max(&lane.key(lane.lower_bound())), &end, limit)?);
-            }
+        let mut rows = Vec::new();
+        for lanes in self.messages() {
+            rows.extend(lanes.scan(store, from, limit)?);
         }
         rows.sort_by(|one, other| one.0.cmp(&other.0));
         rows.truncate(limit);
@@ -277,6 +326,7 @@ impl ReadyIndex {
     /// Fills the lanes' caches while `reads`, the remaining budget of store reads, lasts.
     pub fn fill_caches(&mut self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<()> {
         self.ungrouped.fill_caches(store, reads)?;
+        self.released.fill_caches(store, reads)?;
         self.turns.fill_caches(store, reads)?;
         self.suspect_turns.fill_caches(store, reads)?;
         self.waiting.fill_caches(store, reads)
@@ -287,7 +337,7 @@ impl ReadyIndex {
     /// turn is next counts.
     pub fn ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
         let mut times = Vec::new();
-        for lane in self.ungrouped.iter() {
+        for lane in self.ungrouped.iter().chain(self.released.iter()) {
             times.push(lane.peek(store, reads)?.map_or(lane.lower_bound(), |first| first.0).ready_at_ms);
         }
         let bound_ms = self.waiting.iter().map(Lane::lower_bound).min().map(|bound| bound.ready_at_ms);

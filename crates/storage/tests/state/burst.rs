@@ -1,0 +1,139 @@
+//! Counts the writes and log entries for messages that are all due within one second. Nothing is timed.
+
+use std::collections::VecDeque;
+
+use dwell_machine::*;
+use tempfile::TempDir;
+
+use crate::counting_store::CountingStore;
+use crate::support::{open, ship};
+
+const CONSUMERS: u64 = 4;
+const CREDIT: u32 = 1000;
+const ACK_BATCH: usize = 500;
+const ALL_DUE_MS: u64 = 2000;
+
+struct Replica {
+    machine: Machine,
+    store: CountingStore,
+    _directory: TempDir,
+}
+
+impl Replica {
+    fn new() -> Replica {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open(directory.path());
+        Replica {
+            machine: Machine::open(&store).unwrap(),
+            store: CountingStore { store, writes: 0 },
+            _directory: directory,
+        }
+    }
+
+    /// Returns a replica with waiting consumers, and with messages of three priorities that become due in random order.
+    fn with_burst(messages: u64, has_ids: bool) -> Replica {
+        let mut replica = Replica::new();
+        replica.apply(1, Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..Default::default() }));
+        let message = |number: u64| {
+            let message_id = if has_ids { number.to_string() } else { String::new() };
+            let content = Content { body: vec![0; 100].into(), message_id, ..Default::default() };
+            let (deliver_at_ms, priority) = (ALL_DUE_MS - number * 7919 % 1000, (number % 3) as u32);
+            PublishMessage { routing_key: "q".into(), content, deliver_at_ms, priority, ..Default::default() }
+        };
+        for first in (0..messages).step_by(1000) {
+            replica.apply(
+                1,
+                Command::Publish(Publish { messages: (first..first + 1000).map(message).collect(), producer: None }),
+            );
+        }
+        for attachment in 1..=CONSUMERS {
+            let (queue, consumer_id) = ("q".into(), attachment.to_string());
+            replica.apply(
+                1,
+                Command::Attach(Attach { queue, consumer_id, attachment, credit: CREDIT, ..Default::default() }),
+            );
+        }
+        replica.store.store.flush().unwrap();
+        replica.store.writes = 0;
+        replica
+    }
+
+    fn apply(&mut self, at_ms: u64, command: Command) -> Applied {
+        self.store.apply(&mut self.machine, at_ms, command)
+    }
+
+    /// Lets the timer and the consumers take turns until every message is acknowledged. Returns the number of ticks.
+    fn deliver_all(&mut self) -> u64 {
+        let (mut ticks, mut unacked) = (0, vec![VecDeque::new(); CONSUMERS as usize]);
+        for turn in (0..=unacked.len()).cycle() {
+            let command = match unacked.get_mut(turn) {
+                Some(leases) if !leases.is_empty() => Command::Ack(Ack {
+                    queue: "q".into(),
+                    leases: leases.drain(..leases.len().min(ACK_BATCH)).collect(),
+                }),
+                None if self.machine.next_wake_ms().is_some_and(|at_ms| at_ms <= ALL_DUE_MS) => {
+                    ticks += 1;
+                    Command::Release(Release { limit: 250 })
+                }
+                None if self.machine.queue("q").unwrap().counts.leased == 0 => break,
+                _ => continue,
+            };
+            for effect in self.apply(ALL_DUE_MS, command).effects {
+                if let Effect::Deliver { attachment, delivery: Delivery { sequence, token, .. }, .. } = effect {
+                    unacked[attachment as usize - 1].push_back(Lease { sequence, token });
+                }
+            }
+        }
+        assert_eq!(self.machine.queue("q").unwrap().counts, Counts::default());
+        ticks
+    }
+
+    fn tick(&mut self) {
+        self.apply(self.machine.next_wake_ms().unwrap(), Command::Release(Release::default()));
+    }
+
+    fn rows(&self, table: Table) -> Vec<(RowKey, Value)> {
+        self.store.scan(table, &[], &[0xff], usize::MAX).unwrap()
+    }
+}
+
+/// Checks for at most 0.05 writes per message, and at most 100 ticks per 500,000 messages.
+fn check_counts(messages: u64, has_ids: bool) {
+    let mut replica = Replica::with_burst(messages, has_ids);
+    let (ticks, writes) = (replica.deliver_all(), replica.store.writes);
+    println!("{messages} messages took {ticks} ticks and {writes} writes");
+    assert!(ticks <= messages / 5000 && writes <= messages / 20);
+}
+
+#[test]
+fn a_burst_takes_few_ticks_and_writes_no_row_per_message() {
+    check_counts(30_000, false);
+}
+
+#[test]
+fn a_replica_that_installs_a_snapshot_during_a_sweep_finishes_it() {
+    let (mut leader, mut follower) = (Replica::with_burst(8000, true), Replica::new());
+    leader.deliver_all();
+    (0..2).for_each(|_| leader.tick());
+    assert!((1..8000).contains(&leader.rows(Table::Messages).len()));
+    let snapshot = leader.store.store.snapshot_builder().build().unwrap();
+    let received = ship(&snapshot, follower.store.store.snapshot_directory(), |_, _, _| {}).unwrap();
+    follower.store.store.install(&received).unwrap();
+    while leader.machine.garbage_entries() > 0 {
+        follower.machine = Machine::open(&follower.store).unwrap();
+        leader.tick();
+        follower.tick();
+        assert!(Table::ALL.into_iter().all(|table| leader.rows(table) == follower.rows(table)));
+    }
+    for table in [Table::Messages, Table::Places, Table::Due, Table::MessageIds, Table::Leases, Table::Garbage] {
+        assert_eq!(follower.rows(table), []);
+    }
+}
+
+mod slow {
+    /// The IDs also fill the history, so that each new page deletes an old one.
+    #[test]
+    fn half_a_million_messages_with_ids_take_few_ticks_and_writes() {
+        super::check_counts(500_000, true);
+    }
+}
