@@ -102,6 +102,7 @@ struct Summary {
     usage: Usage,
     schedules_pending: usize,
     queues_pending_dispatch: usize,
+    garbage_entries: usize,
     is_applying_policies: bool,
 }
 
@@ -111,6 +112,7 @@ impl Summary {
             usage: machine.usage(),
             schedules_pending: machine.schedules_pending(),
             queues_pending_dispatch: machine.queues_pending_dispatch(),
+            garbage_entries: machine.garbage_entries(),
             is_applying_policies: machine.is_applying_policies(),
         });
         read.await
@@ -235,6 +237,11 @@ fn record_waiting_work(summaries: &[Option<Summary>], scrape: &Registry) -> prom
             "Queues with more ready messages and consumer credit than one log entry can dispatch. Later entries \
              dispatch the rest.",
             sum(|it| it.queues_pending_dispatch),
+        ),
+        (
+            "dwell_garbage_entries",
+            "Deletions that wait for the sweep after a burst of delayed messages. An acknowledged message has two.",
+            sum(|it| it.garbage_entries),
         ),
         (
             "dwell_policy_changes_pending",
