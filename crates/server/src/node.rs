@@ -18,7 +18,6 @@ pub mod test_server;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dwell_consensus::clock::ManualClock;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
@@ -76,9 +75,6 @@ const WINDOWS_PER_CONNECTION: u32 = 4;
 const FRAME_BYTES_MAX: u32 = 64 * 1024;
 /// The maximum number of concurrent calls and streams per connection.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
-/// How long a client may send nothing before its connection is closed. A client that is merely busy is never silent,
-/// because its HTTP/2 library acknowledges pings automatically.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that has started Raft and is ready to serve.
 pub struct Node {
@@ -264,7 +260,7 @@ impl Node {
         let mut hosting = JoinSet::new();
         hosting.spawn(host.run());
         let window_bytes = MemoryBudget::new(&config).client_window_bytes;
-        let client_incoming = client_incoming.map_ok(|connection| KeepAlive::server(connection, KEEPALIVE_TIMEOUT));
+        let client_incoming = client_incoming.map_ok(KeepAlive::server);
         let client_server = Server::builder()
             .initial_stream_window_size(window_bytes)
             .initial_connection_window_size(WINDOWS_PER_CONNECTION * window_bytes)

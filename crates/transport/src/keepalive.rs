@@ -31,6 +31,9 @@ use crate::connection::{Connection, Incoming, Remote, Transport};
 
 /// The maximum amount of input that is read before the HTTP/2 library asks for it.
 const READ_AHEAD_BYTES_MAX: usize = 64 * 1024;
+/// How long a client or peer may send nothing. One that is merely busy is never silent, because its HTTP/2 library
+/// acknowledges pings. If only its outgoing direction fails, it still hears the server, so its calls hang for this long.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The ping timeout for the library of a client that uses a [`Link`]. Its pings only prompt the peer to send something.
 pub const LIBRARY_PING_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -103,9 +106,9 @@ impl Transport for Watched {
 impl KeepAlive {
     /// Wraps an accepted connection, and pings the client so that both sides keep hearing from each other.
     ///
-    /// The client may be silent for `timeout`, plus the time that it may need to receive the data up to the next ping.
-    pub fn server(connection: Connection, timeout: Duration) -> KeepAlive {
-        KeepAlive::new(connection, Side::Server(Pings::new(timeout)))
+    /// The client may be silent for 5 seconds, plus the time that it may need to receive the data up to the next ping.
+    pub fn server(connection: Connection) -> KeepAlive {
+        KeepAlive::new(connection, Side::Server(Pings::new(SERVER_TIMEOUT)))
     }
 
     fn client(connection: Connection, link: Link, address: String) -> KeepAlive {

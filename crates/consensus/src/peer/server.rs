@@ -1,7 +1,5 @@
 //! The gRPC server for the peer port.
 
-use std::time::Duration;
-
 use dwell_proto::peer::raft_server::RaftServer;
 use dwell_transport::{FRAME_BYTES_MAX, Incoming, KeepAlive};
 use futures::TryStreamExt as _;
@@ -11,10 +9,6 @@ use tonic::transport::Server;
 use super::groups::PeerGroups;
 use super::links::{MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use super::service::PeerService;
-
-/// How long a peer may send nothing before its connection is closed. Clients detect dead connections sooner, so this
-/// only frees the resources of clients that have disappeared.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The HTTP/2 flow control window shared by all requests on a connection.
 ///
@@ -41,7 +35,7 @@ pub async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     let service = RaftServer::new(PeerService { groups }).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let incoming = incoming.map_ok(|connection| KeepAlive::server(connection, KEEPALIVE_TIMEOUT));
+    let incoming = incoming.map_ok(KeepAlive::server);
     Server::builder()
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -50,4 +44,29 @@ pub async fn serve(
         .add_routes(routes.add_service(service))
         .serve_with_incoming_shutdown(incoming, shutdown)
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_transport::Connection;
+    use futures::{StreamExt as _, stream};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::peer::metrics::PeerMetrics;
+
+    /// The peer keeps receiving pings, so only the server can notice that its forwarded calls do not arrive.
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_works_only_toward_the_peer_is_closed_after_five_seconds() {
+        let (near, mut peer) = duplex(4096);
+        let incoming = stream::iter([Ok(Connection::new(near))]).chain(stream::pending()).boxed();
+        let groups = PeerGroups::new(1, PeerMetrics::new(&prometheus::Registry::new()).unwrap());
+        tokio::spawn(serve(incoming, groups, Routes::default(), std::future::pending()));
+        let empty_settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        peer.write_all(&[&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &empty_settings].concat()).await.unwrap();
+        let started = Instant::now();
+        peer.read_to_end(&mut Vec::new()).await.unwrap();
+        assert_eq!(started.elapsed().as_secs(), 5);
+    }
 }

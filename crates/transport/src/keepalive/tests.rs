@@ -6,14 +6,13 @@ use super::*;
 use crate::connection::PREFACE_BYTES;
 
 const SECOND: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// The amount of data that may need 16 seconds.
 const MIB: usize = 1 << 20;
 
 /// Returns a server's connection after it has sent `bytes`, and the client's end.
 async fn server_that_sent(bytes: usize) -> (KeepAlive, DuplexStream) {
     let (near, mut far) = duplex(2 * MIB);
-    let mut server = KeepAlive::server(Connection::new(near), TIMEOUT);
+    let mut server = KeepAlive::server(Connection::new(near));
     far.write_all(&[0; PREFACE_BYTES]).await.unwrap();
     server.write_all(&vec![0; bytes]).await.unwrap();
     server.flush().await.unwrap();
