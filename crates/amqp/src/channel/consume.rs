@@ -264,7 +264,7 @@ impl Channel {
             Some(number) if self.consumers.is_cancelled(number) => {
                 self.settle_deliveries(vec![held], REJECTED_ON_CANCEL)
             }
-            Some(_) if held.is_prefetched => self.final_rejects.push(held),
+            Some(_) if held.may_be_buffered => self.final_rejects.push(held),
             _ => self.settle_deliveries(vec![held], REJECTED),
         }
     }

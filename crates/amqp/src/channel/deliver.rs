@@ -44,8 +44,8 @@ impl Channel {
         (delivery.message, delivery.deaths) = (Message::default(), Vec::new());
         (delivery.exchange, delivery.routing_key, delivery.group) = (String::new(), String::new(), String::new());
         let deadline = source.timeout.map(|timeout| Instant::now() + timeout);
-        let is_prefetched = consumer.is_some() && self.unacked.count() > 0;
-        let held = UnackedDelivery { tag, delivery: Box::new(delivery), source, deadline, consumer, is_prefetched };
+        let may_be_buffered = self.unacked.follows_another(delivery.handle.sequence);
+        let held = UnackedDelivery { tag, delivery: Box::new(delivery), source, deadline, consumer, may_be_buffered };
         let sending = Sending { held, no_ack };
         if is_buffered {
             self.sent(sending);

@@ -23,8 +23,8 @@ pub struct UnackedDelivery {
     pub deadline: Option<Instant>,
     /// The internal ID of the consumer that received the message, or `None` for `basic.get`.
     pub consumer: Option<u64>,
-    /// Whether the client had other unsettled deliveries when this one was sent, so that it may have been buffered.
-    pub is_prefetched: bool,
+    /// Whether the client may have been busy with another message when this one arrived.
+    pub may_be_buffered: bool,
 }
 
 /// Extends the leases of `basic.get` deliveries, so that they do not expire while the channel is open.
@@ -38,6 +38,8 @@ pub async fn extend_get_leases(held: impl Iterator<Item = &UnackedDelivery>) {
 #[derive(Debug, Default)]
 pub struct Unacked {
     last_tag: u64,
+    /// The sequence number of the message that was inserted last.
+    last_sequence: Option<u64>,
     held: BTreeMap<u64, UnackedDelivery>,
     /// The number of entries in `held`, excluding `basic.get` deliveries.
     by_consumers: usize,
@@ -56,7 +58,14 @@ impl Unacked {
     pub fn insert(&mut self, held: UnackedDelivery) {
         self.by_consumers += usize::from(held.consumer.is_some());
         self.deadlines.extend(held.deadline.map(|deadline| (deadline, held.tag)));
+        self.last_sequence = Some(held.delivery.handle.sequence);
         self.held.insert(held.tag, held);
+    }
+
+    /// Returns whether a delivery of the message `sequence` may have to wait for the handler of another message. A
+    /// handler can go on running after it has acknowledged.
+    pub fn follows_another(&self, sequence: u64) -> bool {
+        !self.held.is_empty() || self.last_sequence.is_some_and(|last| last != sequence)
     }
 
     /// Returns the number of unacknowledged deliveries.

@@ -191,6 +191,19 @@ async fn a_reject_uses_the_last_attempt_unless_it_belongs_to_a_cancel() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_that_acknowledges_and_then_closes_does_not_fail_the_next_message() {
+    let (_cluster, _connection, channel) = start().await;
+    declare(&channel, "jobs", &[("x-queue-type", text("quorum")), ("x-delivery-limit", AMQPValue::LongInt(0))]).await;
+    let mut consumer = consume(&channel, "jobs", BasicConsumeOptions::default()).await;
+    assert!(publish(&channel, "jobs", "running", BasicProperties::default()).await);
+    channel.basic_ack(next(&mut consumer).await.delivery_tag, Default::default()).await.unwrap();
+    assert!(publish(&channel, "jobs", "buffered", BasicProperties::default()).await);
+    let reject = channel.basic_reject(next(&mut consumer).await.delivery_tag, BasicRejectOptions { requeue: true });
+    tokio::join!(biased; reject, channel.basic_cancel(consumer.tag(), Default::default())).1.unwrap();
+    assert_eq!(get_next(&channel, "jobs").await.data, b"buffered");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_on_another_channel_may_be_to_blame_for_a_lost_connection() {
     let (cluster, _connection, channel) = start().await;
     declare(&channel, "jobs", &[("x-delivery-limit", AMQPValue::LongInt(0))]).await;
