@@ -10,6 +10,7 @@ use super::messages::{Located, MessageState};
 use super::meta::Meta;
 use super::queue::Queue;
 use super::queues::Queues;
+use super::recall_patterns::RecallPatterns;
 use super::topology::Topology;
 use super::{exclusions, id_index, message_records, messages};
 use crate::command::{Content, Filter, HOLDING_QUEUE_SUFFIX};
@@ -70,6 +71,18 @@ pub(crate) struct IdPage {
     /// Whether the lookup gave up among held messages that are meant for other queues.
     pub is_truncated: bool,
     pub bytes_read: u64,
+}
+
+impl IdPage {
+    /// Returns whether a held message would have replaced `row`, an early copy in `queue`, if that were still held.
+    pub fn has_replacement(&self, queue: &Queue, row: &MessageRecord, patterns: &mut RecallPatterns) -> bool {
+        self.held.iter().any(|(sequence, Held { row: newer, .. })| {
+            newer.version_or(*sequence) > row.version
+                && newer.replaces_in(queue.id)
+                && (&newer.exchange, &newer.routing_key) == (&row.exchange, &row.routing_key)
+                && patterns.allows(newer.recall_pattern.as_deref(), &queue.name)
+        })
+    }
 }
 
 /// A read-only view of what is held for one queue. Lookups add their cost, including routing, to `bytes_read`.

@@ -14,7 +14,9 @@ use super::queue::Queue;
 use super::queue::ready_index::{delivery_order, member, member_position};
 use super::timers::Timers;
 use crate::record::{GroupLaneRecord, GroupRecord, MemberRecord, Ticket, TurnRecord};
-use crate::store::{Position, ReadExt, Store, StoreResult, Table, Timer, TimerKind, corrupt, decode, key, malformed};
+use crate::store::{
+    Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, corrupt, decode, key, malformed,
+};
 
 /// Maintains the groups of one queue.
 pub(crate) struct OrderingGroups<'a, S> {
@@ -240,6 +242,24 @@ impl<S: Store> OrderingGroups<'_, S> {
     fn read(&self, id: u64) -> StoreResult<GroupRecord> {
         Ok(self.store.get_record(Table::Groups, &key::group(self.queue.id, id))?.unwrap_or_default())
     }
+}
+
+/// Returns the ranks of the ready messages that a group could start now. Reads about `limit` rows at most.
+pub fn startable_ranks(store: &impl StoreRead, queue: &Queue, id: u64, limit: usize) -> StoreResult<Vec<u64>> {
+    let group: GroupRecord = store.get_record(Table::Groups, &key::group(queue.id, id))?.unwrap_or_default();
+    let (startable, mut members) = (group.startable as usize, Vec::<MemberRecord>::new());
+    for GroupLaneRecord { first, .. } in &group.lanes {
+        let [from, to] = [member_position(first), Position::MAX]
+            .map(|at| key::member(queue.id, id, key::priority(first.priority), at));
+        for (_, value) in
+            store.scan(Table::GroupMembers, &from, &to, startable.min(limit.div_ceil(group.lanes.len())))?
+        {
+            members.push(decode(Table::GroupMembers, value)?);
+        }
+    }
+    members.retain(|member| Some(*member) != group.retry);
+    members.sort_by_key(|member| delivery_order(queue.settings(), member));
+    Ok(group.retry.into_iter().chain(members).take(startable).map(|member| member.rank).collect())
 }
 
 fn lane_of(group: &mut GroupRecord, priority: u32) -> Option<&mut GroupLaneRecord> {

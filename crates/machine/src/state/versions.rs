@@ -79,35 +79,56 @@ impl Arrival<'_> {
         bytes_read: &mut u64,
     ) -> StoreResult<bool> {
         let Arrival { queue, row, version, .. } = *self;
-        let has_action = row.on_conflict_in(queue.id).is_some();
-        // A dead-letter queue keeps every failure.
-        let is_new_letter = !row.deaths.is_empty() && row.deaths.iter().all(|death| death.queue != queue.name);
-        if row.content.message_id.is_empty() || is_new_letter && !has_action {
+        if self.has_finished_newer(store)? {
+            return Ok(true);
+        }
+        if !self.may_conflict() {
             return Ok(false);
         }
         let hash = key::hash(&row.content.message_id);
-        if read(store, hash)?.is_some_and(|tracked| tracked.finished.get(&queue.id) > Some(&version)) {
-            return Ok(true);
-        }
-        if !has_action && queue.newest_version <= version {
-            return Ok(false);
-        }
-        // Without the recall permission, a publisher supersedes only messages that asked to be discarded.
-        let keeps = row.conflict_action == Some(ConflictAction::Keep.into());
         *bytes_read += LOOKUP_BYTES;
         for sequence in id_index::scan(store, queue, hash, version, CONFLICTS_MAX)? {
             let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
             *bytes_read += LOOKUP_BYTES.max(other.content.size() as u64);
-            if other.content.message_id == row.content.message_id
-                && other.version_or(sequence) > version
-                && (has_action || other.replaces_in(queue.id))
-                && (keeps || patterns.allows(other.recall_pattern.as_deref(), &queue.name))
-                && self.can_run_instead(store, sequence, &other)?
-            {
+            if self.yields_to(sequence, &other, patterns) && self.can_run_instead(store, sequence, &other)? {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Returns whether the queue has finished a newer version of the message.
+    pub fn has_finished_newer(&self, store: &impl StoreRead) -> StoreResult<bool> {
+        Ok(self.is_versioned()
+            && read(store, key::hash(&self.row.content.message_id))?
+                .is_some_and(|tracked| tracked.finished.get(&self.queue.id) > Some(&self.version)))
+    }
+
+    /// Returns whether the message may displace, or be displaced by, one that the queue has now.
+    pub fn may_conflict(&self) -> bool {
+        self.is_versioned() && (self.has_action() || self.queue.newest_version > self.version)
+    }
+
+    /// Returns whether the message `sequence` supersedes this one, provided that it can run.
+    pub fn yields_to(&self, sequence: u64, other: &MessageRecord, patterns: &mut RecallPatterns) -> bool {
+        // Without the recall permission, a publisher supersedes only messages that asked to be discarded.
+        let keeps = self.row.conflict_action == Some(ConflictAction::Keep.into());
+        self.is_versioned()
+            && other.content.message_id == self.row.content.message_id
+            && other.version_or(sequence) > self.version
+            && (self.has_action() || other.replaces_in(self.queue.id))
+            && (keeps || patterns.allows(other.recall_pattern.as_deref(), &self.queue.name))
+    }
+
+    fn has_action(&self) -> bool {
+        self.row.on_conflict_in(self.queue.id).is_some()
+    }
+
+    fn is_versioned(&self) -> bool {
+        let Arrival { queue, row, .. } = self;
+        // A dead-letter queue keeps every failure.
+        let is_new_letter = !row.deaths.is_empty() && row.deaths.iter().all(|death| death.queue != queue.name);
+        !row.content.message_id.is_empty() && (!is_new_letter || self.has_action())
     }
 
     fn can_run_instead(&self, store: &impl StoreRead, sequence: u64, other: &MessageRecord) -> StoreResult<bool> {

@@ -88,14 +88,28 @@ impl Broker {
     /// Reads the autoscaling metric, and then lets unlimited workers loose on a copy of the store. Returns `None` if
     /// something happens that the metric does not claim to predict: a lease ends, or a message expires or overflows.
     pub fn measure(&self, lead_time_ms: u64) -> Option<Measurement> {
-        let workload = self.machine.workload(&self.store, QUEUE, self.now_ms, lead_time_ms).unwrap().unwrap();
         let (mut store, mut machine) = (self.store.clone(), Machine::open(&self.store).unwrap());
         let receive = Receive { queue: QUEUE.into(), messages_max: 100, lease_timeout_ms: 60_000, bytes_max: 0 };
+        // Over time, a rate spreads starts out, so their number is not the number of jobs that run together.
         if lead_time_ms > 0 {
             let fields = vec!["rate_limit".into(), "group_rate_limit".into()];
             let unpace = UpdateQueue { queue: QUEUE.into(), fields, ..Default::default() };
-            machine.apply(&mut store, self.now_ms, vec![Command::UpdateQueue(unpace)]).unwrap();
+            machine
+                .apply(
+                    &mut store,
+                    self.now_ms,
+                    vec![Command::UpdateQueue(unpace), Command::Release(Release::default())],
+                )
+                .unwrap();
         }
+        let workload = machine.workload(&store, QUEUE, self.now_ms, lead_time_ms).unwrap().unwrap();
+        let before = machine.queue(QUEUE).unwrap();
+        assert_eq!(workload.leased, before.counts.leased);
+        let workers = (0..self.trace.jobs.len() as u64).map(|number| {
+            let (consumer_id, attachment) = (format!("extra {number}"), u64::MAX - number);
+            Command::Attach(Attach { queue: QUEUE.into(), consumer_id, attachment, credit: 1, ..Default::default() })
+        });
+        machine.apply(&mut store, self.now_ms, workers.collect()).unwrap();
         let mut next_ms = Some(self.now_ms);
         while let Some(at_ms) = next_ms.filter(|it| *it <= self.now_ms + lead_time_ms) {
             let commands = vec![Command::Release(Release::default()), Command::Receive(receive.clone())];
@@ -108,7 +122,7 @@ impl Broker {
         let [old, new] =
             [&self.machine, &machine].map(|machine| [QUEUE, WAIT].map(|it| machine.queue(it).unwrap().totals));
         let surprises = |it: Totals| it.returned + it.expired + it.overflowed + it.refused + it.dead_lettered;
-        let started = new[0].delivered - old[0].delivered;
+        let started = new[0].delivered - before.totals.delivered;
         (old.map(surprises) == new.map(surprises)).then_some(Measurement { lead_time_ms, workload, started })
     }
 

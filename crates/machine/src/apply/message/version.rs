@@ -6,7 +6,7 @@ use super::{conflict, delay, removal, reschedule};
 use crate::apply::step::Step;
 use crate::record::{MessageRecord, Ticket};
 use crate::state::versions::Arrival;
-use crate::state::{Held, Located, MessageState, message_records};
+use crate::state::{Located, MessageState, message_records};
 use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Returns whether a message with the given version must not be stored in a queue, because of a newer message.
@@ -56,12 +56,7 @@ pub fn resolve_early_copy(step: &mut Step<'_, impl Store>, timer: Timer, ticket:
 fn has_held_replacement(step: &mut Step<'_, impl Store>, queue_id: u64, row: &MessageRecord) -> StoreResult<bool> {
     let page = step.upstream(queue_id).find_by_id(step.store, &row.content.message_id, row.version)?;
     step.budget.charge_background(0, 1 + page.sequences.len(), page.bytes_read as usize);
-    Ok(page.held.iter().any(|(sequence, Held { row: newer, .. })| {
-        newer.version_or(*sequence) > row.version
-            && newer.replaces_in(queue_id)
-            && (&newer.exchange, &newer.routing_key) == (&row.exchange, &row.routing_key)
-            && step.recall_patterns.allows(newer.recall_pattern.as_deref(), &step.queues[queue_id].name)
-    }))
+    Ok(page.has_replacement(&step.queues[queue_id], row, step.recall_patterns))
 }
 
 /// Applies the conflict rules to a withdrawn message. Returns its new ticket, or `None` if it has ended as replaced.

@@ -1,0 +1,272 @@
+//! Counts the scheduled and held messages that become due within the lead time.
+//!
+//! They are counted in due order, because a message from a delayed exchange meets the others with its ID only when it is
+//! due. It can replace those that still wait, but must wait for one that has started.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::tally::{Jobs, Tally};
+use crate::command::{ConflictAction, Filter};
+use crate::limits::{CONFLICTS_MAX, QUERY_READ_BYTES_MAX};
+use crate::machine::held_count::{HeldCount, extrapolate, sum_due};
+use crate::record::{MessageRecord, Ticket};
+use crate::state::versions::Arrival;
+use crate::state::{
+    Held, Located, MessageState, Queue, RecallPatterns, due_before, id_index, message_records, messages, scan_index,
+    startable_ranks,
+};
+use crate::store::{Position, StoreRead, StoreResult, Table, Timer, decode, key, malformed};
+
+/// The maximum number of a queue's scheduled messages that are examined. The rest are extrapolated.
+const SCAN_MAX: usize = 5000;
+/// The charge for looking up one message, in bytes.
+const LOOKUP_BYTES: u64 = 1024;
+/// The charge for scanning one index row, in bytes.
+const ROW_BYTES: u64 = 64;
+
+#[derive(Clone, Copy)]
+struct Job {
+    sequence: u64,
+    ticket: Ticket,
+    release: Timer,
+    stage: Stage,
+    is_successor: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Scheduled,
+    Blocked,
+    Running,
+}
+
+/// The sampled messages, and the others that have their IDs. Each is identified by its sequence number.
+struct Upcoming<'t, 'a, S> {
+    tally: &'t mut Tally<'a, S>,
+    patterns: RecallPatterns,
+    jobs: BTreeMap<u64, Job>,
+    releases: BTreeMap<Timer, u64>,
+    /// The records of the messages that may conflict.
+    rows: BTreeMap<u64, Arc<MessageRecord>>,
+    /// The messages that have yet to meet the others with their IDs, and whether they are already superseded.
+    arrivals: BTreeMap<u64, bool>,
+    /// The queue's messages, in the order of their arrival, for each ID hash that has a conflict.
+    rivals: BTreeMap<u64, Vec<u64>>,
+}
+
+/// The earliest messages of one kind, in due order, and the number of the others.
+#[derive(Default)]
+struct Sample {
+    sequences: Vec<u64>,
+    rest: u64,
+}
+
+/// Adds the scheduled and held messages to `tally`.
+pub(super) fn count(tally: &mut Tally<'_, impl StoreRead>) -> StoreResult<()> {
+    let (patterns, jobs, releases, rows, arrivals, rivals) = Default::default();
+    let mut upcoming = Upcoming { tally, patterns, jobs, releases, rows, arrivals, rivals };
+    let samples = [upcoming.sample_held()?, upcoming.sample_scheduled()?];
+    while let Some((release, sequence)) = upcoming.releases.pop_first() {
+        let Some(job) = upcoming.jobs.get(&sequence).copied().filter(|job| job.release == release) else { continue };
+        match upcoming.arrivals.remove(&sequence) {
+            Some(is_superseded) => upcoming.arrive(job, is_superseded)?,
+            None => upcoming.make_ready(job)?,
+        }
+    }
+    samples.iter().for_each(|sample| upcoming.extrapolate(sample));
+    Ok(())
+}
+
+impl Job {
+    fn scheduled(queue: &Queue, position: Position, ticket: Ticket) -> Job {
+        let (sequence, release) = (position.sequence, Timer::release(queue.id, position.ranked(ticket.rank_offset)));
+        Job { sequence, ticket, release, stage: Stage::Scheduled, is_successor: queue.leases.is_successor(sequence) }
+    }
+}
+
+impl<S: StoreRead> Upcoming<'_, '_, S> {
+    fn sample_held(&mut self) -> StoreResult<Sample> {
+        let Tally { state, store, queue, .. } = *self.tally;
+        let (upstream, until_ms, mut sample) = (state.upstream(queue.id), self.tally.until_ms(), Sample::default());
+        let needs_sample =
+            |holding: &Queue| queue.newest_version != 0 || holding.newest_version != 0 || holding.conditional > 0;
+        let count = HeldCount::visiting(store, upstream, 0..until_ms, needs_sample, |held, bytes_read| {
+            let Held { holding, found, mut row, .. } = held;
+            let action =
+                self.patterns.permitted(row.on_conflict_in(queue.id), row.recall_pattern.as_deref(), &queue.name);
+            row.conflict_action = action.map(|it| it.action);
+            let job = Job::scheduled(&state.queues[holding], found.position, found.ticket);
+            sample.sequences.push(job.sequence);
+            self.schedule(job);
+            self.expect_arrival(job, Arc::new(row), bytes_read)
+        })?;
+        if !count.covers(until_ms) {
+            let total = count.share(0..until_ms, sum_due(store, upstream.queues, &count.sampled, until_ms)?.0);
+            sample.rest = total.saturating_sub(sample.sequences.len() as u64);
+        }
+        self.tally.add(0, sum_due(store, upstream.queues, &count.whole, until_ms)?.0)?;
+        Ok(sample)
+    }
+
+    fn sample_scheduled(&mut self) -> StoreResult<Sample> {
+        let Tally { state, store, queue, .. } = *self.tally;
+        let filter = Filter { due_before_ms: self.tally.until_ms(), ..Filter::default() };
+        let ((total, _), mut sample, mut bytes_read) =
+            (due_before(store, queue, filter.due_before_ms)?, Sample::default(), 0);
+        if queue.conditional == 0 && !queue.leases.has_successors() && state.meta.row().tracked_ids == 0 {
+            return self.tally.add(0, total).map(|_| sample);
+        }
+        for (row_key, value) in scan_index(store, queue, Table::Due, &filter, &[], SCAN_MAX)? {
+            let ticket: Ticket = decode(Table::Due, value)?;
+            let position = key::parse_position(&row_key).ok_or_else(|| malformed(Table::Due, &row_key))?;
+            let job = Job::scheduled(queue, position.unranked(ticket.rank_offset), ticket);
+            sample.sequences.push(job.sequence);
+            self.schedule(job);
+            if ticket.is_early_copy
+                && let Some(row) = message_records::read(store, queue.id, job.sequence, &ticket)?
+            {
+                bytes_read += LOOKUP_BYTES.max(row.content.size() as u64);
+                self.expect_arrival(job, row, &mut bytes_read)?;
+            }
+            if sample.sequences.len() == SCAN_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
+                sample.rest = total.saturating_sub(sample.sequences.len() as u64);
+                break;
+            }
+        }
+        Ok(sample)
+    }
+
+    fn schedule(&mut self, job: Job) {
+        if !job.ticket.is_expired(job.release.at_ms) {
+            self.jobs.insert(job.sequence, job);
+            self.releases.extend((job.release.at_ms < self.tally.until_ms()).then_some((job.release, job.sequence)));
+        }
+    }
+
+    /// Reads everything that [`Self::arrive`] will need.
+    fn expect_arrival(&mut self, job: Job, row: Arc<MessageRecord>, bytes_read: &mut u64) -> StoreResult<()> {
+        let Tally { state, store, queue, now_ms, .. } = *self.tally;
+        let arrival = Arrival { queue, row: &row, version: row.version_or(job.sequence), now_ms };
+        let mut is_superseded = arrival.has_finished_newer(store)?;
+        if job.ticket.is_early_copy {
+            let page = state.upstream(queue.id).find_by_id(store, &row.content.message_id, row.version)?;
+            *bytes_read += page.bytes_read + page.sequences.len() as u64 * ROW_BYTES;
+            is_superseded |= page.has_replacement(queue, &row, &mut self.patterns);
+        }
+        let hash = job.ticket.message_id;
+        if arrival.may_conflict() && !self.rivals.contains_key(&hash) {
+            let sequences = id_index::scan(store, queue, hash, 0, CONFLICTS_MAX)?;
+            sequences.iter().try_for_each(|sequence| self.read_rival(*sequence, bytes_read))?;
+            self.rivals.insert(hash, sequences);
+        }
+        self.arrivals.insert(job.sequence, is_superseded);
+        self.rows.insert(job.sequence, row);
+        Ok(())
+    }
+
+    fn read_rival(&mut self, sequence: u64, bytes_read: &mut u64) -> StoreResult<()> {
+        let Tally { store, queue, .. } = *self.tally;
+        let Some(Located { state, position, ticket }) = messages::locate(store, queue, sequence)? else {
+            return Ok(());
+        };
+        if ticket.is_expired(position.ready_at_ms) || *bytes_read >= QUERY_READ_BYTES_MAX {
+            return Ok(());
+        }
+        *bytes_read += LOOKUP_BYTES.max(ticket.size());
+        let job = Job::scheduled(queue, position, ticket);
+        let stage = match state {
+            MessageState::Scheduled => Stage::Scheduled,
+            MessageState::Ready if job.is_successor => Stage::Blocked,
+            MessageState::Ready if ticket.group != 0 => {
+                let ranks = startable_ranks(store, queue, ticket.group, SCAN_MAX)?;
+                *bytes_read += ranks.len() as u64 * ROW_BYTES;
+                if ranks.contains(&job.release.sequence) { Stage::Running } else { Stage::Blocked }
+            }
+            _ => Stage::Running,
+        };
+        self.jobs.insert(sequence, Job { stage, ..job });
+        self.rows.extend(message_records::read(store, queue.id, sequence, &ticket)?.map(|row| (sequence, row)));
+        Ok(())
+    }
+
+    /// Predicts the outcome of a conflict. The promise test compares it with that of `apply::message::conflict`.
+    fn arrive(&mut self, mut job: Job, is_superseded: bool) -> StoreResult<()> {
+        let (queue, now_ms, row) = (self.tally.queue, job.release.at_ms, Arc::clone(&self.rows[&job.sequence]));
+        self.jobs.remove(&job.sequence);
+        let rivals = self.rivals.get(&job.ticket.message_id).into_iter().flatten();
+        let rivals: Vec<Job> = rivals.filter_map(|sequence| self.jobs.get(sequence).copied()).collect();
+        let arrival = Arrival { queue, row: &row, version: row.version_or(job.sequence), now_ms };
+        let is_newer = |it: &Job| {
+            self.rows.get(&it.sequence).is_some_and(|other| arrival.yields_to(it.sequence, other, &mut self.patterns))
+        };
+        if is_superseded || rivals.iter().any(is_newer) {
+            return Ok(());
+        }
+        if let Some(options) = row.on_conflict_in(queue.id) {
+            let (running, waiting): (Vec<Job>, Vec<Job>) = rivals.iter().partition(|it| it.stage == Stage::Running);
+            if let Some(old) = waiting.last().filter(|_| !job.ticket.is_early_copy) {
+                self.take_place(&mut job, old, options.action())?;
+            }
+            if !waiting.is_empty() && !row.replaces_in(queue.id) {
+                return Ok(());
+            }
+            waiting.iter().try_for_each(|old| self.remove(old))?;
+            job.is_successor = !running.is_empty();
+        }
+        if let Some(rivals) = self.rivals.get_mut(&job.ticket.message_id).filter(|_| !job.ticket.is_early_copy) {
+            rivals.push(job.sequence);
+        }
+        self.schedule(job);
+        Ok(())
+    }
+
+    /// Passes the due time or the group's slot between an arriving job and the newest waiting one with its ID.
+    fn take_place(&mut self, new: &mut Job, old: &Job, action: ConflictAction) -> StoreResult<()> {
+        match action {
+            ConflictAction::ReplaceDueTime if old.stage == Stage::Scheduled => {
+                self.schedule(Job { release: new.release, ..*old })
+            }
+            ConflictAction::ReplaceBody if old.release.at_ms > new.release.at_ms => new.release = old.release,
+            _ => {}
+        }
+        if matches!(action, ConflictAction::Replace | ConflictAction::ReplaceBody)
+            && new.ticket.group == old.ticket.group
+        {
+            self.tally.hand_over(old.ticket.group, old.sequence, Some(new.sequence))?;
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, job: &Job) -> StoreResult<()> {
+        self.jobs.remove(&job.sequence);
+        if job.stage == Stage::Blocked {
+            self.tally.remove(if job.is_successor { 0 } else { job.ticket.group })?;
+        }
+        self.tally.hand_over(job.ticket.group, job.sequence, None).map(drop)
+    }
+
+    fn make_ready(&mut self, job: Job) -> StoreResult<()> {
+        let started = if job.is_successor {
+            self.tally.jobs.all += 1;
+            0
+        } else {
+            self.tally.add(job.ticket.group, 1)? + self.tally.hand_over(job.ticket.group, job.sequence, None)?
+        };
+        self.jobs.insert(job.sequence, Job { stage: if started > 0 { Stage::Running } else { Stage::Blocked }, ..job });
+        Ok(())
+    }
+
+    /// Adds the rest of a sample. Only its second half sets the trend, because the first messages of a group find it free.
+    fn extrapolate(&mut self, Sample { sequences, rest }: &Sample) {
+        let later = &sequences[sequences.len() / 2..];
+        let share = |stages: &[Stage]| {
+            let hits =
+                later.iter().filter(|sequence| self.jobs.get(sequence).is_some_and(|job| stages.contains(&job.stage)));
+            extrapolate(*rest, hits.count() as u64, later.len() as u64)
+        };
+        let Jobs { all, startable } = &mut self.tally.jobs;
+        *all += share(&[Stage::Running, Stage::Blocked]);
+        *startable += share(&[Stage::Running]);
+    }
+}
