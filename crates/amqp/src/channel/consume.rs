@@ -260,6 +260,8 @@ impl Channel {
 
     /// Handles `basic.reject` with `requeue`. See [`super::final_rejects`].
     fn requeue_rejected(&mut self, held: UnackedDelivery) {
+        // Otherwise, a consumer that fails every message would wait for a grace period each time.
+        self.unacked.forget_settled();
         match held.consumer.filter(|_| held.source.is_last_attempt(&held.delivery)) {
             Some(number) if self.consumers.is_cancelled(number) => {
                 self.settle_deliveries(vec![held], REJECTED_ON_CANCEL)

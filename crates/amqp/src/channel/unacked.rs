@@ -68,6 +68,11 @@ impl Unacked {
         !self.held.is_empty() || self.last_sequence.is_some_and(|last| last != sequence)
     }
 
+    /// Makes [`Self::follows_another`] ignore the deliveries that have been settled.
+    pub fn forget_settled(&mut self) {
+        self.last_sequence = None;
+    }
+
     /// Returns the number of unacknowledged deliveries.
     pub fn count(&self) -> usize {
         self.held.len()
