@@ -49,9 +49,19 @@ proptest! {
 
     #[test]
     fn every_promise_holds_in_every_combination(scenario in scenario::any_scenario()) {
-        let trace = simulation::run(&scenario);
-        if let Err(violation) = PROMISES.iter().try_for_each(|check| check(&trace)) {
-            return Err(TestCaseError::fail(trace.explain(&violation)));
-        }
+        check(&scenario)?;
     }
+
+    #[test]
+    fn every_promise_holds_among_upcoming_conflicts(scenario in scenario::upcoming_conflicts()) {
+        check(&scenario)?;
+    }
+}
+
+fn check(scenario: &scenario::Scenario) -> Result<(), TestCaseError> {
+    let trace = simulation::run(scenario);
+    PROMISES
+        .iter()
+        .try_for_each(|check| check(&trace))
+        .map_err(|violation| TestCaseError::fail(trace.explain(&violation)))
 }

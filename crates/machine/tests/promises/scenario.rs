@@ -214,6 +214,21 @@ pub fn any_scenario() -> impl Strategy<Value = Scenario> {
     })
 }
 
+/// Returns short scenarios in which jobs with the same IDs are about to meet when the autoscaling metric is read.
+pub fn upcoming_conflicts() -> impl Strategy<Value = Scenario> {
+    let publish = (job(), select(&IDS[..2]), 0..5_u64, any::<bool>()).prop_map(|(job, id, delay, via_exchange)| {
+        let (action, Job { group, priority, .. }) =
+            (job.action.or(Some(ConflictAction::Replace)).filter(|_| !job.is_poison), job);
+        Op::Publish(Job { id, group, priority, action, delay_ms: delay * 200, via_exchange, ..Job::default() }, 1)
+    });
+    (vec(prop_oneof![publish.boxed(), op().boxed()], 1..16), 1..3_u32).prop_map(|(ops, group_concurrency_max)| {
+        let history = Some(HistorySettings { all_messages: true, ..Default::default() });
+        let settings = QueueSettings { group_concurrency_max, history, lease_timeout_ms: 2000, ..Default::default() };
+        let ops = ops.into_iter().flat_map(|op| [op, Op::Measure(750)]).collect();
+        Scenario { settings, workers: vec![(Kind::Prefetch, 1)], ops }
+    })
+}
+
 /// Directs an operation at one ID or one group, or makes its ticks late. Rules rarely meet in a uniform mix.
 fn concentrate(op: &mut Op, (one_id, one_group, is_late): (bool, bool, bool)) {
     match op {

@@ -114,7 +114,9 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         let filter = Filter { due_before_ms: self.tally.until_ms(), ..Filter::default() };
         let ((total, _), mut sample, mut bytes_read) =
             (due_before(store, queue, filter.due_before_ms)?, Sample::default(), 0);
-        if queue.conditional == 0 && !queue.leases.has_successors() && state.meta.row().tracked_ids == 0 {
+        let may_conflict = state.meta.row().tracked_ids > 0
+            && (queue.newest_version != 0 || !state.upstream(queue.id).holding_queues().is_empty());
+        if queue.conditional == 0 && !queue.leases.has_successors() && !may_conflict {
             return self.tally.add(0, total).map(|_| sample);
         }
         for (row_key, value) in scan_index(store, queue, Table::Due, &filter, &[], SCAN_MAX)? {
@@ -215,6 +217,8 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             job.is_successor = !running.is_empty();
         }
         if let Some(rivals) = self.rivals.get_mut(&job.ticket.message_id).filter(|_| !job.ticket.is_early_copy) {
+            rivals.retain(|sequence| self.jobs.contains_key(sequence));
+            rivals.truncate(CONFLICTS_MAX);
             rivals.push(job.sequence);
         }
         self.schedule(job);
