@@ -75,7 +75,10 @@ impl LeaseRun {
     /// Adds a lease to a run that is not full, and returns its index.
     #[inline]
     pub fn push(&mut self, lease: LeaseRecord) -> usize {
-        Arc::make_mut(&mut self.leases).push(lease);
+        let leases = Arc::make_mut(&mut self.leases);
+        // With many queues, most runs have one lease. A larger allocation would be compacted at once.
+        leases.reserve_exact(leases.is_empty().into());
+        leases.push(lease);
         self.leases.len() - 1
     }
 

@@ -61,25 +61,24 @@ pub fn blocked(step: &mut Step<'_, impl Store>, message: &MessageRecord) -> Prog
 /// not come directly from a publisher.
 pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: &Draft) -> StoreResult<()> {
     let size = draft.load();
-    for id in std::mem::take(&mut targets.queues) {
-        if overflow::rejects_publish(&step.queues[id], size) {
-            let copy = copy_for(step, id, draft);
-            let is_dead_lettered = step.queues[id].settings().dead_letters_rejected()
-                && (copy.on_conflict.is_none() || !copy.row.deaths.is_empty());
-            if !is_dead_lettered && needs_room(step, id, &copy)? {
-                step.queues.modify(id).totals.refused += 1;
-                continue;
-            }
+    let full: Vec<u64> =
+        targets.queues.iter().copied().filter(|id| overflow::rejects_publish(&step.queues[*id], size)).collect();
+    for id in full {
+        let copy = copy_for(step, id, draft.clone());
+        let is_dead_lettered = step.queues[id].settings().dead_letters_rejected()
+            && (copy.on_conflict.is_none() || !copy.row.deaths.is_empty());
+        if !is_dead_lettered && needs_room(step, id, &copy)? {
+            step.queues.modify(id).totals.refused += 1;
+            targets.queues.remove(&id);
         }
-        targets.queues.insert(id);
     }
     Ok(())
 }
 
 /// Returns the copy of a message for one queue, with the conflict action that applies there. A delayed message loses
 /// its action in a queue on which its publisher lacked the recall permission.
-pub fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, draft: &Draft) -> Draft {
-    let mut copy = Draft { on_conflict: draft.row.on_conflict_in(queue_id), ..draft.clone() };
+pub fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, mut copy: Draft) -> Draft {
+    copy.on_conflict = copy.row.on_conflict_in(queue_id);
     if copy.on_conflict.is_some_and(OnConflict::needs_recall)
         && !step.recall_patterns.allows(copy.row.recall_pattern.as_deref(), &step.queues[queue_id].name)
     {
@@ -113,15 +112,15 @@ pub fn store_batch(
     step.meta.count_copied(body_bytes + (row_bytes + COPY_OVERHEAD_BYTES) * batch.len());
     draft.share_body(step.store, step.meta, batch.len())?;
     let (size, cost_before) = (draft.load(), step.budget.background);
-    for (done, target) in batch.iter().enumerate() {
+    for (done, (target, draft)) in batch.iter().zip(std::iter::repeat_n(draft, batch.len())).enumerate() {
         // Only conflict lookups add cost here, and their cost is not known in advance.
         if step.budget.background - cost_before >= BACKGROUND_COST_MAX {
             batch[done..].iter().try_for_each(|_| shared_bodies::release(step.store, draft.row.shared_body))?;
             return Ok(Progress::Reached(batch[done - 1]));
         }
-        let copy = copy_for(step, *target, &draft);
+        let copy = copy_for(step, *target, draft);
         if version::is_superseded(step, *target, &copy.row, copy.row.version)? {
-            shared_bodies::release(step.store, draft.row.shared_body)?;
+            shared_bodies::release(step.store, copy.row.shared_body)?;
             let queue = step.queues.modify(*target);
             queue.totals.deduplicated += 1;
             let ticket = Ticket { message_id: key::hash(&copy.row.content.message_id), ..Ticket::default() };
@@ -130,7 +129,7 @@ pub fn store_batch(
         }
         let lookups_before = step.budget.publish_cost();
         if needs_room(step, *target, &copy)? {
-            overflow::admit_forced(step, *target, size, draft.row.priority)?;
+            overflow::admit_forced(step, *target, size, copy.row.priority)?;
         }
         conflict::store(step, *target, copy.addressed_to(*target, targets))?;
         // There is no publisher to charge for the lookups.
