@@ -1,7 +1,7 @@
 //! Stores, reads and deletes message records.
 //!
 //! Delayed messages are consumed in due order, which can be unrelated to publish order. Their records are therefore
-//! keyed by due time, and compaction sorts them while they wait. Delivery then reads each block once, and deletes from
+//! keyed by due time, and compaction sorts them while they wait. Delivery then reads sequentially, and deletes from
 //! the front of the key range. A message's ticket holds its key. Lookups by sequence number find the key in
 //! [`Table::Places`]. A record never moves, even if its message is rescheduled.
 //!

@@ -12,6 +12,9 @@ use super::database::Database;
 
 /// The smallest number of keys that justifies an iterator, which must seek in every level and level-0 file.
 const SCAN_KEYS_MIN: usize = 8;
+/// The number of keys from which a scan does not fill the block cache. A backlog is read once, and only the last block
+/// of each file is needed again by the next scan.
+const UNCACHED_KEYS_MIN: usize = 128;
 /// The number of leading bytes that the keys of one scan must share. They identify the queue and its kind of key.
 const PREFIX_BYTES: usize = 9;
 /// A scan ends when it has skipped this many consecutive rows, which costs about as much as a lookup.
@@ -42,7 +45,7 @@ pub(super) fn read(database: &Database, table: Table, mut requests: Vec<Request<
 /// remaining keys report it if it affects them.
 fn scan(database: &Database, table: Table, requests: &mut [Request<'_>]) {
     let (Some((first, _)), Some((last, _))) = (requests.first(), requests.last()) else { return };
-    let mut rows = database.dense_rows(table, first, last);
+    let mut rows = database.dense_rows(table, first, last, requests.len() < UNCACHED_KEYS_MIN);
     for (wanted, value) in requests {
         for skipped in 0.. {
             let Some((key, stored)) = rows.current() else { return };

@@ -116,8 +116,9 @@ impl Database {
     }
 
     /// Returns a cursor over the rows with `first <= key <= last` that ends early at a long run of tombstones.
-    pub(super) fn dense_rows(&self, table: Table, first: &[u8], last: &[u8]) -> Rows<'_> {
+    pub(super) fn dense_rows(&self, table: Table, first: &[u8], last: &[u8], fills_cache: bool) -> Rows<'_> {
         let mut options = ReadOptions::default();
+        options.fill_cache(fills_cache);
         options.set_max_skippable_internal_keys(DENSE_TOMBSTONES_MAX);
         self.seek(table, first, &[last, &[0]].concat(), options)
     }

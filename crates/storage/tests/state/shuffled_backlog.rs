@@ -9,6 +9,8 @@ use crate::support::incompressible;
 
 const MESSAGES: u64 = 40_000;
 const BATCH: u64 = 250;
+const BATCHES_PER_FILE: u64 = 8;
+const BLOCK_BYTES: u64 = 16 << 10;
 const BODY_BYTES: usize = 1024;
 /// The memory limit, which holds a fifth of the backlog.
 const MEMORY_BYTES: usize = 8 << 20;
@@ -43,7 +45,7 @@ fn measure() -> Cost {
     for batch in 0..MESSAGES / BATCH {
         store.apply(machine, 1, publish(batch));
         // Flush before the memory limit does so in the background, for the same reason.
-        if batch % 8 == 7 {
+        if (batch + 1) % BATCHES_PER_FILE == 0 {
             store.store.flush().unwrap();
         }
     }
@@ -76,7 +78,9 @@ fn measure() -> Cost {
 #[test]
 fn a_shuffled_message_is_read_once_and_writes_six_rows() {
     let cost = measure();
-    assert!(cost.bytes_read < 1.5 * BODY_BYTES as f64, "{cost:?}");
+    // A batch bypasses the cache, so it reads again the block at which the previous one ended in each file.
+    let boundary_bytes = (MESSAGES / BATCH / BATCHES_PER_FILE * BLOCK_BYTES / BATCH) as f64;
+    assert!(cost.bytes_read < 1.5 * BODY_BYTES as f64 + boundary_bytes, "{cost:?}");
     // There is a put and a delete in `Messages`, `Places` and `Due`. The rest is shared by a batch.
     assert!(cost.rows_written < 6.25, "{cost:?}");
 }
