@@ -25,7 +25,7 @@ pub fn is_running(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<bool>
             0 => Vec::new(),
             hash => step.ids.oldest(step.store, queue, hash)?,
         };
-        for sequence in std::iter::once(message.sequence).chain(same_id) {
+        for sequence in std::iter::once(message.sequence).chain(same_id.into_iter().map(|(sequence, _)| sequence)) {
             step.budget.charge_background(0, 1, 0);
             if is_unfinished(step.store, queue, sequence)? {
                 return Ok(true);

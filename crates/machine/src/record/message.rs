@@ -474,6 +474,23 @@ impl MessageRecord {
         matches!(action, Some(ConflictAction::Replace | ConflictAction::ReplaceBody))
     }
 
+    /// Returns a record with only the fields that are needed to locate the message and resolve a conflict with it.
+    pub(crate) fn conflict_fields(&self) -> MessageRecord {
+        MessageRecord {
+            content: Content { message_id: self.content.message_id.clone(), ..Content::default() },
+            routing_key: self.routing_key.clone(),
+            recall_pattern: self.recall_pattern.clone(),
+            version: self.version,
+            priority: self.priority,
+            rank_offset: self.rank_offset,
+            ready_at_ms: self.ready_at_ms,
+            published_at_ms: self.published_at_ms,
+            first_published_at_ms: self.first_published_at_ms,
+            expire_at_ms: self.expire_at_ms,
+            ..MessageRecord::default()
+        }
+    }
+
     /// Limits the conflict action to the first queue that the message leaves. A dead-letter queue must keep every
     /// failure.
     pub(crate) fn confine_action(&mut self, queue_id: u64) {

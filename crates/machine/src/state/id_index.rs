@@ -2,6 +2,9 @@
 //!
 //! Several messages can have the same ID, so a lookup is a range scan. A publisher that replaces messages tends to use
 //! the same IDs repeatedly, so recent results are cached. The cache affects only performance, never the stored data.
+//!
+//! A message with a conflict action is likely to be replaced. Its row therefore holds its
+//! [conflict fields](crate::MessageRecord::conflict_fields), which saves finding and reading its record. Other rows are empty.
 
 use std::collections::hash_map::Entry;
 
@@ -10,7 +13,7 @@ use rustc_hash::FxHashMap;
 
 use super::queue::Queue;
 use crate::limits::CONFLICTS_MAX;
-use crate::store::{Store, StoreRead, StoreResult, Table, key, malformed};
+use crate::store::{Store, StoreRead, StoreResult, Table, Value, key, malformed};
 
 /// The maximum number of cached IDs. A full cache uses about 0.5 MiB.
 const CACHED_MAX: usize = 14_000;
@@ -24,12 +27,9 @@ pub(crate) struct IdIndex {
 }
 
 impl IdIndex {
-    #[inline]
-    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64) {
-        if hash == 0 {
-            return;
-        }
-        store.put(Table::MessageIds, &key::message_id(queue_id, hash, sequence), Bytes::new());
+    /// Adds a message, which must have an ID.
+    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64, value: Bytes) {
+        store.put(Table::MessageIds, &key::message_id(queue_id, hash, sequence), value);
         if self.cache.get_mut(&(queue_id, hash)).is_some_and(|only| only.replace(sequence).is_some()) {
             self.cache.remove(&(queue_id, hash));
         }
@@ -59,23 +59,27 @@ impl IdIndex {
         if hash != 0 {
             let old = if is_parked { hash } else { !hash };
             self.remove(store, queue_id, old, sequence);
-            self.insert(store, queue_id, !old, sequence);
+            self.insert(store, queue_id, !old, sequence, Bytes::new());
         }
     }
 
-    /// Returns the sequence numbers of the oldest [`CONFLICTS_MAX`] messages with a hash, except parked ones.
-    pub fn oldest(&mut self, store: &impl StoreRead, queue: &Queue, hash: u64) -> StoreResult<Vec<u64>> {
+    /// Returns the sequence numbers and rows of the oldest [`CONFLICTS_MAX`] messages with a hash, except parked ones.
+    pub fn oldest(&mut self, store: &impl StoreRead, queue: &Queue, hash: u64) -> StoreResult<Vec<(u64, Value)>> {
         if self.cache.len() == CACHED_MAX {
             self.cache.clear();
         }
         match self.cache.entry((queue.id, hash)) {
-            Entry::Occupied(only) => Ok(Vec::from_iter(*only.get())),
+            Entry::Occupied(only) => {
+                let Some(sequence) = *only.get() else { return Ok(Vec::new()) };
+                let row = store.get(Table::MessageIds, &key::message_id(queue.id, hash, sequence))?;
+                Ok(Vec::from_iter(row.map(|value| (sequence, value))))
+            }
             Entry::Vacant(slot) => {
-                let sequences = scan(store, queue, hash, 0, CONFLICTS_MAX)?;
-                if sequences.len() <= 1 {
-                    slot.insert(sequences.first().copied());
+                let rows = scan_rows(store, queue, hash, 0, CONFLICTS_MAX)?;
+                if rows.len() <= 1 {
+                    slot.insert(rows.first().map(|(sequence, _)| *sequence));
                 }
-                Ok(sequences)
+                Ok(rows)
             }
         }
     }
@@ -83,15 +87,25 @@ impl IdIndex {
 
 /// Returns up to `limit` sequence numbers greater than `after` that are indexed under `hash`, in ascending order.
 pub fn scan(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64, limit: usize) -> StoreResult<Vec<u64>> {
+    Ok(scan_rows(store, queue, hash, after, limit)?.into_iter().map(|(sequence, _)| sequence).collect())
+}
+
+fn scan_rows(
+    store: &impl StoreRead,
+    queue: &Queue,
+    hash: u64,
+    after: u64,
+    limit: usize,
+) -> StoreResult<Vec<(u64, Value)>> {
     let obsolete = queue.garbage.obsolete_id(hash);
     let [from, until] = [after.saturating_add(1), u64::MAX].map(|sequence| key::message_id(queue.id, hash, sequence));
-    let mut sequences = Vec::new();
-    for (row_key, _) in store.scan(Table::MessageIds, &from, &until, limit + usize::from(obsolete.is_some()))? {
+    let mut rows = Vec::new();
+    for (row_key, value) in store.scan(Table::MessageIds, &from, &until, limit + usize::from(obsolete.is_some()))? {
         let (_, sequence) = key::parse_triple(&row_key).ok_or_else(|| malformed(Table::MessageIds, &row_key))?;
-        sequences.extend((Some(sequence) != obsolete).then_some(sequence));
+        rows.extend((Some(sequence) != obsolete).then_some((sequence, value)));
     }
-    sequences.truncate(limit);
-    Ok(sequences)
+    rows.truncate(limit);
+    Ok(rows)
 }
 
 #[cfg(test)]
@@ -114,13 +128,13 @@ mod tests {
         ) {
             let (mut index, mut store) = (IdIndex::default(), MemoryStore::default());
             for (queue_id, hash, sequence, is_lookup) in steps {
-                let stored = scan(&store, &queue(queue_id), hash, 0, CONFLICTS_MAX).unwrap();
+                let stored = scan_rows(&store, &queue(queue_id), hash, 0, CONFLICTS_MAX).unwrap();
                 if is_lookup {
                     prop_assert_eq!(index.oldest(&store, &queue(queue_id), hash).unwrap(), stored);
-                } else if stored.contains(&sequence) {
+                } else if stored.iter().any(|row| row.0 == sequence) {
                     index.remove(&mut store, queue_id, hash, sequence);
                 } else {
-                    index.insert(&mut store, queue_id, hash, sequence);
+                    index.insert(&mut store, queue_id, hash, sequence, vec![sequence as u8].into());
                 }
             }
         }

@@ -41,7 +41,8 @@ pub enum Table {
     Due = 15,
     /// The number of messages due in each time bucket, keyed by queue, level and bucket.
     DueCounts = 16,
-    /// An index of messages by queue, message ID hash and sequence number. The values are empty.
+    /// An index of messages by queue, message ID hash and sequence number. A value is empty, or holds the fields that a
+    /// conflict needs.
     MessageIds = 17,
     /// All other ready messages, stored like those in `Ready`: members of groups, successors and suspects.
     Waiting = 18,

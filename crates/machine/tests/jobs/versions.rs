@@ -206,7 +206,8 @@ fn a_fan_out_that_reads_large_conflicts_continues_in_later_entries() {
         node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.clone(), ..Default::default() }));
         let (exchange, destination, routing_key) = ("later".into(), queue.clone(), QUEUE.into());
         node.apply(Command::Bind(Binding { exchange, destination, routing_key, ..Default::default() }));
-        node.publish([PublishMessage { routing_key: queue.clone(), ..replacing(&large, 0) }]);
+        // With a conflict action, the record would not be read.
+        node.publish([PublishMessage { routing_key: queue.clone(), on_conflict: None, ..replacing(&large, 0) }]);
     }
     let held = |delay_ms| PublishMessage { exchange: "later".into(), ..replacing("B", delay_ms) };
     let replaced = |node: &Node| queues.iter().map(|it| node.machine.queue(it).unwrap().totals.replaced).sum::<u64>();

@@ -10,15 +10,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::enqueue::Draft;
 use super::removal::Removal;
 use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
-use crate::command::{ConflictAction, Content, Due, OnConflict, PublishMessage};
+use crate::command::{ConflictAction, Due, OnConflict, PublishMessage};
 use crate::limits::ROUTING_COST_MAX;
 use crate::record::{ConflictOutcome, ConflictResult, MessageRecord, Ticket};
 use crate::state::{Load, Located, exclusions, held, message_records, messages, shared_bodies};
-use crate::store::{Position, Store, StoreResult, key};
+use crate::store::{Position, Store, StoreResult, Table, Value, decode, key};
 
 /// The size above which a conflicting message is read only once per log entry.
 const LARGE_BYTES: usize = 4096;
@@ -288,18 +290,19 @@ fn find_for(
 pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
     let queue = &step.queues[queue_id];
     let hash = key::hash(identity.message_id);
-    let mut sequences = step.ids.oldest(step.store, queue, hash)?;
+    let mut candidates = step.ids.oldest(step.store, queue, hash)?;
     // A lease has only one successor, so that message must be found even if it is beyond the limit.
-    let leases = sequences.iter().filter_map(|sequence| queue.leases.get(*sequence));
-    sequences.extend(leases.map(|lease| lease.successor).filter(|successor| *successor != 0).collect::<Vec<_>>());
-    step.budget.charge_copies(sequences.len().saturating_sub(1), 0);
-    sequences.sort_unstable();
-    sequences.dedup();
+    let leases = candidates.iter().filter_map(|(sequence, _)| queue.leases.get(*sequence));
+    let successors = leases.filter(|lease| lease.successor != 0).map(|lease| (lease.successor, Bytes::new().into()));
+    candidates.extend(successors.collect::<Vec<_>>());
+    step.budget.charge_copies(candidates.len().saturating_sub(1), 0);
+    candidates.sort_by_key(|(sequence, _)| *sequence);
+    candidates.dedup_by_key(|(sequence, _)| *sequence);
     // The messages with the same ID that must stay as they are, because one of the publishers lacks the permission.
     let (mut conflicts, mut exempt) = (Conflicts::default(), Vec::new());
-    for sequence in sequences {
+    for (sequence, id_row) in candidates {
         let has_same_id = |row: &Arc<MessageRecord>| row.content.message_id == identity.message_id;
-        let Some(row) = read_metadata(step, queue_id, sequence)?.filter(has_same_id) else { continue };
+        let Some(row) = read_metadata(step, queue_id, sequence, id_row)?.filter(has_same_id) else { continue };
         let queue = &step.queues[queue_id];
         if identity.protected_version.is_some_and(|version| version < row.version_or(sequence))
             && !step.recall_patterns.allows(row.recall_pattern.as_deref(), &queue.name)
@@ -337,23 +340,24 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
     Ok(conflicts)
 }
 
-/// Reads a message's record, possibly without its content. A batch of small publishes must not be able to read the same
+/// Reads at least the conflict fields of a message. A batch of small publishes must not be able to read the same
 /// large bodies again and again.
 fn read_metadata(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     sequence: u64,
+    id_row: Value,
 ) -> StoreResult<Option<Arc<MessageRecord>>> {
+    if id_row.size() > 0 {
+        return Ok(Some(Arc::new(decode(Table::MessageIds, id_row)?)));
+    }
     if let Some(row) = step.large_messages.get(&(queue_id, sequence)) {
         return Ok(Some(Arc::clone(row)));
     }
     let row = message_records::find(step.store, queue_id, sequence)?;
     if let Some(row) = row.as_deref().filter(|row| row.content.size() > LARGE_BYTES) {
         step.budget.charge_copies(0, row.content.size());
-
-        let content = Content { message_id: row.content.message_id.clone(), ..Content::default() };
-        let metadata = MessageRecord { content, deaths: Vec::new(), additional_keys: Vec::new(), ..row.clone() };
-        step.large_messages.insert((queue_id, sequence), Arc::new(metadata));
+        step.large_messages.insert((queue_id, sequence), Arc::new(row.conflict_fields()));
     }
     Ok(row)
 }

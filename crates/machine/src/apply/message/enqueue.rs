@@ -11,7 +11,9 @@ use super::{delay, dispatch, overflow, removal};
 use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, PublishMessage};
 use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
-use crate::record::{DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, Ticket, min_nonzero};
+use crate::record::{
+    DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, Ticket, encode, min_nonzero,
+};
 use crate::state::{Counter, Load, Located, MessageState, Meta, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult, key};
 
@@ -230,8 +232,11 @@ fn write(
     row: Arc<MessageRecord>,
     ticket: &Ticket,
 ) -> StoreResult<()> {
+    if ticket.message_id != 0 {
+        let fields = row.conflict_action.map(|_| encode(&row.conflict_fields())).unwrap_or_default();
+        step.ids.insert(step.store, queue_id, ticket.message_id, sequence, fields);
+    }
     message_records::insert(step.store, queue_id, sequence, ticket, row);
-    step.ids.insert(step.store, queue_id, ticket.message_id, sequence);
     if ticket.is_tracked {
         versions::track(step.store, step.meta, ticket.message_id)?;
     }
