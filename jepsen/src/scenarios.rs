@@ -7,6 +7,7 @@ mod corruption;
 mod deletion;
 mod directories;
 mod ledger;
+mod sweep;
 mod testbed;
 
 use std::fmt;
@@ -52,15 +53,18 @@ pub enum Scenario {
     RecreateWhilePartitioned,
     /// Namespaces are deleted while their replicas take snapshots.
     DeleteDuringSnapshot,
+    /// Replicas take snapshots and are killed while the rows of a delivered burst are being swept.
+    KillDuringSweep,
 }
 
 impl Scenario {
     /// All scenarios, grouped by the class of fault.
-    pub const CLASSES: [&[Scenario]; 4] = [
+    pub const CLASSES: [&[Scenario]; 5] = [
         &[Self::CorruptThenMove, Self::CorruptThenCatchUp],
         &[Self::MissingGroup, Self::MissingGroups, Self::OlderGroup, Self::SwappedGroups],
         &[Self::MissingDirectories, Self::LostLog, Self::LostVotes, Self::LostGroupAndVotes, Self::OlderLog],
         &[Self::RecreateWhileDown, Self::RecreateWhilePartitioned, Self::DeleteDuringSnapshot],
+        &[Self::KillDuringSweep],
     ];
 
     /// Returns true if the scenario copies Raft log files. Such a scenario cannot run with a simulated log, which has
@@ -100,6 +104,7 @@ impl Scenario {
             Self::RecreateWhileDown => deletion::recreate(testbed, name, Absence::Down, random).await,
             Self::RecreateWhilePartitioned => deletion::recreate(testbed, name, Absence::Partitioned, random).await,
             Self::DeleteDuringSnapshot => deletion::during_snapshots(testbed, name, random).await,
+            Self::KillDuringSweep => sweep::run(testbed, name, random).await,
         }?;
         let exits = testbed.exits() - exits_before;
         // Exits are expected in `MissingDirectories`, because a node refuses to start if it has lost all records of its
