@@ -76,6 +76,17 @@ fn the_workload_omits_successors_and_jobs_that_expire_first() {
 }
 
 #[test]
+fn a_held_body_takes_the_due_time_even_of_a_job_that_expires_first() {
+    for (action, expected) in [(ConflictAction::ReplaceBody, 0), (ConflictAction::Keep, 1)] {
+        let mut node = delayed(ExchangeKind::Fanout, &[QUEUE]);
+        let on_conflict = Some(OnConflict { action: action.into(), max_wait_ms: 0 });
+        node.publish([PublishMessage { expire_at_ms: 2 * LEAD_MS, ..replacing("old", 3 * LEAD_MS) }]);
+        node.publish([PublishMessage { on_conflict, ..later(replacing("new", 0), 100) }]);
+        assert_eq!(workload(&node)[0], expected);
+    }
+}
+
+#[test]
 fn a_schedule_that_skips_overlaps_needs_one_worker() {
     let mut node = Node::plain();
     let recurrence = Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: 10_000, anchor_ms: 1 })) };

@@ -83,6 +83,11 @@ impl Job {
         let (sequence, release) = (position.sequence, Timer::release(queue.id, position.ranked(ticket.rank_offset)));
         Job { sequence, ticket, release, stage: Stage::Scheduled, is_successor: queue.leases.is_successor(sequence) }
     }
+
+    /// Returns whether the job becomes due before it expires.
+    fn is_viable(&self) -> bool {
+        !self.ticket.is_expired(self.release.at_ms)
+    }
 }
 
 impl<S: StoreRead> Upcoming<'_, '_, S> {
@@ -140,9 +145,9 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
     }
 
     fn schedule(&mut self, job: Job) {
-        if !job.ticket.is_expired(job.release.at_ms) {
-            self.jobs.insert(job.sequence, job);
-            self.releases.extend((job.release.at_ms < self.tally.until_ms()).then_some((job.release, job.sequence)));
+        self.jobs.insert(job.sequence, job);
+        if job.is_viable() && job.release.at_ms < self.tally.until_ms() {
+            self.releases.insert(job.release, job.sequence);
         }
     }
 
@@ -172,7 +177,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         let Some(Located { state, position, ticket }) = messages::locate(store, queue, sequence)? else {
             return Ok(());
         };
-        if ticket.is_expired(position.ready_at_ms) || *bytes_read >= QUERY_READ_BYTES_MAX {
+        if *bytes_read >= QUERY_READ_BYTES_MAX {
             return Ok(());
         }
         *bytes_read += LOOKUP_BYTES.max(ticket.size());
@@ -197,12 +202,13 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         let (queue, now_ms, row) = (self.tally.queue, job.release.at_ms, Arc::clone(&self.rows[&job.sequence]));
         self.jobs.remove(&job.sequence);
         let rivals = self.rivals.get(&job.ticket.message_id).into_iter().flatten();
-        let rivals: Vec<Job> = rivals.filter_map(|sequence| self.jobs.get(sequence).copied()).collect();
+        let exists = |it: &Job| it.stage == Stage::Running || !it.ticket.is_expired(now_ms);
+        let rivals: Vec<Job> = rivals.filter_map(|sequence| self.jobs.get(sequence).copied()).filter(exists).collect();
         let arrival = Arrival { queue, row: &row, version: row.version_or(job.sequence), now_ms };
         let is_newer = |it: &Job| {
             self.rows.get(&it.sequence).is_some_and(|other| arrival.yields_to(it.sequence, other, &mut self.patterns))
         };
-        if is_superseded || rivals.iter().any(is_newer) {
+        if is_superseded || rivals.iter().filter(|it| it.is_viable()).any(is_newer) {
             return Ok(());
         }
         if let Some(options) = row.on_conflict_in(queue.id) {
@@ -210,7 +216,12 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             if let Some(old) = waiting.last().filter(|_| !job.ticket.is_early_copy) {
                 self.take_place(&mut job, old, options.action())?;
             }
-            if !waiting.is_empty() && !row.replaces_in(queue.id) {
+            let can_keep = if job.ticket.is_early_copy {
+                waiting.iter().any(Job::is_viable)
+            } else {
+                waiting.last().is_some_and(Job::is_viable)
+            };
+            if can_keep && !row.replaces_in(queue.id) {
                 return Ok(());
             }
             waiting.iter().try_for_each(|old| self.remove(old))?;
@@ -228,10 +239,22 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
     /// Passes the due time or the group's slot between an arriving job and the newest waiting one with its ID.
     fn take_place(&mut self, new: &mut Job, old: &Job, action: ConflictAction) -> StoreResult<()> {
         match action {
-            ConflictAction::ReplaceDueTime if old.stage == Stage::Scheduled => {
+            ConflictAction::ReplaceDueTime if old.stage == Stage::Scheduled && old.is_viable() => {
                 self.schedule(Job { release: new.release, ..*old })
             }
-            ConflictAction::ReplaceBody if old.release.at_ms > new.release.at_ms => new.release = old.release,
+            ConflictAction::ReplaceBody if old.release.at_ms > new.release.at_ms => {
+                // The replacement follows the other messages with that due time, unless it inherits a place in its group.
+                let inherits = new.ticket.group != 0 && new.ticket.group == old.ticket.group;
+                new.release = if inherits {
+                    old.release
+                } else {
+                    Timer {
+                        sequence: self.tally.state.meta.row().last_sequence.saturating_add(new.sequence),
+                        ..old.release
+                    }
+                };
+                new.ticket.expires_at_ms = self.rows[&new.sequence].expiry_if_ready_at(old.release.at_ms);
+            }
             _ => {}
         }
         if matches!(action, ConflictAction::Replace | ConflictAction::ReplaceBody)
