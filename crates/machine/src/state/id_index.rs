@@ -27,8 +27,10 @@ pub(crate) struct IdIndex {
 }
 
 impl IdIndex {
-    /// Adds a message, which must have an ID.
     pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64, value: Bytes) {
+        if hash == 0 {
+            return;
+        }
         store.put(Table::MessageIds, &key::message_id(queue_id, hash, sequence), value);
         if self.cache.get_mut(&(queue_id, hash)).is_some_and(|only| only.replace(sequence).is_some()) {
             self.cache.remove(&(queue_id, hash));
