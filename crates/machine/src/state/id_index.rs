@@ -99,12 +99,12 @@ fn scan_rows(
     after: u64,
     limit: usize,
 ) -> StoreResult<Vec<(u64, Value)>> {
-    let obsolete = queue.garbage.obsolete_id(hash);
+    let obsolete = queue.garbage.ids();
     let [from, until] = [after.saturating_add(1), u64::MAX].map(|sequence| key::message_id(queue.id, hash, sequence));
     let mut rows = Vec::new();
-    for (row_key, value) in store.scan(Table::MessageIds, &from, &until, limit + usize::from(obsolete.is_some()))? {
+    for (row_key, value) in store.scan(Table::MessageIds, &from, &until, limit + obsolete.count(hash))? {
         let (_, sequence) = key::parse_triple(&row_key).ok_or_else(|| malformed(Table::MessageIds, &row_key))?;
-        rows.extend((Some(sequence) != obsolete).then_some((sequence, value)));
+        rows.extend((!obsolete.contains(sequence)).then_some((sequence, value)));
     }
     rows.truncate(limit);
     Ok(rows)

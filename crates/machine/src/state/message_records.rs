@@ -149,7 +149,7 @@ pub fn erase_acknowledged(
 ) -> StoreResult<()> {
     let Ticket { key_due_ms, message_id, .. } = *ticket;
     // An earlier delivery may still wait in a stalled stream, and is dropped there only if the record is gone.
-    if key_due_ms == 0 || ticket.lease_lost || queue.garbage.obsolete_id(message_id).is_some() {
+    if key_due_ms == 0 || ticket.lease_lost || !queue.garbage.ids().has_room(message_id) {
         return erase(store, ids, queue.id, sequence, ticket);
     }
     queue.garbage.add_acknowledged(AcknowledgedRecord { key_due_ms, sequence, message_id });

@@ -1,6 +1,7 @@
 //! A queue's settings, counters and indexes.
 
 mod lane;
+mod obsolete_ids;
 mod due_rows;
 mod garbage;
 pub(crate) mod ready_index;

@@ -28,7 +28,7 @@ fn a_recall_is_exact_on_both_sides_of_the_cursor() {
 
 #[test]
 fn acknowledged_messages_do_not_hide_a_conflict() {
-    let mut node = mid_burst(&["key"; 2 * limits::CONFLICTS_MAX]);
+    let mut node = mid_burst(&["key"; 3 * limits::CONFLICTS_MAX]);
     let outcomes = ["v1", "v2"].map(|body| node.upsert(replacing(body, 500)).outcome());
     assert_eq!(outcomes, [ConflictOutcome::Inserted, ConflictOutcome::Replaced]);
 }

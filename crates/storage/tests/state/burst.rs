@@ -31,11 +31,11 @@ impl Replica {
     }
 
     /// Returns a replica with waiting consumers, and with messages of three priorities that become due in random order.
-    fn with_burst(messages: u64, has_ids: bool) -> Replica {
+    fn with_burst(messages: u64, distinct_ids: u64) -> Replica {
         let mut replica = Replica::new();
         replica.apply(1, Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..Default::default() }));
         let message = |number: u64| {
-            let message_id = if has_ids { number.to_string() } else { String::new() };
+            let message_id = number.checked_rem(distinct_ids).map(|id| id.to_string()).unwrap_or_default();
             let content = Content { body: vec![0; 100].into(), message_id, ..Default::default() };
             let (deliver_at_ms, priority) = (ALL_DUE_MS - number * 7919 % 1000, (number % 3) as u32);
             PublishMessage { routing_key: "q".into(), content, deliver_at_ms, priority, ..Default::default() }
@@ -98,8 +98,8 @@ impl Replica {
 }
 
 /// Checks for at most 0.05 writes per message, and at most 100 ticks per 500,000 messages.
-fn check_counts(messages: u64, has_ids: bool) {
-    let mut replica = Replica::with_burst(messages, has_ids);
+fn check_counts(messages: u64, distinct_ids: u64) {
+    let mut replica = Replica::with_burst(messages, distinct_ids);
     let (ticks, writes) = (replica.deliver_all(), replica.store.writes);
     println!("{messages} messages took {ticks} ticks and {writes} writes");
     assert!(ticks <= messages / 5000 && writes <= messages / 20);
@@ -107,12 +107,17 @@ fn check_counts(messages: u64, has_ids: bool) {
 
 #[test]
 fn a_burst_takes_few_ticks_and_writes_no_row_per_message() {
-    check_counts(30_000, false);
+    check_counts(30_000, 0);
+}
+
+#[test]
+fn messages_that_share_ids_write_no_row_per_message() {
+    check_counts(30_000, 600);
 }
 
 #[test]
 fn a_replica_that_installs_a_snapshot_during_a_sweep_finishes_it() {
-    let (mut leader, mut follower) = (Replica::with_burst(8000, true), Replica::new());
+    let (mut leader, mut follower) = (Replica::with_burst(8000, 4000), Replica::new());
     leader.deliver_all();
     (0..2).for_each(|_| leader.tick());
     assert!((1..8000).contains(&leader.rows(Table::Messages).len()));
@@ -134,6 +139,6 @@ mod slow {
     /// The IDs also fill the history, so that each new page deletes an old one.
     #[test]
     fn half_a_million_messages_with_ids_take_few_ticks_and_writes() {
-        super::check_counts(500_000, true);
+        super::check_counts(500_000, 500_000);
     }
 }

@@ -7,8 +7,7 @@
 //! row behind the cursor gives it none. Only the ID index must hide its obsolete rows, because its lookups are limited
 //! in length.
 
-use rustc_hash::FxHashMap;
-
+use super::obsolete_ids::ObsoleteIds;
 use crate::limits::{GARBAGE_MAX, SWEEP_DELAY_MS_MAX};
 use crate::record::{AcknowledgedRecord, DispatchedRecord, GarbagePageRecord, GarbageRecord};
 use crate::state::clock::Clock;
@@ -34,8 +33,7 @@ pub(crate) struct Garbage {
     row: GarbageRecord,
     /// The rows that the current log entry has made obsolete.
     pending: GarbagePageRecord,
-    /// The sequence number in each obsolete row of [`Table::MessageIds`], by ID hash. An ID has at most one.
-    ids: FxHashMap<u64, u64>,
+    ids: ObsoleteIds,
 }
 
 impl Garbage {
@@ -44,15 +42,14 @@ impl Garbage {
             queue_id,
             row: row.unwrap_or_default(),
             pending: GarbagePageRecord::default(),
-            ids: FxHashMap::default(),
+            ids: ObsoleteIds::default(),
         }
     }
 
     /// Reads the IDs from the stored pages.
     pub(in crate::state) fn load(&mut self, store: &impl StoreRead) -> StoreResult<()> {
         for number in self.row.first_page..self.row.next_page {
-            let with_id = self.read(store, number)?.acknowledged.into_iter().filter(|it| it.message_id != 0);
-            self.ids.extend(with_id.map(|it| (it.message_id, it.sequence)));
+            self.read(store, number)?.acknowledged.iter().for_each(|it| self.ids.insert(it));
         }
         Ok(())
     }
@@ -65,10 +62,8 @@ impl Garbage {
         !self.has_pages() && self.pending.entries() == 0
     }
 
-    /// Returns the sequence number of the acknowledged message that is still indexed under `hash`.
-    #[inline]
-    pub fn obsolete_id(&self, hash: u64) -> Option<u64> {
-        self.ids.get(&hash).copied()
+    pub fn ids(&self) -> &ObsoleteIds {
+        &self.ids
     }
 
     /// Adds the `Due` row of a message that was released in place, and has been dispatched.
@@ -77,12 +72,10 @@ impl Garbage {
         self.pending.dispatched.push(DispatchedRecord { priority, ready_at_ms, sequence });
     }
 
-    /// Adds the rows of a message. Its ID must not have an [obsolete row](Self::obsolete_id) yet.
+    /// Adds the rows of a message. Its ID must [have room](ObsoleteIds::has_room).
     #[inline]
     pub(in crate::state) fn add_acknowledged(&mut self, message: AcknowledgedRecord) {
-        if message.message_id != 0 {
-            self.ids.insert(message.message_id, message.sequence);
-        }
+        self.ids.insert(&message);
         self.pending.acknowledged.push(message);
     }
 
@@ -178,10 +171,7 @@ impl Garbage {
         acknowledged.sort_unstable_by_key(|it| it.message_id);
         for it in &acknowledged {
             store.delete(Table::MessageIds, &key::message_id(queue, it.message_id, it.sequence));
-            self.ids.remove(&it.message_id);
-        }
-        if self.ids.len() < self.ids.capacity() / 8 {
-            self.ids.shrink_to_fit();
+            self.ids.remove(it);
         }
     }
 
