@@ -72,7 +72,7 @@ impl ExclusiveQueues {
     /// Deletes all of the connection's exclusive queues.
     pub async fn delete(&self) {
         let queues = std::mem::take(&mut *self.queues.lock().await);
-        let deleting = queues.into_iter().map(async |(queue, exclusive_owner)| {
+        let deleting = queues.into_iter().map(|(queue, exclusive_owner)| async move {
             if let Err(error) = exclusive_owner.close().await {
                 tracing::debug!(%error, queue, "failed to delete an exclusive queue; it is gone or will expire");
             }
