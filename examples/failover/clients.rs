@@ -26,7 +26,7 @@ fn message(ledger: &Ledger, delay: Duration) -> anyhow::Result<(usize, PublishMe
     let due_ms = i64::try_from((now() + delay).as_millis())?;
     let number = ledger.sent(Duration::from_millis(due_ms.unsigned_abs()));
     let message = PublishMessage::new(QUEUE, vec![b'.'; BODY_BYTES]).message_id(number.to_string());
-    Ok((number, message.deliver_at_ms(due_ms)))
+    Ok((number, message.due_at_ms(due_ms)))
 }
 
 /// Publishes one message with a random delay in each `interval`, without waiting for earlier confirms.

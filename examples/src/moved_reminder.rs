@@ -26,7 +26,7 @@ pub async fn run(server: &str) -> anyhow::Result<Duration> {
     ensure!(moved.mutated[0].outcome == MutationOutcome::Done, "the reminder was not rescheduled");
     let stored = client.get_message(&handle).await?;
     ensure!(stored.state() == MessageState::Scheduled, "the reminder is no longer scheduled");
-    println!("moved to tomorrow: due at {}", stored.ready_at_ms);
+    println!("moved to tomorrow: due at {}", stored.due_at_ms);
 
     let moved_at = Instant::now();
     client.reschedule(Target::handle(&handle), NewTime::after(SOON)).await?;

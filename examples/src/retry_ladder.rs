@@ -48,7 +48,7 @@ pub async fn run(server: &str) -> anyhow::Result<Poison> {
     let dead = dead.into_iter().next().context("the poison message was not dead-lettered")?;
     let death = dead.deaths.first().context("the dead letter has no history")?;
     println!("dead-lettered: {}: {:?} in {}", text(&dead), death.reason(), death.queue);
-    ensure!(death.reason() == DeathReason::DeliveryLimit && death.queue == QUEUE, "unexpected history: {death:?}");
+    ensure!(death.reason() == DeathReason::Exhausted && death.queue == QUEUE, "unexpected history: {death:?}");
     ensure!(dead.message.headers["x-first-death-queue"] == QUEUE, "unexpected `x-first-death-queue` header");
     dead.ack().await?;
     for queue in [QUEUE, FAILED] {
@@ -73,11 +73,11 @@ async fn consume(client: &Client) -> anyhow::Result<Vec<Duration>> {
             continue;
         }
         waits.extend(failed_at.map(|at: Instant| at.elapsed()));
-        println!("{}: attempt {} failed", text(&delivery), delivery.delivery_count + 1);
+        println!("{}: attempt {} failed", text(&delivery), delivery.attempt);
         failed_at = Some(Instant::now());
         // The queue redelivers the message after its backoff, or dead-letters it after the last attempt.
         delivery.nack(None).await?;
-        if delivery.delivery_count == LIMIT {
+        if delivery.attempt > LIMIT {
             ensure!(delivered, "the poison message blocked the good message");
             consumer.close().await?;
             return Ok(waits);

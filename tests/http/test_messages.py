@@ -84,7 +84,7 @@ def test_retry_and_acknowledgement_appear_in_the_history(api, queue):
     [first] = api.receive(queue)
     assert api.post(f"/queues/{queue}/nack", {"leases": [first["lease"]], "reason": "busy"}) == {"lost": []}
     [second] = api.receive(queue, wait="50s")
-    assert second["delivery_count"] == 1
+    assert second["attempt"] == 2
     assert api.post(f"/queues/{queue}/ack", {"leases": [first["lease"], second["lease"]]}) == {"lost": [first["lease"]]}
     assert api.counts(queue) == {}
     for query in [{"id": "a"}, {"sequence": first["sequence"]}]:
@@ -98,9 +98,9 @@ def test_extend_and_snooze(api, queue):
     leases = [message["lease"] for message in api.receive(queue)]
     assert api.post(f"/queues/{queue}/extend", {"leases": leases, "lease_timeout": "2h"}) == {"lost": []}
     assert elapsed(api.get(path), "published_at", "lease_expires_at") > timedelta(hours=1)
-    api.post(f"/queues/{queue}/nack", {"leases": leases, "delay": "1h", "skip_delivery_count": True})
+    api.post(f"/queues/{queue}/nack", {"leases": leases, "delay": "1h", "skip_attempt_count": True})
     snoozed = api.get(path)
-    assert (snoozed["state"], snoozed["delivery_count"]) == ("scheduled", 0)
+    assert (snoozed["state"], snoozed["attempt"]) == ("scheduled", 0)
 
 
 def test_a_leased_message_is_recalled_only_with_revoke(api, queue):

@@ -46,4 +46,4 @@ def test_an_interrupted_download_uses_no_attempt(api, queue, download):
     read_slowly(download, 2)
     download.close()
     eventually(lambda: api.counts(queue) == {"ready": 1})
-    assert api.receive(queue)[0]["delivery_count"] == 0
+    assert api.receive(queue)[0]["attempt"] == 1

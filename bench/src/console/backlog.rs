@@ -30,7 +30,7 @@ impl Backlog {
         let now = SystemTime::now();
         let message = |number: u64| {
             let due = now + PERIOD.mul_f64((number + 1) as f64 / self.messages as f64);
-            PublishMessage::new(queue_name(number % self.queues), "x").deliver_at(due)
+            PublishMessage::new(queue_name(number % self.queues), "x").due_at(due)
         };
         let batches = stream::iter(0..self.messages).map(message).chunks(BATCH_SIZE);
         let mut confirms = batches.map(|batch| client.publish(batch)).buffered(CONCURRENT_BATCHES);

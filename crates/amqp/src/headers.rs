@@ -16,7 +16,7 @@ use crate::codec::{Entry, Value};
 /// header. Larger values are not useful for routing, and copying them would store the data twice.
 pub const COMPOUND_BYTES_MAX: usize = 1024;
 /// The dead-letter reasons that RabbitMQ names differently, as (Dwell, RabbitMQ) pairs.
-const REASONS: [(&str, &str); 2] = [("delivery-limit", "delivery_limit"), ("overflow", "maxlen")];
+const REASONS: [(&str, &str); 2] = [("exhausted", "delivery_limit"), ("overflow", "maxlen")];
 
 /// Converts a table entry to a header type and value. Returns `None` for an oversized array or table.
 pub fn entry_to_header(entry: &Entry) -> Option<(HeaderType, String)> {

@@ -221,10 +221,10 @@ mod tests {
     }
 
     #[test]
-    fn delay_conflicts_with_deliver_at() {
+    fn delay_conflicts_with_due_at() {
         assert!(parse("publish q --delay 5s").is_ok());
-        assert!(parse("publish q --deliver-at 2030-01-01T00:00:00Z").is_ok());
-        assert!(parse("publish q --delay 5s --deliver-at 2030-01-01T00:00:00Z").is_err());
+        assert!(parse("publish q --due-at 2030-01-01T00:00:00Z").is_ok());
+        assert!(parse("publish q --delay 5s --due-at 2030-01-01T00:00:00Z").is_err());
     }
 
     #[test]

@@ -42,7 +42,7 @@ async fn a_delivery_whose_caller_stopped_waiting_is_returned_without_an_attempt(
     assert!(consumer.next().now_or_never().is_none());
     deliver(&session, vec![delivery(1, 1)]).await;
     let returned = nack(session.request().await);
-    assert_eq!((returned.leases, returned.skip_delivery_count), (vec![lease(1, 1)], true));
+    assert_eq!((returned.leases, returned.skip_attempt_count), (vec![lease(1, 1)], true));
     drop(consumer);
     assert_eq!(session.request().await.request, Some(Request::Detach(v1::DetachConsumer {})));
 }
@@ -100,7 +100,7 @@ async fn entering_on_demand_mode_returns_only_the_buffer() {
     let running = next(&mut consumer).await;
     respond(&session, Response::FlowChanged(v1::FlowChanged { on_demand: true })).await;
     let returned = nack(session.request().await);
-    assert_eq!((returned.leases, returned.skip_delivery_count), (vec![lease(2, 2)], true));
+    assert_eq!((returned.leases, returned.skip_attempt_count), (vec![lease(2, 2)], true));
     assert!(!running.is_cancelled());
 }
 
@@ -157,8 +157,8 @@ async fn a_retry_backs_off_and_truncates_its_reason() {
     let node = FakeNode::start().await;
     let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     let mut taken = client.receive("q", 1, Duration::ZERO).await.unwrap().remove(0);
-    for (delivery_count, delay_ms) in [(0, 1000), (2, 4000), (u32::MAX, 60_000)] {
-        taken.delivery_count = delivery_count;
+    for (attempt, delay_ms) in [(1, 1000), (3, 4000), (u32::MAX, 60_000)] {
+        taken.attempt = attempt;
         taken.retry(&"é".repeat(200)).await.unwrap();
         let request = node.script.lock().returned.remove(0);
         assert_eq!((request.delay_ms, request.reason.len()), (Some(delay_ms), 254));

@@ -42,7 +42,7 @@ impl LeasesInTransit {
             if connection.is_closed() && transit.unsent().next().is_some() {
                 if transit.is_slow() {
                     let v1::ExtendRequest { queue, leases, .. } = self.extend;
-                    let requeue = v1::NackRequest { queue, leases, skip_delivery_count: true, ..Default::default() };
+                    let requeue = v1::NackRequest { queue, leases, skip_attempt_count: true, ..Default::default() };
                     let _ = self.caller.call(requeue).await;
                 }
                 return;

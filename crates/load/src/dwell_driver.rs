@@ -110,7 +110,7 @@ impl Producer for DwellProducer {
             PublishMode::DelayedExchange => message.exchange(DELAYED_EXCHANGE),
         };
         if let Some(due_ms) = due_ms {
-            message = message.deliver_at_ms(i64::try_from(due_ms)?);
+            message = message.due_at_ms(i64::try_from(due_ms)?);
         }
         let confirm = self.publisher.submit_one(message).await?;
         Ok(async move { Ok(confirm.await.map(drop)?) }.boxed())
@@ -144,7 +144,7 @@ impl Delivery for Leased {
     }
 
     fn is_redelivered(&self) -> bool {
-        self.delivery_count > 0
+        self.attempt > 1
     }
 
     async fn ack(self) -> anyhow::Result<()> {

@@ -523,7 +523,7 @@ pub struct Delivery {
     /// The number of graceful requeues, which do not count as delivery attempts.
     pub requeued: u32,
     /// The time at which the message became ready, or was scheduled to become ready.
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     /// The time at which the lease expires.
     pub deadline_ms: u64,
     /// The approximate size of the message. Used to reserve memory before the message is read from the store.

@@ -56,7 +56,7 @@ pub(crate) use id_index::IdIndex;
 pub(crate) use leases::{Leases, NO_CONSUMER};
 pub(crate) use messages::{Located, MessageState};
 pub(crate) use meta::{Counter, Meta, read_meta};
-pub(crate) use ordering_groups::{OrderingGroups, startable_ranks};
+pub(crate) use ordering_groups::{OrderingGroups, deliverable_ranks};
 pub(crate) use policies::Policies;
 pub(crate) use producers::{Producers, Sequenced};
 pub(crate) use queue::dedupe::DedupeIndex;

@@ -231,7 +231,7 @@ fn overloaded_schedules_delay_only_their_own_user() {
     let mut fixture = Fixture::new();
     fixture.schedules("eve", 3000, &Pattern::Interval(Interval { every_ms: 100, anchor_ms: 0 }));
     fixture.schedules("zoe", 1, &once_at(5_000));
-    let delayed = PublishMessage { deliver_at_ms: 5_000, ..published("", "zoe") };
+    let delayed = PublishMessage { due_at_ms: 5_000, ..published("", "zoe") };
     fixture.publish(delayed, 1);
     // Simulate an overloaded cluster that fires one batch of schedules every 200 ms. Even at 1,000 schedules per batch,
     // the cluster could handle only a sixth of the load.

@@ -166,9 +166,9 @@ proptest! {
         mutation in select(vec![
             Mutation::Recall(Recall {}),
             Mutation::ExpireNow(ExpireNow {}),
-            Mutation::Reschedule(Reschedule { delay_ms: 1000, deliver_at_ms: 0 }),
-            Mutation::Reschedule(Reschedule { delay_ms: u64::MAX, deliver_at_ms: 0 }),
-            Mutation::Reschedule(Reschedule { delay_ms: 0, deliver_at_ms: u64::MAX }),
+            Mutation::Reschedule(Reschedule { delay_ms: 1000, due_at_ms: 0 }),
+            Mutation::Reschedule(Reschedule { delay_ms: u64::MAX, due_at_ms: 0 }),
+            Mutation::Reschedule(Reschedule { delay_ms: 0, due_at_ms: u64::MAX }),
         ]),
     ) {
         let mut machine = must(Machine::open(&store))?;

@@ -291,7 +291,7 @@ fn a_selective_browse_scans_a_bounded_number_of_messages_and_returns_a_cursor() 
         let page = node.machine.browse(&store, &browse(header("customer", "42"), cursor)).unwrap().unwrap();
         assert!(store.rows.get() <= 5 * limits::BROWSE_STEP_MAX, "{} rows for one page", store.rows.get());
         pages += 1;
-        shown.extend(page.messages.iter().map(|view| view.ready_at_ms));
+        shown.extend(page.messages.iter().map(|view| view.due_at_ms));
         let Some(next) = page.next else { break };
         cursor = next;
     }

@@ -189,10 +189,10 @@ impl Producer {
         let Ok(forecast) = self.actor.client.forecast(EXPIRING, &[]).await else { return };
         let mut publication = self.publication(EXPIRING);
         let delay_ms = publication.delay_ms.take().unwrap_or(0);
-        publication.deliver_at_ms = forecast.now_ms.checked_add_unsigned(delay_ms);
+        publication.due_at_ms = forecast.now_ms.checked_add_unsigned(delay_ms);
         if self.actor.one_in(2) {
             let life_ms: u64 = self.actor.random.random_range(200..=4000);
-            publication.expire_at_ms = forecast.now_ms.checked_add_unsigned(delay_ms + life_ms);
+            publication.expires_at_ms = forecast.now_ms.checked_add_unsigned(delay_ms + life_ms);
         }
         let max_wait = self.actor.max_wait();
         self.publish(None, vec![publication], max_wait).await;

@@ -160,7 +160,7 @@ async fn mutate(
         target = target.revoke();
     }
     let delay = arguments.duration("delay")?.map(NewTime::after);
-    let time = delay.or(arguments.find("at")?.map(NewTime::at_ms));
+    let time = delay.or(arguments.find("due_at")?.map(NewTime::at_ms));
     arguments.end()?;
     let mutation = match method {
         "recall" => client.recall(target).await?,
@@ -220,8 +220,8 @@ fn options(mut message: PublishMessage, arguments: &mut Arguments) -> anyhow::Re
         let action = ConflictAction::from_str_name(&format!("CONFLICT_ACTION_{}", action.to_uppercase()));
         message = message.on_conflict(action.context("unknown `on_conflict` action")?);
     }
-    if let Some(at_ms) = arguments.find("at")? {
-        message = message.deliver_at_ms(at_ms);
+    if let Some(at_ms) = arguments.find("due_at")? {
+        message = message.due_at_ms(at_ms);
     }
     if let Some(priority) = arguments.find("priority")? {
         message = message.priority(priority);
@@ -242,7 +242,7 @@ fn settings(arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {
             settings = put(settings, duration);
         }
     }
-    if let Some(attempts) = arguments.find("attempts")? {
+    if let Some(attempts) = arguments.find("attempts_max")? {
         settings = settings.attempts_max(attempts);
     }
     if let Some(messages) = arguments.find("messages_max")? {
@@ -251,7 +251,7 @@ fn settings(arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {
     if let Some(priority) = arguments.find("priority_max")? {
         settings = settings.priority_max(priority);
     }
-    if let Some(queue) = arguments.find::<String>("dead_letters")? {
+    if let Some(queue) = arguments.find::<String>("dead_letter")? {
         settings = settings.dead_letter_queue(queue);
     }
     if let Some(overflow) = arguments.find::<String>("overflow")? {

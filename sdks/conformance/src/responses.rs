@@ -54,20 +54,20 @@ pub fn stored(published: &[Published]) -> Value {
 /// Encodes a delivered message.
 pub fn delivery(delivery: &Delivery) -> Value {
     let mut answer = content(&delivery.message, &delivery.deaths);
-    answer["attempt"] = (delivery.delivery_count + 1).into();
+    answer["attempt"] = delivery.attempt.into();
     answer["exchange"] = delivery.exchange.clone().into();
     answer["key"] = delivery.routing_key.clone().into();
     answer["group"] = delivery.group.clone().into();
-    answer["due_at"] = delivery.ready_at_ms.into();
+    answer["due_at"] = delivery.due_at_ms.into();
     answer
 }
 
 /// Encodes a stored message, as returned by `get` or `browse`.
 pub fn standing(stored: &StoredMessage) -> Value {
     let mut answer = content(&stored.message.clone().unwrap_or_default(), &stored.deaths);
-    answer["attempts"] = stored.delivery_count.into();
+    answer["attempt"] = stored.attempt.into();
     answer["state"] = word(stored.state().as_str_name(), "MESSAGE_STATE_").into();
-    answer["due_at"] = stored.ready_at_ms.into();
+    answer["due_at"] = stored.due_at_ms.into();
     answer
 }
 

@@ -229,14 +229,14 @@ fn envelope(publication: &Publication, body_bytes_min: usize) -> PublishMessage 
     if let Some(delay_ms) = publication.delay_ms {
         message = message.delay(Duration::from_millis(delay_ms));
     }
-    if let Some(deliver_at_ms) = publication.deliver_at_ms {
-        message = message.deliver_at_ms(deliver_at_ms);
+    if let Some(due_at_ms) = publication.due_at_ms {
+        message = message.due_at_ms(due_at_ms);
     }
     if let Some(ttl_ms) = publication.ttl_ms {
         message = message.ttl(Duration::from_millis(ttl_ms));
     }
-    if let Some(expire_at_ms) = publication.expire_at_ms {
-        message = message.expire_at_ms(expire_at_ms);
+    if let Some(expires_at_ms) = publication.expires_at_ms {
+        message = message.expires_at_ms(expires_at_ms);
     }
     if let Some(group) = &publication.group {
         message = message.group(group);

@@ -433,7 +433,7 @@ impl<'h> Facts<'h> {
 
     /// Returns `true` if the queue's settings or a client could have caused the message to expire or be rejected.
     fn may_die(&self, queue: &QueueFacts, copy: &CopyFacts<'h>) -> bool {
-        let expires = |message: &Publication| message.ttl_ms.is_some() || message.expire_at_ms.is_some();
+        let expires = |message: &Publication| message.ttl_ms.is_some() || message.expires_at_ms.is_some();
         let calls = copy.settlements.iter().map(|(position, _)| position).chain(&copy.mutations);
         let is_requested = calls.map(|position| self.calls[*position].call).any(|call| {
             matches!(
@@ -514,9 +514,9 @@ fn time_bounds(facts: &Facts<'_>) -> ClusterTimes {
                 times.upper.push((from_ns, cluster_ms));
                 times.readings.push(Reading { from_ns, to_ns, cluster_ms, call: *first });
             }
-            let released = delivered.delivery_count == 0 && delivered.ready_at_ms > delivered.published_at_ms;
+            let released = delivered.delivery_count == 0 && delivered.due_at_ms > delivered.published_at_ms;
             if released && facts.queues.contains_key(name.0) {
-                times.released.push((delivered.ready_at_ms, lease.leased_at_ms));
+                times.released.push((delivered.due_at_ms, lease.leased_at_ms));
             }
         }
     }

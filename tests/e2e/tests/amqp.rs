@@ -201,7 +201,7 @@ async fn amqp_and_grpc_interoperate() {
     assert!(publish(&channel, "mail", "soon", soon).await);
     let mut consumer = client.consume("mail", ConsumeOptions::default()).await.unwrap();
     let delivery = consumer.next().await.unwrap().unwrap();
-    assert!(delivery.ready_at_ms - delivery.published_at_ms >= 100);
+    assert!(delivery.due_at_ms - delivery.published_at_ms >= 100);
     assert_eq!((&*delivery.message.content_type, &*delivery.message.headers["kind"]), ("text/plain", "offer"));
     delivery.ack().await.unwrap();
     consumer.close().await.unwrap();
@@ -274,7 +274,7 @@ async fn a_delayed_celery_task_is_stored_directly_in_its_queue() {
         assert!(publish_to(&channel, "celery_delayed_27", &(digits.clone() + queue), "task", properties).await);
     }
     let task = client.messages_by_id("tasks", "tasks").next().await.unwrap().unwrap();
-    assert_eq!(task.ready_at_ms - task.published_at_ms, DELAY_S * 1000);
+    assert_eq!(task.due_at_ms - task.published_at_ms, DELAY_S * 1000);
     // The queue `late` is not bound to Celery's final delivery exchange, so its task follows the ordinary bindings. In
     // this test, `late` is bound directly to the first delay exchange, so the task arrives immediately.
     assert!(channel.basic_get("late".into(), BasicGetOptions::default()).await.unwrap().is_some());

@@ -34,7 +34,7 @@ async fn a_healthy_consumer_keeps_prefetched_leases() {
     let mut consumer = consume(&client, MESSAGES as u32).await;
     for number in 0..MESSAGES {
         let delivery = consumer.next().await.unwrap().unwrap();
-        assert_eq!((&delivery.message.body[..], delivery.delivery_count), (number.to_string().as_bytes(), 0));
+        assert_eq!((&delivery.message.body[..], delivery.attempt), (number.to_string().as_bytes(), 1));
         assert_eq!(delivery.lease_deadline_ms, 0, "the lease should last as long as the stream");
         // Hold the prefetched messages for longer than the lease timeout that applies to `receive` calls.
         tokio::time::sleep(LEASE_TIMEOUT).await;
@@ -59,7 +59,7 @@ async fn work_timeout_bounds_consumer_leases() {
     let mut heir = consume(&client, 1).await;
     let inherited = heir.next().await.unwrap().unwrap();
     assert_eq!(inherited.handle.sequence, sequence);
-    assert!(inherited.delivery_count > held.delivery_count);
+    assert!(inherited.attempt > held.attempt);
     inherited.ack().await.unwrap();
 }
 
@@ -71,7 +71,7 @@ async fn a_broken_stream_raises_delivery_counts_and_a_clean_close_does_not() {
     for _ in 0..5 {
         let mut consumer = consume(&client, 100).await;
         let delivery = consumer.next().await.unwrap().unwrap();
-        assert_eq!(delivery.delivery_count, 0, "a clean close should not count as an attempt");
+        assert_eq!(delivery.attempt, 1, "a clean close should not count as an attempt");
         consumer.close().await.unwrap();
     }
     let counts = client.queue_counts(QUEUE).await.unwrap();
@@ -92,12 +92,12 @@ async fn a_broken_stream_raises_delivery_counts_and_a_clean_close_does_not() {
 
     let mut breaking = raw.attach(attach).await.unwrap();
     let taken = breaking.take(MESSAGES as usize).await.unwrap();
-    assert!(taken.iter().all(|delivery| delivery.delivery_count == 0), "{taken:?}");
+    assert!(taken.iter().all(|delivery| delivery.attempt == 1), "{taken:?}");
     raw.break_connection().unwrap();
     let mut heir = consume(&client, 100).await;
     for _ in 0..MESSAGES {
         let delivery = heir.next().await.unwrap().unwrap();
-        assert_eq!(delivery.delivery_count, 1, "a broken stream should count as an attempt");
+        assert_eq!(delivery.attempt, 2, "a broken stream should count as an attempt");
         delivery.ack().await.unwrap();
     }
 }
@@ -181,7 +181,7 @@ async fn failover_does_not_raise_delivery_counts() {
     let mut heir = consume(&client, 10).await;
     for _ in 0..MESSAGES {
         let delivery = heir.next().await.unwrap().unwrap();
-        assert_eq!((delivery.delivery_count, delivery.requeued_count), (0, 1));
+        assert_eq!((delivery.attempt, delivery.requeued_count), (1, 1));
         delivery.ack().await.unwrap();
     }
 }

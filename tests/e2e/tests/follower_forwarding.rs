@@ -43,7 +43,7 @@ async fn every_call_works_on_a_follower_and_names_the_leader() {
     let nack = NackRequest { queue: queue.clone(), leases, ..Default::default() };
     assert_eq!(client.messages.nack(nack).await.unwrap().into_inner().lost, []);
     let again = client.messages.receive(receive).await.unwrap().into_inner().deliveries;
-    assert_eq!(again[0].delivery_count, 1);
+    assert_eq!(again[0].attempt, 2);
     let ack = AckRequest { queue: queue.clone(), leases: vec![to_lease(&again[0])] };
     assert_eq!(client.messages.ack(ack).await.unwrap().into_inner().lost, []);
 

@@ -19,7 +19,7 @@ async fn publish_reports_the_due_time_and_the_conflict_outcome() {
     let publish = "publish jobs --body x --message-id a";
     let due = shell.query(publish).await[0]["due_at_ms"].clone();
     let stored = cluster.client().messages_by_id("jobs", "a").next().await.unwrap().unwrap();
-    assert_eq!(due, stored.ready_at_ms);
+    assert_eq!(due, stored.due_at_ms);
     for (action, outcome) in [("keep", "kept"), ("replace-body", "replaced")] {
         let published = shell.query(&format!("{publish} --delay 2h --on-conflict {action}")).await.remove(0);
         assert_eq!((&published["conflict"]["outcome"], &published["due_at_ms"]), (&json!(outcome), &due));

@@ -111,8 +111,8 @@ async fn a_trace_survives_a_delay_and_a_failover() {
     assert_eq!(publication.attribute("messaging.dwell.delay_ms"), DELAY_MS.to_string());
     let ns = |ms: i64| u64::try_from(ms).unwrap() * 1_000_000;
     assert_eq!(delay.span.start_time_unix_nano, ns(delivery.published_at_ms));
-    assert_eq!(delay.span.end_time_unix_nano, ns(delivery.ready_at_ms));
-    assert_eq!(deliver.span.start_time_unix_nano, ns(delivery.ready_at_ms));
+    assert_eq!(delay.span.end_time_unix_nano, ns(delivery.due_at_ms));
+    assert_eq!(deliver.span.start_time_unix_nano, ns(delivery.due_at_ms));
     assert_eq!(linked(&deliver), [SPAN_ID]);
     assert_eq!(deliver.attribute("messaging.dwell.attempt"), "1");
     let lateness_ms: u64 = deliver.attribute("messaging.dwell.lateness_ms").parse().unwrap();

@@ -141,7 +141,7 @@ impl Inventory {
 impl Seen {
     fn of(message: &StoredMessage) -> anyhow::Result<Seen> {
         let handle = message.handle.as_ref().context("a browsed message has no handle")?;
-        Ok(Seen { sequence: handle.sequence, due_ms: message.ready_at_ms })
+        Ok(Seen { sequence: handle.sequence, due_ms: message.due_at_ms })
     }
 }
 

@@ -35,7 +35,7 @@ const COLUMNS: Column<Message>[] = [
   { title: "State", cell: ({ state }) => <StateBadge state={state} /> },
   { title: "Due", cell: ({ due_at }) => <Time at={due_at} /> },
   { title: "Headers", cell: headerSummary },
-  { title: "Attempts", layout: "end", cell: ({ delivery_count }) => delivery_count },
+  { title: "Attempt", layout: "end", cell: ({ attempt }) => attempt },
   { title: "Size", layout: "end", cell: ({ body_bytes }) => formatBytes(body_bytes) },
 ];
 

@@ -70,7 +70,7 @@ function Details({ message }: { message: Message }) {
     Expires: message.expires_at && <Time at={message.expires_at} />,
     "Lease expires": message.lease_expires_at && <Time at={message.lease_expires_at} />,
     Consumer: message.consumer_id,
-    Attempts: message.delivery_count,
+    Attempt: message.attempt,
     Priority: message.priority,
     Size: formatBytes(message.body_bytes),
     Group: message.group,

@@ -14,8 +14,8 @@ export function QueueStatus({ queue: { settings, warnings } }: { queue: Queue })
 }
 
 /** Returns the age of the oldest ready message. It does not tick between polls, because the message may be gone. */
-export function lateness({ oldest_ready_at }: Queue) {
-  return oldest_ready_at && formatDuration(now.peek() - toMs(oldest_ready_at));
+export function lateness({ oldest_due_at }: Queue) {
+  return oldest_due_at && formatDuration(now.peek() - toMs(oldest_due_at));
 }
 
 const formatRateLimit = ({ count, interval }: RateLimit) => `${formatCount(count)} per ${interval}`;

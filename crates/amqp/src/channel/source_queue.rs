@@ -53,12 +53,12 @@ impl SourceQueue {
 
     /// Returns the `x-delivery-count` header of a delivery. Classic queues and first deliveries have none.
     pub fn delivery_count(&self, delivery: &Delivery) -> Option<u32> {
-        (!self.is_classic && delivery.delivery_count > 0).then_some(delivery.delivery_count)
+        (!self.is_classic && delivery.attempt > 1).then(|| delivery.attempt - 1)
     }
 
     /// Returns whether a failure of this delivery would exceed the queue's delivery limit.
     pub fn is_last_attempt(&self, delivery: &Delivery) -> bool {
-        (1..=delivery.delivery_count.saturating_add(1)).contains(&self.attempts_max)
+        (1..=delivery.attempt).contains(&self.attempts_max)
     }
 
     /// Returns true if the queue has been deleted, even if its name has been reused.

@@ -50,7 +50,7 @@ pub struct Frames {
     delivered: Delivered,
     /// The `x-delivery-count` header, if any.
     delivery_count: Option<u32>,
-    ready_at_ms: i64,
+    due_at_ms: i64,
     /// The message, if it is small enough to keep in memory until it is sent.
     kept: Option<StoredMessage>,
     channel: u16,
@@ -81,7 +81,7 @@ impl Frames {
             announcement,
             delivered: outbound::delivered(delivery, tag),
             delivery_count,
-            ready_at_ms: delivery.ready_at_ms,
+            due_at_ms: delivery.due_at_ms,
             kept,
             channel,
             frame_bytes_max: frame_bytes_max.min(ALLOWANCE_BYTES),
@@ -114,7 +114,7 @@ impl Payload for Frames {
         let history = outbound::History {
             deaths: &deaths,
             delivery_count: self.delivery_count,
-            delayed_ms: self.ready_at_ms - published_at_ms,
+            delayed_ms: self.due_at_ms - published_at_ms,
         };
         let properties = outbound::properties_with(&message, history);
         let mut frames = BytesMut::new();

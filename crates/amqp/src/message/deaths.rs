@@ -91,7 +91,7 @@ fn reason(death: &Death) -> &'static str {
     match death.reason() {
         DeathReason::Expired => "expired",
         DeathReason::Rejected => "rejected",
-        DeathReason::DeliveryLimit => "delivery_limit",
+        DeathReason::Exhausted => "delivery_limit",
         DeathReason::Overflow => "maxlen",
         DeathReason::Unspecified => "",
     }

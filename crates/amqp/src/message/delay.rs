@@ -14,7 +14,7 @@ pub const X_DELAY: &str = "x-delay";
 pub const DELAYS: [&str; 2] = ["x-dwell-delay", "x-opt-delivery-delay"];
 /// The headers for a due time that applies on any exchange: Dwell's and RabbitMQ 4.4's. The value is an AMQP timestamp,
 /// or milliseconds since the Unix epoch.
-const DUE_TIMES: [&str; 2] = ["x-dwell-deliver-at", "x-opt-delivery-time"];
+const DUE_TIMES: [&str; 2] = ["x-dwell-due-at", "x-opt-delivery-time"];
 
 /// The delay that a message's headers request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Delay {
         match self {
             Delay::AtDelayedExchange(delay_ms) => message.x_delay_ms(delay_ms),
             Delay::After(delay_ms) => message.delay_ms(delay_ms),
-            Delay::Until(at_ms) => message.deliver_at_ms(at_ms),
+            Delay::Until(at_ms) => message.due_at_ms(at_ms),
         }
     }
 }

@@ -254,7 +254,7 @@ mod tests {
         })
         .write(&mut properties);
         let imported = imported_message("q", ("x", "k"), properties.freeze(), Bytes::new()).unwrap();
-        assert_eq!(imported.clone().deliver_at_ms(at_ms), imported);
+        assert_eq!(imported.clone().due_at_ms(at_ms), imported);
     }
 
     #[test]

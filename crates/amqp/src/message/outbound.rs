@@ -12,7 +12,7 @@ use crate::headers::to_field_value;
 pub fn delivered(delivery: &Delivery, tag: u64) -> Delivered {
     Delivered {
         tag,
-        redelivered: delivery.delivery_count > 0 || delivery.requeued_count > 0,
+        redelivered: delivery.attempt > 1 || delivery.requeued_count > 0,
         exchange: delivery.exchange.clone(),
         routing_key: delivery.routing_key.clone(),
     }
@@ -21,11 +21,8 @@ pub fn delivered(delivery: &Delivery, tag: u64) -> Delivered {
 /// Returns the properties to send with a delivery: the published properties, plus headers that describe the message's
 /// history. `delivery_count` is the value of `x-delivery-count`, if the header is to be set.
 pub fn properties(delivery: &Delivery, delivery_count: Option<u32>) -> Properties {
-    let history = History {
-        deaths: &delivery.deaths,
-        delivery_count,
-        delayed_ms: delivery.ready_at_ms - delivery.published_at_ms,
-    };
+    let history =
+        History { deaths: &delivery.deaths, delivery_count, delayed_ms: delivery.due_at_ms - delivery.published_at_ms };
     properties_with(&delivery.message, history)
 }
 

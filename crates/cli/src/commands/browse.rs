@@ -78,7 +78,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
 }
 
 fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comfy_table::Table {
-    let mut titles = vec!["sequence", "state", "ready at", "leased until", "priority", "retries", "message id"];
+    let mut titles = vec!["sequence", "state", "due at", "leased until", "priority", "attempt", "message id"];
     titles.extend(["failures", "bytes"]);
     if headers {
         titles.push("headers");
@@ -94,10 +94,10 @@ fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comf
         let mut row = vec![
             sequence.to_string(),
             state_name(stored.state()).to_owned(),
-            format_time_ms(stored.ready_at_ms),
+            format_time_ms(stored.due_at_ms),
             if leased { format_time_ms(stored.lease_deadline_ms) } else { "-".into() },
             message.priority.to_string(),
-            stored.delivery_count.to_string(),
+            stored.attempt.to_string(),
             message.message_id.clone(),
             deaths_text(&stored.deaths),
             stored.body_bytes.to_string(),

@@ -156,9 +156,9 @@ pub fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
     let message = &delivery.message;
     let received_at_ms = since_epoch_ms(delivery.received_at);
     if format == OutputFormat::Table {
-        let again = match delivery.delivery_count {
-            0 => String::new(),
-            count => format!(" (retry {count})"),
+        let again = match delivery.attempt {
+            ..=1 => String::new(),
+            attempt => format!(" (attempt {attempt})"),
         };
         let dead = match deaths_text(&delivery.deaths) {
             deaths if deaths.is_empty() => deaths,
@@ -174,9 +174,9 @@ pub fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
     let mut value = json!(resources::Message::from(dwell_proto::v1::Delivery {
         handle: Some(handle.clone()),
         message: Some(message.clone()),
-        delivery_count: delivery.delivery_count,
+        attempt: delivery.attempt,
         published_at_ms: delivery.published_at_ms,
-        ready_at_ms: delivery.ready_at_ms,
+        due_at_ms: delivery.due_at_ms,
         lease_deadline_ms: delivery.lease_deadline_ms,
         exchange: delivery.exchange.clone(),
         routing_key: delivery.routing_key.clone(),

@@ -129,12 +129,12 @@ struct TimeArguments {
     delay: Option<Duration>,
     /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
-    deliver_at: Option<i64>,
+    due_at: Option<i64>,
 }
 
 impl TimeArguments {
     fn time(&self) -> NewTime {
-        match self.deliver_at {
+        match self.due_at {
             Some(at_ms) => NewTime::at_ms(at_ms),
             None => NewTime::after(self.delay.unwrap_or_default()),
         }
@@ -454,8 +454,8 @@ mod tests {
         let parse =
             |line: &str| TestCommand::try_parse_from(["line", "q", "7"].into_iter().chain(line.split_whitespace()));
         assert!(parse("").is_err());
-        assert!(parse("--delay 1s --deliver-at 5").is_err());
-        assert_eq!(parse("--deliver-at 5").unwrap().reschedule.time.time(), NewTime::at_ms(5));
+        assert!(parse("--delay 1s --due-at 5").is_err());
+        assert_eq!(parse("--due-at 5").unwrap().reschedule.time.time(), NewTime::at_ms(5));
         let delay = Duration::from_secs(1);
         assert_eq!(parse("--delay 1s").unwrap().reschedule.time.time(), NewTime::after(delay));
     }

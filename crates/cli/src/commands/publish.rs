@@ -49,10 +49,10 @@ pub struct PublishArguments {
     /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
-    deliver_at: Option<i64>,
+    due_at: Option<i64>,
     /// Expire the message at this time, which must be after its due time
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
-    expire_at: Option<i64>,
+    expires_at: Option<i64>,
     /// Action to take if a message with the same --message-id is scheduled, ready or awaiting a retry
     ///
     /// If the only such message is leased, the new message is delivered after that lease ends.
@@ -61,7 +61,7 @@ pub struct PublishArguments {
     on_conflict: Option<ConflictArgument>,
     /// Maximum time after the first publish that replacements can postpone the message (at least --delay)
     #[arg(long, value_name = "DURATION", value_parser = parse_max_wait)]
-    #[arg(requires = "on_conflict", conflicts_with = "deliver_at")]
+    #[arg(requires = "on_conflict", conflicts_with = "due_at")]
     max_wait: Option<Duration>,
 }
 
@@ -100,15 +100,15 @@ impl PublishArguments {
     fn message(&self, body: Bytes) -> PublishMessage {
         self.message
             .message(self.queue.as_deref(), body)
-            .set_if_some(self.deliver_at, PublishMessage::deliver_at_ms)
-            .set_if_some(self.expire_at, PublishMessage::expire_at_ms)
+            .set_if_some(self.due_at, PublishMessage::due_at_ms)
+            .set_if_some(self.expires_at, PublishMessage::expires_at_ms)
             .set_if_some(self.on_conflict.map(ConflictAction::from), PublishMessage::on_conflict)
             .set_if_some(self.max_wait, PublishMessage::max_wait)
     }
 
     /// Returns the due time that the options request for a message published now, by the local clock.
     fn requested_due_at_ms(&self) -> Option<i64> {
-        self.deliver_at.or_else(|| SystemTime::now().checked_add(self.message.delay()?).map(since_epoch_ms))
+        self.due_at.or_else(|| SystemTime::now().checked_add(self.message.delay()?).map(since_epoch_ms))
     }
 }
 
@@ -229,9 +229,9 @@ impl Run<'_> {
             && !self.is_large
             && let Ok(Ok(stored)) = timeout(LOOKUP_TIMEOUT, self.client.get_message(&published.handle)).await
             && stored.state() == MessageState::Scheduled
-            && stored.delivery_count == 0
+            && stored.attempt == 0
         {
-            return Some(stored.ready_at_ms);
+            return Some(stored.due_at_ms);
         }
         requested
     }

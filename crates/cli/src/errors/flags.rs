@@ -66,7 +66,7 @@ mod tests {
     fn field_paths_become_flags() {
         for (path, line, flag) in [
             ("messages[0].timing.delay_ms", "publish q --ttl 1s --delay 20y", "--delay"),
-            ("messages[0].timing.expire_at_ms", "publish q --expire-at=-5", "--expire-at"),
+            ("messages[0].timing.expires_at_ms", "publish q --expires-at=-5", "--expires-at"),
             ("settings.backoff.base_ms", "queue declare q --backoff fixed --backoff-base 20y", "--backoff-base"),
             ("definition.dates.at_ms[0]", "schedule preview --at 5", "--at"),
             ("messages_max", "receive q --max 5000", "--max"),

@@ -27,7 +27,7 @@ pub fn reason_name(reason: DeathReason) -> &'static str {
     match reason {
         DeathReason::Expired => "expired",
         DeathReason::Rejected => "rejected",
-        DeathReason::DeliveryLimit => "delivery-limit",
+        DeathReason::Exhausted => "exhausted",
         DeathReason::Overflow => "overflow",
         DeathReason::Unspecified => "unknown",
     }
@@ -57,11 +57,11 @@ pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
         ("handle", handle_text(&stored.handle.clone().unwrap_or_default())),
         ("state", state_name(stored.state()).to_owned()),
         ("published at", time(stored.published_at_ms)),
-        ("ready at", time(stored.ready_at_ms)),
+        ("due at", time(stored.due_at_ms)),
         ("expires at", time(stored.expires_at_ms)),
         ("leased until", time(stored.lease_deadline_ms)),
         ("consumer", stored.consumer_id.clone()),
-        ("retries", stored.delivery_count.to_string()),
+        ("attempt", stored.attempt.to_string()),
         ("priority", message.priority.to_string()),
         ("exchange", stored.exchange.clone()),
         ("routing key", stored.routing_key.clone()),
@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn a_history_is_one_line() {
-        let deaths = [death(DeathReason::DeliveryLimit, "orders", 2), death(DeathReason::Expired, "incoming", 1)];
-        assert_eq!(deaths_text(&deaths), "delivery-limit in orders, 2 times; expired in incoming");
+        let deaths = [death(DeathReason::Exhausted, "orders", 2), death(DeathReason::Expired, "incoming", 1)];
+        assert_eq!(deaths_text(&deaths), "exhausted in orders, 2 times; expired in incoming");
         let rejected = Death { explanation: "no order in it".into(), ..death(DeathReason::Rejected, "orders", 1) };
         assert_eq!(deaths_text(&[rejected]), "rejected in orders (no order in it)");
         assert_eq!(deaths_text(&[]), "");
@@ -116,12 +116,12 @@ mod tests {
             handle: Some(Handle { namespace: "default".into(), queue: "q".into(), sequence: 7 }),
             state: MessageState::Scheduled.into(),
             message: Some(Message { body: "hello".into(), ..Default::default() }),
-            ready_at_ms: 1500,
+            due_at_ms: 1500,
             ..Default::default()
         };
         let rows = stored_rows(&stored);
         assert_eq!(rows[0], ("handle", "default/q/7".to_owned()));
-        assert!(rows.contains(&("ready at", "1970-01-01T00:00:01.500Z".to_owned())));
+        assert!(rows.contains(&("due at", "1970-01-01T00:00:01.500Z".to_owned())));
         assert!(rows.iter().all(|(name, _)| *name != "leased until" && *name != "failures"));
     }
 }

@@ -46,8 +46,8 @@ pub struct Delivery {
     /// [`memory`](crate::ConsumeOptions::memory) is set. Use [`Client::get_message`](crate::Client::get_message) to
     /// fetch the content, routing information and dead-letter history.
     pub omitted_bytes: u64,
-    /// The number of previous delivery attempts: 0 on the first delivery.
-    pub delivery_count: u32,
+    /// The number of this delivery attempt, starting at 1.
+    pub attempt: u32,
     /// The number of times that the message was requeued because its consumer closed or detached cleanly. These
     /// requeues do not count as delivery attempts.
     pub requeued_count: u32,
@@ -56,7 +56,7 @@ pub struct Delivery {
     pub published_at_ms: i64,
     /// The time when the message became ready, in milliseconds since the Unix epoch. For a delayed message, this is its
     /// due time.
-    pub ready_at_ms: i64,
+    pub due_at_ms: i64,
     /// The time at which the lease expires unless it is extended, in milliseconds since the Unix epoch. Zero means that
     /// the lease lasts as long as the consumer's stream.
     pub lease_deadline_ms: i64,
@@ -107,10 +107,10 @@ impl Delivery {
             token: delivery.token,
             message: delivery.message.unwrap_or_default(),
             omitted_bytes: delivery.omitted_bytes,
-            delivery_count: delivery.delivery_count,
+            attempt: delivery.attempt,
             requeued_count: delivery.requeued_count,
             published_at_ms: delivery.published_at_ms,
-            ready_at_ms: delivery.ready_at_ms,
+            due_at_ms: delivery.due_at_ms,
             lease_deadline_ms: delivery.lease_deadline_ms,
             exchange: delivery.exchange,
             routing_key: delivery.routing_key,
@@ -213,7 +213,7 @@ impl Delivery {
             HeldLease::Consumed { link, .. } => link.unary(),
             HeldLease::Received { settler, .. } => settler,
         };
-        let fallback = Duration::from_secs(2_u64.saturating_pow(self.delivery_count)).min(RETRY_DELAY_MAX);
+        let fallback = Duration::from_secs(2_u64.saturating_pow(self.attempt.saturating_sub(1))).min(RETRY_DELAY_MAX);
         let delay = if settler.has_backoff().await? { None } else { Some(fallback) };
         self.nack_with_reason(delay, &error[..error.floor_char_boundary(REASON_BYTES_MAX)]).await
     }
@@ -229,7 +229,7 @@ impl Delivery {
     }
 
     /// Immediately requeues the message at its original position, without incrementing its
-    /// [`delivery_count`](Delivery::delivery_count).
+    /// [`attempt`](Delivery::attempt).
     ///
     /// # Errors
     ///

@@ -168,7 +168,7 @@ fn request(request_id: u64, settles: &[Settle]) -> Option<Request> {
             request_id,
             leases,
             delay_ms: *delay_ms,
-            skip_delivery_count: true,
+            skip_attempt_count: true,
             ..Default::default()
         }),
         Settlement::Reject { reason } => {

@@ -117,7 +117,7 @@ impl UnarySettler {
                 self.nack(v1::NackRequest {
                     leases,
                     delay_ms: *delay_ms,
-                    skip_delivery_count: true,
+                    skip_attempt_count: true,
                     ..Default::default()
                 })
                 .await

@@ -84,7 +84,7 @@ impl PublishMessage {
     }
 
     /// Delays delivery until `delay` after the publish is committed. Overrides any time set with
-    /// [`PublishMessage::deliver_at`].
+    /// [`PublishMessage::due_at`].
     ///
     /// The delay is rounded up to a millisecond, and is at most ten years. Zero makes the message ready immediately,
     /// overriding the queue's default delay.
@@ -99,13 +99,13 @@ impl PublishMessage {
     }
 
     /// Schedules the message for `at`, which must be within ten years of now. Replaces [`PublishMessage::delay`].
-    pub fn deliver_at(self, at: SystemTime) -> PublishMessage {
-        self.deliver_at_ms(since_epoch_ms(at))
+    pub fn due_at(self, at: SystemTime) -> PublishMessage {
+        self.due_at_ms(since_epoch_ms(at))
     }
 
     /// Schedules the message for `at_ms`, in milliseconds since the Unix epoch.
-    pub fn deliver_at_ms(mut self, at_ms: i64) -> PublishMessage {
-        self.timing.visible = Some(Visible::DeliverAtMs(at_ms));
+    pub fn due_at_ms(mut self, at_ms: i64) -> PublishMessage {
+        self.timing.visible = Some(Visible::DueAtMs(at_ms));
         self
     }
 
@@ -131,13 +131,13 @@ impl PublishMessage {
     }
 
     /// Sets the expiry time, which must be within ten years of now. A message does not expire while it is leased.
-    pub fn expire_at(self, at: SystemTime) -> PublishMessage {
-        self.expire_at_ms(since_epoch_ms(at))
+    pub fn expires_at(self, at: SystemTime) -> PublishMessage {
+        self.expires_at_ms(since_epoch_ms(at))
     }
 
     /// Sets the expiry time in milliseconds since the Unix epoch.
-    pub fn expire_at_ms(mut self, at_ms: i64) -> PublishMessage {
-        self.timing.expire_at_ms = Some(at_ms);
+    pub fn expires_at_ms(mut self, at_ms: i64) -> PublishMessage {
+        self.timing.expires_at_ms = Some(at_ms);
         self
     }
 
@@ -225,7 +225,7 @@ impl PublishMessage {
     ///
     /// The limit must be between the message's delay and ten years; zero means no limit. It requires an
     /// [`on_conflict`](PublishMessage::on_conflict) action that changes the due time, and conflicts with
-    /// [`PublishMessage::deliver_at`].
+    /// [`PublishMessage::due_at`].
     pub fn max_wait(mut self, max_wait: Duration) -> PublishMessage {
         self.metadata.on_conflict.get_or_insert_default().max_wait_ms = milliseconds_rounded_up(max_wait);
         self
@@ -283,9 +283,9 @@ mod tests {
 
     #[test]
     fn delay_and_due_time_override_each_other() {
-        let message = PublishMessage::new("q", "body").delay(Duration::from_millis(5)).deliver_at_ms(7);
-        assert_eq!(message.into_proto().timing.and_then(|timing| timing.visible), Some(Visible::DeliverAtMs(7)));
-        let message = PublishMessage::new("q", "body").deliver_at_ms(7).delay(Duration::from_millis(5));
+        let message = PublishMessage::new("q", "body").delay(Duration::from_millis(5)).due_at_ms(7);
+        assert_eq!(message.into_proto().timing.and_then(|timing| timing.visible), Some(Visible::DueAtMs(7)));
+        let message = PublishMessage::new("q", "body").due_at_ms(7).delay(Duration::from_millis(5));
         assert_eq!(message.into_proto().timing.and_then(|timing| timing.visible), Some(Visible::DelayMs(5)));
     }
 

@@ -54,8 +54,7 @@ fn json_name(name: &str) -> &str {
     match name {
         "at_ms" => "dates",
         "days" => "every_days",
-        "deliver_at_ms" => "due_at",
-        "expire_at_ms" => "expires_at",
+        "expires_at_ms" => "expires_at",
         "expression" => "cron",
         "horizons_ms" => "within",
         "message_id" => "id",

@@ -145,7 +145,7 @@ struct Nack {
     reject: bool,
     /// If true, the delivery does not count as an attempt.
     #[serde(default)]
-    skip_delivery_count: bool,
+    skip_attempt_count: bool,
     /// The error, which appears in the history and in dead letters. At most 255 bytes.
     #[serde(default)]
     reason: String,
@@ -157,9 +157,9 @@ struct Nack {
     responses((status = 200, body = Settled))
 )]
 async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>) -> Result<Json<Settled>> {
-    let Nack { leases, delay, reject, skip_delivery_count, reason } = body;
+    let Nack { leases, delay, reject, skip_attempt_count, reason } = body;
     let (leases, delay_ms) = (convert_all(leases), delay.map(Duration::ms));
-    let request = v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_delivery_count, abandoned: 0 };
+    let request = v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_attempt_count, abandoned: 0 };
     Ok(settled(caller.write(request).await?.lost))
 }
 

@@ -19,7 +19,7 @@ proto_enum! {
 
 proto_enum! {
     /// The reason that a message was dead-lettered.
-    DeathReason { Expired, Rejected, DeliveryLimit, Overflow }
+    DeathReason { Expired, Rejected, Exhausted, Overflow }
 }
 
 /// The encoding of `body`. Responses use `text` for UTF-8 without control characters other than whitespace.
@@ -73,8 +73,8 @@ pub struct Message {
     group: Option<String>,
     exchange: Option<String>,
     routing_key: String,
-    /// The number of earlier delivery attempts.
-    delivery_count: u32,
+    /// The number of the current or latest delivery attempt, starting at 1. It is 0 if there has been none.
+    attempt: u32,
     published_at: Timestamp,
     /// The time at which the message becomes or became ready.
     due_at: Timestamp,
@@ -108,9 +108,9 @@ impl From<v1::StoredMessage> for Message {
             group: present(stored.group),
             exchange: present(stored.exchange),
             routing_key: stored.routing_key,
-            delivery_count: stored.delivery_count,
+            attempt: stored.attempt,
             published_at: Timestamp(stored.published_at_ms),
-            due_at: Timestamp(stored.ready_at_ms),
+            due_at: Timestamp(stored.due_at_ms),
             expires_at: Timestamp::nonzero(stored.expires_at_ms),
             lease_expires_at: Timestamp::nonzero(stored.lease_deadline_ms),
             consumer_id: present(stored.consumer_id),
@@ -126,9 +126,9 @@ impl From<v1::Delivery> for Message {
             state: v1::MessageState::Leased.into(),
             body_bytes: delivery.message.as_ref().map_or(0, |message| message.body.len() as u64),
             message: delivery.message,
-            delivery_count: delivery.delivery_count,
+            attempt: delivery.attempt,
             published_at_ms: delivery.published_at_ms,
-            ready_at_ms: delivery.ready_at_ms,
+            due_at_ms: delivery.due_at_ms,
             lease_deadline_ms: delivery.lease_deadline_ms,
             exchange: delivery.exchange,
             routing_key: delivery.routing_key,

@@ -91,14 +91,14 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
         };
         let visible = match (new.delay, new.due_at) {
             (delay, None) => delay.map(|delay| Visible::DelayMs(delay.ms())),
-            (None, Some(due_at)) => Some(Visible::DeliverAtMs(due_at.ms())),
+            (None, Some(due_at)) => Some(Visible::DueAtMs(due_at.ms())),
             _ => return Err(Problem::invalid("set either `delay` or `due_at`, not both")),
         };
         if new.max_wait.is_some() && new.on_conflict.is_none() {
             return Err(Problem::invalid("`max_wait` requires `on_conflict`"));
         }
         let max_wait_ms = new.max_wait.map_or(0, Duration::ms);
-        let (ttl_ms, expire_at_ms) = (new.ttl.map(Duration::ms), new.expires_at.map(Timestamp::ms));
+        let (ttl_ms, expires_at_ms) = (new.ttl.map(Duration::ms), new.expires_at.map(Timestamp::ms));
         Ok(v1::PublishMessage {
             exchange,
             routing_key,
@@ -112,7 +112,7 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
                 priority: new.priority.unwrap_or_default(),
                 ..Default::default()
             }),
-            timing: Some(v1::Timing { visible, ttl_ms, expire_at_ms, ..Default::default() }),
+            timing: Some(v1::Timing { visible, ttl_ms, expires_at_ms, ..Default::default() }),
             group: new.group.unwrap_or_default(),
             dedupe_id: new.dedupe_id.unwrap_or_default(),
             unique: new.unique.unwrap_or_default(),
@@ -130,7 +130,7 @@ impl From<v1::PublishMessage> for NewMessage {
         let (queue, routing_key) = if publish.exchange.is_empty() { (key, None) } else { (None, key) };
         let (delay, due_at) = match timing.visible {
             Some(Visible::DelayMs(delay_ms)) => (Some(Duration(delay_ms)), None),
-            Some(Visible::DeliverAtMs(at_ms)) => (None, Some(Timestamp(at_ms))),
+            Some(Visible::DueAtMs(at_ms)) => (None, Some(Timestamp(at_ms))),
             None => (None, None),
         };
         NewMessage {
@@ -146,7 +146,7 @@ impl From<v1::PublishMessage> for NewMessage {
             delay,
             due_at,
             ttl: timing.ttl_ms.map(Duration),
-            expires_at: timing.expire_at_ms.map(Timestamp),
+            expires_at: timing.expires_at_ms.map(Timestamp),
             priority: present(content.priority),
             group: present(publish.group),
             correlation_id: present(content.correlation_id),

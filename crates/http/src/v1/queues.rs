@@ -38,7 +38,7 @@ pub struct Queue {
     /// Null until this node has seen the queue's counters twice.
     rates: Option<Rates>,
     /// The due time of the oldest message that is waiting for a consumer. Its age is the queue's current lateness.
-    oldest_ready_at: Option<Timestamp>,
+    oldest_due_at: Option<Timestamp>,
     /// The number of streaming consumers.
     consumers: u32,
     /// True if a message that may have crashed a consumer waits for an idle consumer.
@@ -68,7 +68,7 @@ impl From<v1::Queue> for Queue {
             name: queue.name,
             counts: queue.counts.into(),
             totals: queue.totals.unwrap_or_default().into(),
-            oldest_ready_at: Timestamp::nonzero(queue.oldest_ready_at_ms),
+            oldest_due_at: Timestamp::nonzero(queue.oldest_due_at_ms),
             consumers: queue.consumers,
             has_suspect: queue.has_suspect,
             settings: queue.settings.unwrap_or_default().into(),

@@ -30,10 +30,9 @@ impl LeaseHandler<'_> {
     /// Leases a message to a consumer. The caller must first remove the message from the ready or scheduled set.
     pub fn grant(&mut self, terms: Terms, position: Position, ticket: Ticket) -> Delivery {
         let Terms { consumer, timeout_ms, is_shared } = terms;
-        let Position { ready_at_ms, sequence } = position;
+        let Position { due_at_ms, sequence } = position;
         let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
-        let lease =
-            LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms, successor: 0, is_shared, sequence };
+        let lease = LeaseRecord { ticket, due_at_ms, token, consumer, deadline_ms, successor: 0, is_shared, sequence };
         self.leases.insert(&mut self.queue.leases, lease);
         self.consumers.add_lease(self.queue, self.quotas, &lease);
         self.queue.totals.delivered += 1;
@@ -112,7 +111,7 @@ impl LeaseHandler<'_> {
             token: lease.token,
             delivery_count: lease.ticket.delivery_count,
             requeued: lease.ticket.requeued,
-            ready_at_ms: lease.ready_at_ms,
+            due_at_ms: lease.due_at_ms,
             deadline_ms: self.clock.deadline_in_cluster_time(lease.deadline_ms),
             bytes: lease.ticket.delivered_bytes(),
             key_due_ms: lease.ticket.key_due_ms,

@@ -90,7 +90,7 @@ fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usi
 /// Releases up to `limit` messages from the due index that are due and precede `next_timer`. Returns their number.
 /// Releases that write no rows have their own limit, and are not counted.
 fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, limit: usize) -> StoreResult<usize> {
-    let now = Timer::release(u64::MAX, Position { ready_at_ms: step.clock.now_ms(), sequence: u64::MAX });
+    let now = Timer::release(u64::MAX, Position { due_at_ms: step.clock.now_ms(), sequence: u64::MAX });
     let (until, mut released) = (next_timer.map_or(now, |next| next.min(now)), 0);
     while released < limit
         && !step.budget.ends_tick()

@@ -148,9 +148,9 @@ impl PublishMessage {
                 },
             priority,
             delay_ms,
-            deliver_at_ms,
+            due_at_ms,
             ttl_ms,
-            expire_at_ms,
+            expires_at_ms,
             exchange,
             mandatory,
             dedupe_id,
@@ -165,8 +165,8 @@ impl PublishMessage {
             recall_pattern,
         } = self;
         is_same(message_id, &other.content.message_id)
-            && (*priority, *delay_ms, *deliver_at_ms) == (other.priority, other.delay_ms, other.deliver_at_ms)
-            && (*ttl_ms, *expire_at_ms) == (other.ttl_ms, other.expire_at_ms)
+            && (*priority, *delay_ms, *due_at_ms) == (other.priority, other.delay_ms, other.due_at_ms)
+            && (*ttl_ms, *expires_at_ms) == (other.ttl_ms, other.expires_at_ms)
             && (*mandatory, *immediate) == (other.mandatory, other.immediate)
             && (*unique, *independent) == (other.unique, other.independent)
             && (*from_x_delay, *zero_ttl) == (other.from_x_delay, other.zero_ttl)

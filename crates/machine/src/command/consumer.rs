@@ -182,7 +182,7 @@ pub struct Nack {
     /// Whether to requeue the messages without counting a delivery attempt. If `delay_ms` is set, the messages become
     /// ready after that delay. Otherwise, they return to their previous positions immediately.
     #[prost(bool, tag = "11")]
-    pub skip_delivery_count: bool,
+    pub skip_attempt_count: bool,
     /// The number of deliveries that a client left unsettled when it went away, or 0 if the nack comes from a handler.
     /// The handlers of abandoned messages may still be running, and any one of the messages may be the cause.
     #[prost(uint32, tag = "12")]

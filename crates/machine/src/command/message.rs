@@ -41,18 +41,18 @@ pub struct PublishMessage {
     /// The priority, from 0 to 255. Higher priorities are delivered first.
     #[prost(uint32, tag = "3")]
     pub priority: u32,
-    /// The delay until the message becomes ready. Ignored if `deliver_at_ms` is set.
+    /// The delay until the message becomes ready. Ignored if `due_at_ms` is set.
     #[prost(uint64, tag = "4")]
     pub delay_ms: u64,
     /// The time at which the message becomes ready, or 0 if unset.
     #[prost(uint64, tag = "5")]
-    pub deliver_at_ms: u64,
+    pub due_at_ms: u64,
     /// The time to live, measured from when the message becomes ready, or 0 if unset.
     #[prost(uint64, tag = "6")]
     pub ttl_ms: u64,
     /// The time at which the message expires, or 0 if unset.
     #[prost(uint64, tag = "7")]
-    pub expire_at_ms: u64,
+    pub expires_at_ms: u64,
     /// The exchange name. An empty name selects the default exchange, which treats the routing key as a queue name.
     #[prost(string, tag = "8")]
     pub exchange: String,
@@ -297,7 +297,7 @@ pub(crate) enum Due {
 
 impl Due {
     pub fn requested_by(message: &PublishMessage) -> Due {
-        match (message.deliver_at_ms, message.delay_ms) {
+        match (message.due_at_ms, message.delay_ms) {
             (0, 0) if message.immediate => Due::After(0),
             (0, 0) => Due::Unset,
             (0, _) if message.from_x_delay => Due::Unset,

@@ -27,12 +27,12 @@ pub struct Recall {}
 /// The [`Mutation`] that changes a message's due time.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Reschedule {
-    /// The delay from now until the message becomes ready. Ignored if `deliver_at_ms` is set.
+    /// The delay from now until the message becomes ready. Ignored if `due_at_ms` is set.
     #[prost(uint64, tag = "1")]
     pub delay_ms: u64,
     /// The time at which the message becomes ready, or 0 if unset.
     #[prost(uint64, tag = "2")]
-    pub deliver_at_ms: u64,
+    pub due_at_ms: u64,
 }
 
 /// The [`Mutation`] that expires a message immediately.
@@ -181,7 +181,7 @@ pub struct Filter {
 impl Reschedule {
     /// Returns the new due time of a message that is rescheduled at `now_ms`.
     pub(crate) fn due_ms(&self, now_ms: u64) -> u64 {
-        if self.deliver_at_ms == 0 { now_ms.saturating_add(self.delay_ms) } else { self.deliver_at_ms }
+        if self.due_at_ms == 0 { now_ms.saturating_add(self.delay_ms) } else { self.due_at_ms }
     }
 }
 
@@ -201,8 +201,8 @@ impl Filter {
         (self.priority_min..=self.priority_max.unwrap_or(u8::MAX.into())).contains(&priority)
     }
 
-    /// Returns whether `ready_at_ms` is within the filter's range of due times.
-    pub(crate) fn matches_due_time(&self, ready_at_ms: u64) -> bool {
-        ready_at_ms >= self.due_from_ms && (self.due_before_ms == 0 || ready_at_ms < self.due_before_ms)
+    /// Returns whether `due_at_ms` is within the filter's range of due times.
+    pub(crate) fn matches_due_time(&self, due_at_ms: u64) -> bool {
+        due_at_ms >= self.due_from_ms && (self.due_before_ms == 0 || due_at_ms < self.due_before_ms)
     }
 }

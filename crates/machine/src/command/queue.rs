@@ -133,10 +133,10 @@ impl QueueSettings {
 
     /// Returns a key that sorts more urgent messages first. With aging, one priority level is worth `aging_ms` of
     /// waiting, so the order of two messages never changes.
-    pub(crate) fn urgency(&self, priority: u32, ready_at_ms: u64) -> i128 {
+    pub(crate) fn urgency(&self, priority: u32, due_at_ms: u64) -> i128 {
         match self.aging_ms {
             0 => -i128::from(priority),
-            aging_ms => i128::from(ready_at_ms) - i128::from(priority) * i128::from(aging_ms),
+            aging_ms => i128::from(due_at_ms) - i128::from(priority) * i128::from(aging_ms),
         }
     }
 

@@ -104,8 +104,8 @@ pub(super) fn count_firings(
     counts: &mut [DueCount],
 ) {
     let (next_due_ms, due) = (schedule.next_due_ms(clock), Due::requested_by(&schedule.row().definition.message));
-    let ready_at = |fires_ms| due.resolve(fires_ms, queue.settings().default_delay_ms);
-    let delay_ms = if matches!(due, Due::At(_)) { 0 } else { ready_at(0) };
+    let due_at = |fires_ms| due.resolve(fires_ms, queue.settings().default_delay_ms);
+    let delay_ms = if matches!(due, Due::At(_)) { 0 } else { due_at(0) };
     let last_ms = counts.iter().map(|count| count.until_ms(now_ms)).max().unwrap_or(0);
     let mut misfires = schedule.row().misfires;
     let mut add = |fires_ms: u64| {
@@ -113,14 +113,14 @@ pub(super) fn count_firings(
             return false;
         }
         for count in counts.iter_mut() {
-            count.firings += u64::from(ready_at(fires_ms) < count.until_ms(now_ms));
+            count.firings += u64::from(due_at(fires_ms) < count.until_ms(now_ms));
         }
         true
     };
     for held in &schedule.row().held {
         add(held.at_ms);
     }
-    let is_within = |due_ms: &u64| ready_at(*due_ms) < last_ms;
+    let is_within = |due_ms: &u64| due_at(*due_ms) < last_ms;
     let mut next_ms = Some(next_due_ms).filter(|due_ms| *due_ms > 0 && is_within(due_ms));
     // Track the first due time and the number of consecutive firings that were not skipped. They are used later to
     // compute the average interval between firings.
@@ -143,7 +143,7 @@ pub(super) fn count_firings(
     let pace_ms = (beyond_ms.saturating_sub(first_ms) / seen.max(1)).max(1);
     let end_ms = Some(schedule.row().definition.end_at_ms).filter(|end_ms| *end_ms > 0).unwrap_or(u64::MAX);
     for count in counts.iter_mut() {
-        if ready_at(beyond_ms) < count.until_ms(now_ms) {
+        if due_at(beyond_ms) < count.until_ms(now_ms) {
             let left_ms = count.until_ms(now_ms).saturating_sub(delay_ms).min(end_ms).saturating_sub(beyond_ms);
             count.firings = count.firings.saturating_add(left_ms.div_ceil(pace_ms));
             count.exact = false;

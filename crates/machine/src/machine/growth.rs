@@ -88,8 +88,8 @@ impl<'a> Estimator<'a> {
             && let Some(old) = self.newest_waiting(store, queue, new)?
         {
             let now_ms = self.state.clock.now_ms();
-            let due_ms = Due::requested_by(new).resolve(now_ms, 0).min(old.position.ready_at_ms);
-            if new.expire_at_ms != 0 || new.zero_ttl || due_ms <= now_ms && queue.roster.has_consumers() {
+            let due_ms = Due::requested_by(new).resolve(now_ms, 0).min(old.position.due_at_ms);
+            if new.expires_at_ms != 0 || new.zero_ttl || due_ms <= now_ms && queue.roster.has_consumers() {
                 self.spent.insert(id);
             }
             let keeps_body = matches!(options.action(), ConflictAction::Keep | ConflictAction::ReplaceDueTime)
@@ -136,7 +136,7 @@ impl<'a> Estimator<'a> {
                 && !old.state.is_parked()
                 && (!old.ticket.routes_due || row.routing_key == new.routing_key)
             {
-                return Ok((may_replace || !old.ticket.is_expired(old.position.ready_at_ms.max(now_ms))).then_some(old));
+                return Ok((may_replace || !old.ticket.is_expired(old.position.due_at_ms.max(now_ms))).then_some(old));
             }
         }
         Ok(None)

@@ -49,7 +49,7 @@ impl HeldCount {
         let filter = Filter { due_from_ms: range_ms.start, due_before_ms: range_ms.end, ..Filter::default() };
         let mut bytes_read = 0;
         for row in scan_due(store, upstream.queues.select(&count.sampled), &filter, &[], HELD_SCAN_MAX + 1)? {
-            let due_ms = key::parse_position(&row.0).map_or(0, |position| position.ready_at_ms);
+            let due_ms = key::parse_position(&row.0).map_or(0, |position| position.due_at_ms);
             if count.examined.len() == HELD_SCAN_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
                 count.complete_before_ms = due_ms;
                 break;

@@ -28,7 +28,7 @@ pub struct MessageView {
     /// The number of failed delivery attempts so far.
     pub delivery_count: u32,
     /// The time at which the message becomes or became ready.
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     /// The time at which the message expires, or 0 if it never does.
     pub expires_at_ms: u64,
     /// The time at which the lease expires, or 0 if the message is not leased or its lease has no deadline.
@@ -129,7 +129,7 @@ impl Machine {
             && let Some(row) = messages::read_parked(store, queue, position.sequence)?
             && !row.is_routed
         {
-            record.deaths.insert(0, row.history_entry(&queue.name, &record, position.ready_at_ms));
+            record.deaths.insert(0, row.history_entry(&queue.name, &record, position.due_at_ms));
         }
         let lease = queue.leases.get(position.sequence);
         let consumer = lease.and_then(|lease| self.state.consumers.get(lease.consumer));
@@ -139,7 +139,7 @@ impl Machine {
             record,
             body_bytes: ticket.bytes,
             delivery_count: ticket.delivery_count,
-            ready_at_ms: position.ready_at_ms,
+            due_at_ms: position.due_at_ms,
             expires_at_ms: ticket.expires_at_ms,
             lease_deadline_ms: lease.map_or(0, |lease| self.state.clock.deadline_in_cluster_time(lease.deadline_ms)),
             consumer_id: consumer.map(|consumer| consumer.row.consumer_id.clone()).unwrap_or_default(),

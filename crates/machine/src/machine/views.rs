@@ -27,7 +27,7 @@ pub struct QueueView {
     /// The cumulative counters since the queue was created.
     pub totals: Totals,
     /// The number of ready messages that additional consumers could start, given the queue's groups and limits.
-    pub startable: u64,
+    pub deliverable: u64,
     /// Whether a message that may have crashed a consumer waits for an idle consumer.
     pub has_suspect: bool,
     /// Whether a consumer gets no messages so that it becomes idle for such a message.
@@ -251,7 +251,7 @@ impl Machine {
             policies: queue.policies().cloned(),
             counts: queue.counts(),
             totals: queue.totals,
-            startable: queue.startable(&self.state.clock),
+            deliverable: queue.deliverable(&self.state.clock),
             has_suspect: queue.ready.has_suspect(),
             is_draining: queue.throttle.drain.is_some_and(|drain| drain.consumer != 0),
             history_bytes: queue.history.row().bytes,

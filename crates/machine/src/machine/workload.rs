@@ -67,18 +67,18 @@ impl Machine {
         lead_time_ms: u64,
     ) -> StoreResult<Option<Workload>> {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
-        let (state, leased, startable) = (&self.state, queue.leases.count(), queue.ready.startable());
+        let (state, leased, deliverable) = (&self.state, queue.leases.count(), queue.ready.deliverable());
         if queue.settings().paused {
             return Ok(Some(Workload { leased, ..Workload::default() }));
         }
         let mut tally = Tally::new(state, store, queue, now_ms, lead_time_ms);
         upcoming::count(&mut tally)?;
         add_firings(&mut tally)?;
-        let tokens = match tally.tokens(queue.settings().rate_limit, queue.throttle.bucket, startable) {
+        let tokens = match tally.tokens(queue.settings().rate_limit, queue.throttle.bucket, deliverable) {
             0 => 0,
-            tokens => tokens.max(startable.min(leased / 4)),
+            tokens => tokens.max(deliverable.min(leased / 4)),
         };
-        let waiting = tally.jobs.startable.min(tokens).min(queue.free_slots());
+        let waiting = tally.jobs.deliverable.min(tokens).min(queue.free_slots());
         Ok(Some(Workload { waiting, leased, blocked: tally.jobs.all.saturating_sub(waiting) }))
     }
 }

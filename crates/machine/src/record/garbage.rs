@@ -38,7 +38,7 @@ pub(crate) struct DispatchedRecord {
     #[prost(uint32, tag = "1")]
     pub priority: u32,
     #[prost(fixed64, tag = "2")]
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     #[prost(fixed64, tag = "3")]
     pub sequence: u64,
 }

@@ -30,7 +30,7 @@ pub(crate) struct GroupRecord {
     pub turn: Option<TurnRecord>,
     /// The number of ready messages that the group's limits allow to start together.
     #[prost(uint64, tag = "12")]
-    pub startable: u64,
+    pub deliverable: u64,
 }
 
 /// A group's ready messages at one priority.
@@ -51,7 +51,7 @@ pub(crate) struct MemberRecord {
     #[prost(uint32, tag = "1")]
     pub priority: u32,
     #[prost(uint64, tag = "2")]
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     #[prost(uint64, tag = "3")]
     pub rank: u64,
     #[prost(bool, tag = "4")]

@@ -15,7 +15,7 @@ pub(crate) struct LeaseRecord {
     #[prost(message, required, tag = "1")]
     pub ticket: Ticket,
     #[prost(uint64, tag = "2")]
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     #[prost(uint64, tag = "3")]
     pub token: u64,
     /// The key of the consumer that holds the lease, or 0 if the message was fetched by a receive request.

@@ -22,7 +22,7 @@ pub struct MessageRecord {
     pub published_at_ms: u64,
     /// The original due time.
     #[prost(uint64, tag = "4")]
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     /// The original expiry time, or 0 if the message never expires.
     #[prost(uint64, tag = "5")]
     pub expires_at_ms: u64,
@@ -42,7 +42,7 @@ pub struct MessageRecord {
     pub ttl_ms: u64,
     /// The absolute expiry time requested by the publisher, or 0 if unset.
     #[prost(uint64, tag = "10")]
-    pub expire_at_ms: u64,
+    pub published_expiry_ms: u64,
     /// The body's ID in [`crate::Table::Bodies`] if several queues share the body, or 0 if the body is stored inline.
     #[prost(uint64, tag = "11")]
     pub shared_body: u64,
@@ -145,7 +145,7 @@ pub enum DeathReason {
     /// A consumer rejected the message.
     Rejected = 1,
     /// The message exceeded the queue's delivery limit.
-    DeliveryLimit = 2,
+    Exhausted = 2,
     /// The message was evicted from a full queue.
     Overflow = 3,
 }
@@ -334,7 +334,7 @@ pub(crate) struct EndingsRecord {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct PlaceRecord {
     #[prost(uint64, tag = "1")]
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     /// The updated expiry time, or `None` if the message's original expiry time still applies.
     #[prost(uint64, optional, tag = "2")]
     pub expires_at_ms: Option<u64>,
@@ -352,7 +352,7 @@ pub(crate) struct ExpiryRecord {
     pub ticket: Ticket,
     /// The time at which the message becomes or became ready.
     #[prost(uint64, tag = "2")]
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
 }
 
 /// A removed message that has yet to be dead-lettered or routed, or has failed: a row of [`crate::Table::Timers`],
@@ -437,7 +437,7 @@ impl DeathReason {
         match self {
             DeathReason::Expired => "expired",
             DeathReason::Rejected => "rejected",
-            DeathReason::DeliveryLimit => "delivery-limit",
+            DeathReason::Exhausted => "exhausted",
             DeathReason::Overflow => "overflow",
         }
     }
@@ -445,7 +445,7 @@ impl DeathReason {
     /// Returns whether a consumer caused the message to be dead-lettered. If such a message returns to the same queue,
     /// it is treated as a retry rather than a dead-letter cycle.
     pub(crate) fn is_verdict(self) -> bool {
-        matches!(self, DeathReason::Rejected | DeathReason::DeliveryLimit)
+        matches!(self, DeathReason::Rejected | DeathReason::Exhausted)
     }
 }
 
@@ -483,10 +483,10 @@ impl MessageRecord {
             version: self.version,
             priority: self.priority,
             rank_offset: self.rank_offset,
-            ready_at_ms: self.ready_at_ms,
+            due_at_ms: self.due_at_ms,
             published_at_ms: self.published_at_ms,
             first_published_at_ms: self.first_published_at_ms,
-            expire_at_ms: self.expire_at_ms,
+            published_expiry_ms: self.published_expiry_ms,
             ..MessageRecord::default()
         }
     }
@@ -511,14 +511,14 @@ impl MessageRecord {
     /// Returns the message's current due time and expiry time. `place` is the message's record in
     /// [`crate::Table::Places`], if any, and overrides the original times.
     pub(crate) fn current_times(&self, place: Option<PlaceRecord>) -> (u64, u64) {
-        let Some(place) = place else { return (self.ready_at_ms, self.expires_at_ms) };
-        (place.ready_at_ms, place.expires_at_ms.unwrap_or(self.expires_at_ms))
+        let Some(place) = place else { return (self.due_at_ms, self.expires_at_ms) };
+        (place.due_at_ms, place.expires_at_ms.unwrap_or(self.expires_at_ms))
     }
 
-    /// Returns the expiry time if the message becomes ready at `ready_at_ms`, or 0 if it never expires.
-    pub(crate) fn expiry_if_ready_at(&self, ready_at_ms: u64) -> u64 {
-        let by_age = if self.ttl_ms == 0 { 0 } else { ready_at_ms.saturating_add(self.ttl_ms) };
-        min_nonzero(by_age, self.expire_at_ms)
+    /// Returns the expiry time if the message becomes ready at `due_at_ms`, or 0 if it never expires.
+    pub(crate) fn expiry_if_ready_at(&self, due_at_ms: u64) -> u64 {
+        let by_age = if self.ttl_ms == 0 { 0 } else { due_at_ms.saturating_add(self.ttl_ms) };
+        min_nonzero(by_age, self.published_expiry_ms)
     }
 
     /// Returns the size of the record excluding the message body, or 0 if that size is below [`METADATA_BYTES_MIN`].

@@ -306,9 +306,9 @@ pub(crate) struct DrainRecord {
 /// The totals of a queue's groups, and the state of round-robin delivery.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct RotationRecord {
-    /// The sum of the groups' startable messages.
+    /// The sum of the groups' deliverable messages.
     #[prost(uint64, tag = "1")]
-    pub startable: u64,
+    pub deliverable: u64,
     /// The last round-robin number that was drawn.
     #[prost(uint64, tag = "2")]
     pub last_number: u64,
@@ -424,7 +424,7 @@ pub(crate) struct LaneRecord {
     /// A position at or before the first message of this priority in the ready index. Scans start here to skip the
     /// tombstones of consumed messages.
     #[prost(uint64, tag = "3")]
-    pub head_ready_at_ms: u64,
+    pub head_due_at_ms: u64,
     #[prost(uint64, tag = "4")]
     pub head_sequence: u64,
     /// The tag of the table that holds the rows.

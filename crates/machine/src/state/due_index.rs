@@ -62,7 +62,7 @@ impl DueIndex {
         }
         queue.due.insert(store, ranked, ticket);
         self.releases.insert(queue, ranked, ticket);
-        self.adjust(queue, position.ready_at_ms, &ticket, 1);
+        self.adjust(queue, position.due_at_ms, &ticket, 1);
     }
 
     /// Removes a message, which must be scheduled.
@@ -70,7 +70,7 @@ impl DueIndex {
         let ranked = position.ranked(ticket.rank_offset);
         queue.due.remove(store, ticket.priority, ranked);
         self.releases.remove(queue, ticket.priority, ranked);
-        self.adjust(queue, position.ready_at_ms, ticket, -1);
+        self.adjust(queue, position.due_at_ms, ticket, -1);
     }
 
     /// Removes the [next release](Self::next_release) by advancing its queue's watermark. The message must have no group.
@@ -79,7 +79,7 @@ impl DueIndex {
     pub fn release_in_place(&mut self, queue: &mut Queue, position: Position, ticket: &Ticket) {
         queue.due.release_in_place(ticket.priority, position);
         self.releases.remove(queue, ticket.priority, position);
-        self.adjust(queue, position.ready_at_ms, ticket, -1);
+        self.adjust(queue, position.due_at_ms, ticket, -1);
     }
 
     /// Stops releasing a queue's messages, until the index is loaded again. Their rows remain.
@@ -227,7 +227,7 @@ pub fn due_before(store: &impl StoreRead, queue: &Queue, before_ms: u64) -> Stor
         let share = (u128::from(in_bucket) * u128::from(before_ms - from_ms)) >> LEVEL_BITS[0];
         return Ok((total.saturating_add(u64::try_from(share).unwrap_or(in_bucket)), false));
     }
-    let [from, until] = [from_ms, before_ms].map(|ready_at_ms| Position { ready_at_ms, sequence: 0 });
+    let [from, until] = [from_ms, before_ms].map(|due_at_ms| Position { due_at_ms, sequence: 0 });
     for priority in queue.due.priorities().filter(|_| in_bucket > 0) {
         total = total.saturating_add(queue.due.scan(store, priority, from, until, EDGE_ROWS_MAX)?.len() as u64);
     }

@@ -22,7 +22,7 @@ pub fn scan_due<'a>(
         queues.into_iter().flat_map(|queue| queue.due.priorities().map(move |priority| (queue, priority))).collect();
     let chunk = limit.div_ceil(lanes.len().max(1));
     let [first, until] = [filter.due_from_ms, min_nonzero(filter.due_before_ms, u64::MAX)]
-        .map(|ready_at_ms| Position { ready_at_ms, sequence: 0 });
+        .map(|due_at_ms| Position { due_at_ms, sequence: 0 });
     let read = |fronts: &mut BTreeMap<_, _>, lane: usize, from: Position| -> StoreResult<()> {
         let (queue, priority) = lanes[lane];
         for ((row_key, value), number) in queue.due.scan(store, priority, from, until, chunk)?.into_iter().zip(1..) {

@@ -76,11 +76,11 @@ impl Plan {
         match self {
             Plan::Mutate(Mutation::Reschedule(to)) => match located.state {
                 // A due message of a group can remain scheduled until the overdue ones before it are released.
-                MessageState::Scheduled if located.ticket.group != 0 && located.position.ready_at_ms <= now_ms => {
-                    to.deliver_at_ms <= now_ms
+                MessageState::Scheduled if located.ticket.group != 0 && located.position.due_at_ms <= now_ms => {
+                    to.due_at_ms <= now_ms
                 }
-                MessageState::Scheduled => located.position.ready_at_ms == to.deliver_at_ms,
-                MessageState::Ready | MessageState::Leased => to.deliver_at_ms <= now_ms,
+                MessageState::Scheduled => located.position.due_at_ms == to.due_at_ms,
+                MessageState::Ready | MessageState::Leased => to.due_at_ms <= now_ms,
                 MessageState::Retained | MessageState::Failed => false,
             },
             Plan::Mutate(Mutation::Recall(_) | Mutation::ExpireNow(_)) => false,
@@ -190,7 +190,7 @@ impl<'a> FilterScan<'a> {
         let cursor = Cursor::resume(cursor, queue_id, now_ms, meta.row().last_sequence)?;
         if let Mutation::Reschedule(to) = &mut mutation {
             // Measure the delay from the start of the scan, so that all batches set the same due time.
-            *to = Reschedule { delay_ms: 0, deliver_at_ms: to.due_ms(cursor.started_ms).max(1) };
+            *to = Reschedule { delay_ms: 0, due_at_ms: to.due_ms(cursor.started_ms).max(1) };
         }
         let plan = Plan::Mutate(mutation);
         Ok(FilterScan { queue_id, filter, plan, progress: Progress::default(), revoke: *revoke, cursor })
@@ -433,7 +433,7 @@ pub fn matches_filter(
     bytes_read: &mut u64,
 ) -> StoreResult<bool> {
     let is_in_range =
-        filter.matches_due_time(found.position.ready_at_ms) && filter.matches_priority(found.ticket.priority);
+        filter.matches_due_time(found.position.due_at_ms) && filter.matches_priority(found.ticket.priority);
     if !filter.has_header_condition() {
         return Ok(is_in_range);
     }

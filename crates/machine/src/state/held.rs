@@ -47,14 +47,14 @@ impl Held {
         let priority = queue.clamp_priority(self.row.priority.max(self.row.published_priority)).into();
         let expires_at_ms = match queue.settings().message_ttl_ms {
             0 => ticket.expires_at_ms,
-            ttl_ms => min_nonzero(ticket.expires_at_ms, position.ready_at_ms.saturating_add(ttl_ms)),
+            ttl_ms => min_nonzero(ticket.expires_at_ms, position.due_at_ms.saturating_add(ttl_ms)),
         };
         Located { ticket: Ticket { priority, expires_at_ms, rank_offset: 0, ..ticket }, ..self.found }
     }
 
     /// Returns whether the copy for `queue` matches a filter, regardless of the filter's states.
     pub fn matches(&self, queue: &Queue, filter: &Filter) -> bool {
-        filter.matches_due_time(self.found.position.ready_at_ms)
+        filter.matches_due_time(self.found.position.due_at_ms)
             && filter.matches_priority(self.seen_from(queue).ticket.priority)
             && filter.matches_headers(&self.row.content.headers)
     }

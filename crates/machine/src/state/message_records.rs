@@ -25,8 +25,8 @@ pub const SORTED_BYTES_MAX: u64 = 4 << 10;
 #[inline]
 pub fn key_due_ms(message: &MessageRecord, now_ms: u64) -> u64 {
     let is_sorted =
-        message.ready_at_ms > now_ms && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
-    if is_sorted { message.ready_at_ms } else { 0 }
+        message.due_at_ms > now_ms && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
+    if is_sorted { message.due_at_ms } else { 0 }
 }
 
 /// Stores a new message.
@@ -34,7 +34,7 @@ pub fn key_due_ms(message: &MessageRecord, now_ms: u64) -> u64 {
 pub fn insert(store: &mut impl Store, queue: u64, sequence: u64, ticket: &Ticket, message: Arc<MessageRecord>) {
     if ticket.has_place() {
         let place = PlaceRecord {
-            ready_at_ms: message.ready_at_ms,
+            due_at_ms: message.due_at_ms,
             expires_at_ms: None,
             key_due_ms: ticket.key_due_ms,
             priority: ticket.priority,
@@ -123,8 +123,7 @@ pub fn relocate(store: &mut impl Store, queue: u64, position: Position, ticket: 
     }
     ticket.moved = true;
     let Ticket { expires_at_ms, key_due_ms, priority, .. } = *ticket;
-    let place =
-        PlaceRecord { ready_at_ms: position.ready_at_ms, expires_at_ms: Some(expires_at_ms), key_due_ms, priority };
+    let place = PlaceRecord { due_at_ms: position.due_at_ms, expires_at_ms: Some(expires_at_ms), key_due_ms, priority };
     store.put(Table::Places, &place_key, place);
 }
 

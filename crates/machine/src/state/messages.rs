@@ -51,8 +51,8 @@ pub fn find_by_id(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64) 
 
 /// Locates a leased message. Returns `None` if the message is not leased.
 pub fn locate_leased(queue: &Queue, sequence: u64) -> Option<Located> {
-    let LeaseRecord { ticket, ready_at_ms, .. } = *queue.leases.get(sequence)?;
-    Some(Located { state: MessageState::Leased, position: Position { ready_at_ms, sequence }, ticket })
+    let LeaseRecord { ticket, due_at_ms, .. } = *queue.leases.get(sequence)?;
+    Some(Located { state: MessageState::Leased, position: Position { due_at_ms, sequence }, ticket })
 }
 
 /// Reads the row of a retained or failed message.
@@ -71,7 +71,7 @@ pub fn read_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> Stor
 pub fn locate_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<Option<Located>> {
     Ok(read_parked(store, queue, sequence)?.map(|row| Located {
         state: if row.failed_at_ms.is_some() { MessageState::Failed } else { MessageState::Retained },
-        position: Position { ready_at_ms: row.retained_at_ms, sequence },
+        position: Position { due_at_ms: row.retained_at_ms, sequence },
         ticket: row.ticket,
     }))
 }
@@ -83,13 +83,13 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
     }
     let place = message_records::place(store, queue.id, sequence)?;
     // Most delayed messages have a place, and are found without reading their record.
-    if let Some(PlaceRecord { ready_at_ms, priority, .. }) = place
-        && let Some(found) = locate_at(store, queue, priority, Position { ready_at_ms, sequence }, 0)?
+    if let Some(PlaceRecord { due_at_ms, priority, .. }) = place
+        && let Some(found) = locate_at(store, queue, priority, Position { due_at_ms, sequence }, 0)?
     {
         return Ok(Some(found));
     }
     let Some(message) = message_records::read_at(store, queue.id, sequence, place)? else { return Ok(None) };
-    let position = Position { ready_at_ms: message.current_times(place).0, sequence };
+    let position = Position { due_at_ms: message.current_times(place).0, sequence };
     match locate_at(store, queue, message.priority, position, message.rank_offset)? {
         None => locate_parked(store, queue, sequence),
         found => Ok(found),
@@ -103,14 +103,13 @@ pub fn locate_unleased(
     sequence: u64,
     message: &MessageRecord,
 ) -> StoreResult<Option<Located>> {
-    let at = |ready_at_ms| {
-        locate_at(store, queue, message.priority, Position { ready_at_ms, sequence }, message.rank_offset)
-    };
+    let at =
+        |due_at_ms| locate_at(store, queue, message.priority, Position { due_at_ms, sequence }, message.rank_offset);
     // Most messages still have their original due time, which saves the lookup in `Places`.
-    if let Some(found) = at(message.ready_at_ms)? {
+    if let Some(found) = at(message.due_at_ms)? {
         return Ok(Some(found));
     }
-    match message_records::place(store, queue.id, sequence)?.map_or(Ok(None), |place| at(place.ready_at_ms))? {
+    match message_records::place(store, queue.id, sequence)?.map_or(Ok(None), |place| at(place.due_at_ms))? {
         None => locate_parked(store, queue, sequence),
         found => Ok(found),
     }

@@ -156,7 +156,7 @@ impl<S: Store> OrderingGroups<'_, S> {
         let lane = lane_of(&mut group, old.priority).ok_or_else(missing)?;
         lane.count -= 1;
         if lane.count > 0 && lane.first.rank == old.rank {
-            let end = self.member_key(ticket.group, &MemberRecord { ready_at_ms: u64::MAX, rank: u64::MAX, ..old });
+            let end = self.member_key(ticket.group, &MemberRecord { due_at_ms: u64::MAX, rank: u64::MAX, ..old });
             let (_, next) = self.store.scan(Table::GroupMembers, &old_key, &end, 1)?.pop().ok_or_else(missing)?;
             lane.first = decode(Table::GroupMembers, next)?;
         }
@@ -187,13 +187,13 @@ impl<S: Store> OrderingGroups<'_, S> {
         limit.map_or(u64::MAX, |limit| group.bucket.unwrap_or_default().available(limit, self.clock.elapsed_ms()))
     }
 
-    /// Recomputes a group's turn, startable messages and timer, and stores the group.
+    /// Recomputes a group's turn, deliverable messages and timer, and stores the group.
     fn update(&mut self, id: u64, mut group: GroupRecord) -> StoreResult<()> {
         let ready = group.lanes.iter().map(|lane| lane.count).fold(0, u64::saturating_add);
         let (wanted, tokens) = (ready.min(self.free_slots(id, &group)), self.tokens(id, &group));
-        let startable = wanted.min(tokens);
-        self.queue.ready.replace_startable(std::mem::replace(&mut group.startable, startable), startable);
-        let turn = if startable > 0 { self.next_turn(id, &mut group) } else { None };
+        let deliverable = wanted.min(tokens);
+        self.queue.ready.replace_deliverable(std::mem::replace(&mut group.deliverable, deliverable), deliverable);
+        let turn = if deliverable > 0 { self.next_turn(id, &mut group) } else { None };
         if turn != group.turn {
             if turn.is_some() || self.queue.throttle.drain.is_some() {
                 self.unblocked.insert(self.queue.id);
@@ -245,21 +245,21 @@ impl<S: Store> OrderingGroups<'_, S> {
 }
 
 /// Returns the ranks of the ready messages that a group could start now. Reads about `limit` rows at most.
-pub fn startable_ranks(store: &impl StoreRead, queue: &Queue, id: u64, limit: usize) -> StoreResult<Vec<u64>> {
+pub fn deliverable_ranks(store: &impl StoreRead, queue: &Queue, id: u64, limit: usize) -> StoreResult<Vec<u64>> {
     let group: GroupRecord = store.get_record(Table::Groups, &key::group(queue.id, id))?.unwrap_or_default();
-    let (startable, mut members) = (group.startable as usize, Vec::<MemberRecord>::new());
+    let (deliverable, mut members) = (group.deliverable as usize, Vec::<MemberRecord>::new());
     for GroupLaneRecord { first, .. } in &group.lanes {
         let [from, to] = [member_position(first), Position::MAX]
             .map(|at| key::member(queue.id, id, key::priority(first.priority), at));
         for (_, value) in
-            store.scan(Table::GroupMembers, &from, &to, startable.min(limit.div_ceil(group.lanes.len())))?
+            store.scan(Table::GroupMembers, &from, &to, deliverable.min(limit.div_ceil(group.lanes.len())))?
         {
             members.push(decode(Table::GroupMembers, value)?);
         }
     }
     members.retain(|member| Some(*member) != group.retry);
     members.sort_by_key(|member| delivery_order(queue.settings(), member));
-    Ok(group.retry.into_iter().chain(members).take(startable).map(|member| member.rank).collect())
+    Ok(group.retry.into_iter().chain(members).take(deliverable).map(|member| member.rank).collect())
 }
 
 fn lane_of(group: &mut GroupRecord, priority: u32) -> Option<&mut GroupLaneRecord> {

@@ -365,7 +365,7 @@ impl Queue {
     }
 
     /// Estimates the number of ready messages that additional consumers could start now.
-    pub fn startable(&self, clock: &Clock) -> u64 {
+    pub fn deliverable(&self, clock: &Clock) -> u64 {
         let (ready, leased) = (self.ready.count(), self.leases.count());
         let tokens = match self.settings.rate_limit.map(|it| self.throttle.bucket.available(it, clock.elapsed_ms())) {
             None => u64::MAX,
@@ -374,9 +374,9 @@ impl Queue {
             // autoscaler's tolerance.
             Some(tokens) => tokens.max(leased / 4),
         };
-        let startable = self.ready.startable().min(tokens).min(self.free_slots());
+        let deliverable = self.ready.deliverable().min(tokens).min(self.free_slots());
         // A backlog needs one consumer even between two tokens.
-        startable.max(u64::from(leased == 0)).min(ready)
+        deliverable.max(u64::from(leased == 0)).min(ready)
     }
 
     pub fn history_settings(&self) -> HistorySettings {

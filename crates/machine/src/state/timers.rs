@@ -168,7 +168,7 @@ impl Timers {
     #[inline]
     pub fn arm_expiry(&mut self, store: &mut impl Store, queue_id: u64, position: Position, ticket: Ticket) {
         if ticket.expires_at_ms != 0 {
-            let row = ExpiryRecord { ticket, ready_at_ms: position.ready_at_ms };
+            let row = ExpiryRecord { ticket, due_at_ms: position.due_at_ms };
             self.put(store, Timer::expiry(queue_id, position.sequence, ticket.expires_at_ms), encode(&row));
         }
     }

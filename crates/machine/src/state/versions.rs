@@ -134,7 +134,7 @@ impl Arrival<'_> {
     fn can_run_instead(&self, store: &impl StoreRead, sequence: u64, other: &MessageRecord) -> StoreResult<bool> {
         Ok(self.queue.leases.get(sequence).is_some()
             || messages::locate_unleased(store, self.queue, sequence, other)?.is_some_and(|found| {
-                !found.ticket.is_expired(found.position.ready_at_ms.max(self.now_ms))
+                !found.ticket.is_expired(found.position.due_at_ms.max(self.now_ms))
                     && (!found.ticket.routes_due || other.routing_key == self.row.routing_key)
             }))
     }

@@ -73,13 +73,13 @@ impl RecordKey {
 /// A message's position in the queue. Within a priority level, messages are ordered by ready time and then by arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     pub sequence: u64,
 }
 
 impl Position {
-    pub const MIN: Position = Position { ready_at_ms: 0, sequence: 0 };
-    pub const MAX: Position = Position { ready_at_ms: u64::MAX, sequence: u64::MAX };
+    pub const MIN: Position = Position { due_at_ms: 0, sequence: 0 };
+    pub const MAX: Position = Position { due_at_ms: u64::MAX, sequence: u64::MAX };
 
     /// Returns the position in a message's index keys, given its [rank offset](crate::MessageRecord::rank_offset).
     #[inline]
@@ -101,8 +101,8 @@ impl Position {
 
 /// Parses the position at the end of a key. Returns `None` if the key is too short.
 pub(crate) fn parse_position(key: &[u8]) -> Option<Position> {
-    let (ready_at_ms, sequence) = parse_message(key.last_chunk::<16>()?)?;
-    Some(Position { ready_at_ms, sequence })
+    let (due_at_ms, sequence) = parse_message(key.last_chunk::<16>()?)?;
+    Some(Position { due_at_ms, sequence })
 }
 
 /// Returns the key of a `Ready`, `Due`, `Overdue`, `Waiting`, `Turns` or `SuspectTurns` row. Higher priorities sort first.
@@ -111,7 +111,7 @@ pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
     let mut key = [0; 25];
     key[..8].copy_from_slice(&queue.to_be_bytes());
     key[8] = !priority;
-    key[9..17].copy_from_slice(&position.ready_at_ms.to_be_bytes());
+    key[9..17].copy_from_slice(&position.due_at_ms.to_be_bytes());
     key[17..].copy_from_slice(&position.sequence.to_be_bytes());
     key
 }
@@ -140,7 +140,7 @@ pub(crate) fn message_id(queue: u64, hash: u64, sequence: u64) -> [u8; 24] {
 /// Returns the key of a `FailedOrder` row, or the cursor of a scan in due order.
 #[inline]
 pub(crate) fn due(queue: u64, position: Position) -> [u8; 24] {
-    message_id(queue, position.ready_at_ms, position.sequence)
+    message_id(queue, position.due_at_ms, position.sequence)
 }
 
 /// Parses the last two integers from a [`message_id`] or [`due`] key. Returns `None` if the key is malformed.
@@ -176,7 +176,7 @@ pub(crate) fn member(queue: u64, group: u64, priority: u8, position: Position) -
     key[..8].copy_from_slice(&queue.to_be_bytes());
     key[8..16].copy_from_slice(&group.to_be_bytes());
     key[16] = !priority;
-    key[17..25].copy_from_slice(&position.ready_at_ms.to_be_bytes());
+    key[17..25].copy_from_slice(&position.due_at_ms.to_be_bytes());
     key[25..].copy_from_slice(&position.sequence.to_be_bytes());
     key
 }
@@ -234,7 +234,7 @@ pub(crate) struct Timer {
 impl Timer {
     /// Returns the timer that makes a scheduled message ready at its due time.
     pub fn release(queue: u64, position: Position) -> Timer {
-        Timer { at_ms: position.ready_at_ms, kind: TimerKind::Release, queue, sequence: position.sequence }
+        Timer { at_ms: position.due_at_ms, kind: TimerKind::Release, queue, sequence: position.sequence }
     }
 
     /// Returns the timer that expires a message.
@@ -366,7 +366,7 @@ mod tests {
         fn ready_keys_sort_by_priority_then_position(
             a in (any::<u8>(), 0u64..4, 0u64..4), b in (any::<u8>(), 0u64..4, 0u64..4), queue: u64,
         ) {
-            let position = |(_, ready_at_ms, sequence)| Position { ready_at_ms, sequence };
+            let position = |(_, due_at_ms, sequence)| Position { due_at_ms, sequence };
             let order = b.0.cmp(&a.0).then(position(a).cmp(&position(b)));
             let (left, right) = (ready(queue, a.0, position(a)), ready(queue, b.0, position(b)));
             prop_assert_eq!(left.cmp(&right), order);
@@ -394,7 +394,7 @@ mod tests {
         fn member_keys_sort_by_group_then_priority_then_position(
             a in (0u64..3, any::<u8>(), 0u64..4, 0u64..4), b in (0u64..3, any::<u8>(), 0u64..4, 0u64..4), queue: u64,
         ) {
-            let position = |(_, _, ready_at_ms, sequence)| Position { ready_at_ms, sequence };
+            let position = |(_, _, due_at_ms, sequence)| Position { due_at_ms, sequence };
             let order = a.0.cmp(&b.0).then(b.1.cmp(&a.1)).then(position(a).cmp(&position(b)));
             let (left, right) = (member(queue, a.0, a.1, position(a)), member(queue, b.0, b.1, position(b)));
             prop_assert_eq!(left.cmp(&right), order);

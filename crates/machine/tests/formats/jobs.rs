@@ -58,7 +58,7 @@ fn snooze(sequence: u64) -> Command {
         leases,
         reason,
         delay_ms: 500,
-        skip_delivery_count: true,
+        skip_attempt_count: true,
         ..Default::default()
     })
 }
@@ -98,7 +98,7 @@ fn successors_limits_and_demand_match_the_recorded_files() {
 #[test]
 fn history_matches_the_recorded_files() {
     let start = vec![declare(QueueSettings::default()), attach(false), publish(vec![message("a")]), snooze(1)];
-    let mutation = Some(Mutation::Reschedule(Reschedule { delay_ms: 1000, deliver_at_ms: 0 }));
+    let mutation = Some(Mutation::Reschedule(Reschedule { delay_ms: 1000, due_at_ms: 0 }));
     let postpone = Command::Mutate(Mutate { queue: orders(), sequences: vec![1], mutation, ..Default::default() });
     // Each entry writes one page, and 64 pages get an index row.
     let postponements = (1..=64).map(|after_ms| (START_MS + after_ms, vec![postpone.clone()]));

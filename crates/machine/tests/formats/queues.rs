@@ -15,8 +15,8 @@ fn basic_log() -> Vec<(u64, Vec<Command>)> {
         message("first"),
         message("second"),
         PublishMessage { delay_ms: 5_000, ttl_ms: 1_000, ..message("delayed") },
-        PublishMessage { deliver_at_ms: START_MS + 60_000, priority: 9, ..message("dated") },
-        PublishMessage { expire_at_ms: START_MS + 90_000, ..message("expiring") },
+        PublishMessage { due_at_ms: START_MS + 60_000, priority: 9, ..message("dated") },
+        PublishMessage { expires_at_ms: START_MS + 90_000, ..message("expiring") },
         message("last"),
     ];
     let attach = Attach {
@@ -136,7 +136,7 @@ fn amqp_options_log() -> Vec<(u64, Vec<Command>)> {
         (START_MS + 2, vec![Command::Receive(Receive { queue: orders(), messages_max: 1, ..Receive::default() })]),
         (
             START_MS + 3,
-            vec![Command::Nack(Nack { queue: orders(), leases, skip_delivery_count: true, ..Nack::default() })],
+            vec![Command::Nack(Nack { queue: orders(), leases, skip_attempt_count: true, ..Nack::default() })],
         ),
     ]
 }

@@ -126,7 +126,7 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
         PublishMessage { delay_ms: 70_000, ..message("later") },
         PublishMessage { delay_ms: 80_000, ..message("recalled") },
     ];
-    let reschedule = Mutation::Reschedule(Reschedule { delay_ms: 90_000, deliver_at_ms: 0 });
+    let reschedule = Mutation::Reschedule(Reschedule { delay_ms: 90_000, due_at_ms: 0 });
     let update = QueueSettings { paused: true, ..full_settings() };
     let filter = Filter {
         scheduled: true,

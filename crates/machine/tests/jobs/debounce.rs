@@ -117,7 +117,7 @@ fn a_conflict_does_not_deliver_before_the_requested_time() {
     let mut node = Node::plain();
     node.start_worker(10);
     for body in ["A", "B"] {
-        let result = node.upsert(PublishMessage { deliver_at_ms: HOUR_MS, ..replacing(body, 0) });
+        let result = node.upsert(PublishMessage { due_at_ms: HOUR_MS, ..replacing(body, 0) });
         assert_eq!((result.due_at_ms, result.capped), (HOUR_MS, false));
     }
     node.run_until(10_000);
@@ -225,7 +225,7 @@ fn the_maximum_wait_bounds_a_message_that_has_been_delivered() {
 fn a_ttl_restarts_after_a_snooze_or_a_backoff() {
     let mut node = Node::new(QueueSettings { message_ttl_ms: 5000, ..QueueSettings::default() });
     node.attach(1, 1);
-    node.publish([PublishMessage { expire_at_ms: 35_000, ..job("a") }]);
+    node.publish([PublishMessage { expires_at_ms: 35_000, ..job("a") }]);
     node.snooze(0, 10_000);
     node.run_until(20_000);
     node.fail(1, 10_000);

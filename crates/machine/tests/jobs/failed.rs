@@ -135,7 +135,7 @@ fn postponing_a_job_revives_none_of_a_full_page_of_failures() {
 #[test]
 fn a_retry_ignores_a_deadline_that_has_passed() {
     let mut node = with_one_attempt(QueueSettings::default());
-    publish_and_fail(&mut node, PublishMessage { expire_at_ms: 100, ..named("a") });
+    publish_and_fail(&mut node, PublishMessage { expires_at_ms: 100, ..named("a") });
     node.run_until(200);
     retry(&mut node, "a");
     assert_eq!(node.times(), [0, 200]);

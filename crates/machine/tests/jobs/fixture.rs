@@ -174,7 +174,7 @@ impl Node {
     }
 
     pub fn snooze(&mut self, run: usize, delay_ms: u64) {
-        self.nack(run, Nack { delay_ms, skip_delivery_count: true, ..Nack::default() });
+        self.nack(run, Nack { delay_ms, skip_attempt_count: true, ..Nack::default() });
     }
 
     pub fn mutate(&mut self, id: &str, mutation: Mutation, revoke: bool) -> Vec<MutationOutcome> {
@@ -239,7 +239,7 @@ pub fn replacing(body: &str, delay_ms: u64) -> PublishMessage {
 }
 
 pub fn postpone(delay_ms: u64) -> Mutation {
-    Mutation::Reschedule(Reschedule { delay_ms, deliver_at_ms: 0 })
+    Mutation::Reschedule(Reschedule { delay_ms, due_at_ms: 0 })
 }
 
 pub fn rate(count: u32, interval_ms: u64) -> QueueSettings {

@@ -119,13 +119,13 @@ fn aging_applies_within_a_group() {
 }
 
 #[test]
-fn startable_counts_each_group_separately() {
+fn deliverable_counts_each_group_separately() {
     let mut node = Node::new(QueueSettings { group_concurrency_max: 50, ..QueueSettings::default() });
     node.publish(vec![member("a"); 200]);
     node.publish([member("b"), member("c"), job("ungrouped")]);
-    assert_eq!(node.view().startable, 53);
+    assert_eq!(node.view().deliverable, 53);
     node.receive(10);
-    assert_eq!(node.view().startable, 43);
+    assert_eq!(node.view().deliverable, 43);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn one_entry_expires_a_bounded_part_of_a_group() {
     let mut node = Node::plain();
     node.lateness_ms = 50;
     node.attach(1, 1);
-    node.publish(vec![PublishMessage { expire_at_ms: 100, ..member("a") }; 1100]);
+    node.publish(vec![PublishMessage { expires_at_ms: 100, ..member("a") }; 1100]);
     node.publish([member("a-last")]);
     node.run_until(110);
     node.ack(0);

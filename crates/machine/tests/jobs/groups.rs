@@ -22,7 +22,7 @@ fn slots(group_concurrency_max: u32) -> QueueSettings {
 fn other_work_does_not_wait_for_a_limited_group() {
     let mut node = Node::new(group_rate(2, 1000));
     node.start_worker(1);
-    node.publish(vec![PublishMessage { deliver_at_ms: 1000, ..member("A") }; 20]);
+    node.publish(vec![PublishMessage { due_at_ms: 1000, ..member("A") }; 20]);
     node.run_until(2100);
     node.reopen();
     node.publish([job("free"), job("free"), member("B")]);
@@ -122,14 +122,14 @@ fn round_robin_does_not_hide_the_age_of_a_backlog() {
 }
 
 #[test]
-fn startable_excludes_messages_that_their_groups_hold_back() {
+fn deliverable_excludes_messages_that_their_groups_hold_back() {
     let limited = QueueSettings { group_concurrency_max: 4, ..group_rate(1, 1000) };
     for (settings, expected) in [(slots(0), 2), (slots(4), 8), (limited, 2)] {
         let mut node = Node::new(settings);
         node.publish([vec![member("A"); 50], vec![member("B"); 50]].concat());
-        assert_eq!(node.view().startable, expected);
+        assert_eq!(node.view().deliverable, expected);
         node.receive(100);
-        assert_eq!((node.view().counts.leased, node.view().startable), (expected, 0));
+        assert_eq!((node.view().counts.leased, node.view().deliverable), (expected, 0));
         node.assert_deletes_cleanly();
     }
 }

@@ -84,7 +84,7 @@ fn a_crash_among_several_messages_uses_no_last_attempt() {
 fn a_suspect_that_is_returned_unprocessed_stays_isolated() {
     let mut node = after_a_crash(named("a"));
     node.ack(1);
-    node.nack(2, Nack { skip_delivery_count: true, ..Nack::default() });
+    node.nack(2, Nack { skip_attempt_count: true, ..Nack::default() });
     node.publish([job("neighbor")]);
     assert_eq!(node.bodies()[2..], ["a", "a"]);
 }

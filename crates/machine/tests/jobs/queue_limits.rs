@@ -87,7 +87,7 @@ fn a_lowered_rate_limit_covers_the_backlog() {
 fn a_hundred_thousand_due_messages_keep_the_rate_across_a_failover_without_polling() {
     let mut node = Node::new(rate(100, 1000));
     for _ in 0..100 {
-        node.publish(vec![PublishMessage { deliver_at_ms: 1000, ..job("x") }; 1000]);
+        node.publish(vec![PublishMessage { due_at_ms: 1000, ..job("x") }; 1000]);
     }
     node.start_worker(1000);
     for (until_ms, lateness_ms) in [(1000, 0), (20_005, 0), (40_003, 3), (HOUR_MS, 15)] {
@@ -148,16 +148,16 @@ fn the_concurrency_limit_counts_the_leases_of_all_consumers() {
 }
 
 #[test]
-fn startable_excludes_messages_that_the_queue_limits_hold_back() {
+fn deliverable_excludes_messages_that_the_queue_limits_hold_back() {
     for (settings, expected) in
         [(concurrency(0), [100, 99, 99]), (concurrency(5), [5, 4, 5]), (rate(1, 1000), [1, 0, 1])]
     {
         let mut node = backlog(settings, 100);
-        let idle = node.view().startable;
+        let idle = node.view().deliverable;
         node.receive(1);
-        let busy = node.view().startable;
+        let busy = node.view().deliverable;
         node.ack(0);
-        assert_eq!([idle, busy, node.view().startable], expected);
+        assert_eq!([idle, busy, node.view().deliverable], expected);
     }
-    assert_eq!(Node::new(rate(1, 1000)).view().startable, 0);
+    assert_eq!(Node::new(rate(1, 1000)).view().deliverable, 0);
 }

@@ -91,7 +91,7 @@ fn keep_without_the_recall_permission_displaces_neither_a_retry_nor_an_expiring_
     assert_eq!(node.bodies(), ["key", "A", "key"]);
 
     let mut node = Node::plain();
-    node.publish([PublishMessage { expire_at_ms: 10, delay_ms: HOUR_MS, ..named("key") }]);
+    node.publish([PublishMessage { expires_at_ms: 10, delay_ms: HOUR_MS, ..named("key") }]);
     assert_eq!(node.upsert(keep("A")).outcome(), ConflictOutcome::Inserted);
     assert_eq!((node.view().counts.scheduled, node.view().counts.ready), (1, 1));
 }

@@ -41,7 +41,7 @@ fn a_replacement_removes_all_waiting_messages_and_keeps_their_place() {
 #[test]
 fn a_message_that_expires_before_it_is_due_is_not_kept() {
     let mut node = Node::plain();
-    node.upsert(PublishMessage { expire_at_ms: 500, ..replacing("A", 1000) });
+    node.upsert(PublishMessage { expires_at_ms: 500, ..replacing("A", 1000) });
     assert_eq!(node.upsert(keyed(Keep, "B", 1000)).outcome(), Replaced);
 }
 
@@ -118,7 +118,7 @@ fn a_delayed_exchange_resolves_conflicts_when_it_holds_and_when_it_routes() {
 #[test]
 fn a_message_is_not_kept_if_its_new_due_time_is_after_its_expiry() {
     let mut node = Node::plain();
-    node.upsert(PublishMessage { expire_at_ms: 5000, ..replacing("A", 1000) });
+    node.upsert(PublishMessage { expires_at_ms: 5000, ..replacing("A", 1000) });
     assert_eq!(node.upsert(keyed(ReplaceDueTime, "B", 6000)).outcome(), Replaced);
 }
 

@@ -127,7 +127,7 @@ fn a_revived_successor_runs_last_and_alone() {
     for (retry_ms, by_publish) in [(0, false), (0, true), (100, false), (100, true)] {
         let mut node = Node::plain();
         node.attach(1, 10);
-        node.publish([replacing("A", 0), PublishMessage { expire_at_ms: 5000, ..replacing("B", 9000) }]);
+        node.publish([replacing("A", 0), PublishMessage { expires_at_ms: 5000, ..replacing("B", 9000) }]);
         node.fail(0, retry_ms);
         if by_publish {
             node.upsert(keyed(ConflictAction::ReplaceDueTime, "B", 0));
@@ -171,7 +171,7 @@ fn an_action_that_keeps_bodies_does_not_supersede_a_dead_letter() {
 fn a_revived_message_with_the_keep_action_does_not_replace_a_waiting_one() {
     let mut node = Node::plain();
     node.attach(1, 10);
-    node.publish([replacing("A", 0), PublishMessage { expire_at_ms: 5000, ..keyed(ConflictAction::Keep, "B", 9000) }]);
+    node.publish([replacing("A", 0), PublishMessage { expires_at_ms: 5000, ..keyed(ConflictAction::Keep, "B", 9000) }]);
     node.fail(0, 100);
     make_due(&mut node, 2);
     node.run_until(1000);
@@ -270,7 +270,7 @@ fn a_bulk_retry_does_not_count_a_message_that_it_drops() {
 fn a_revived_message_inherits_the_lost_lease_of_the_one_that_it_replaces() {
     let mut node = Node::plain();
     node.attach(1, 10);
-    node.publish([replacing("A", 0), PublishMessage { expire_at_ms: HOUR_MS, ..replacing("B", 2 * HOUR_MS) }]);
+    node.publish([replacing("A", 0), PublishMessage { expires_at_ms: HOUR_MS, ..replacing("B", 2 * HOUR_MS) }]);
     node.crash(1);
     make_due(&mut node, 2);
     assert_eq!(node.recall("key"), [MutationOutcome::Revoked]);

@@ -66,7 +66,9 @@ fn the_workload_omits_successors_and_jobs_that_expire_first() {
     for exchange in ["", "later"] {
         let mut node = delayed(ExchangeKind::Fanout, &[QUEUE]);
         let soon = |message| PublishMessage { exchange: exchange.into(), ..later(message, 100) };
-        node.publish([job("x"), PublishMessage { expire_at_ms: 50, ..job("x") }, member("a1"), member("a2")].map(soon));
+        node.publish(
+            [job("x"), PublishMessage { expires_at_ms: 50, ..job("x") }, member("a1"), member("a2")].map(soon),
+        );
         assert_eq!(workload(&node), [2, 0, 1]);
         node.publish([replacing("old", 0)]);
         node.receive(1);
@@ -80,7 +82,7 @@ fn a_held_body_takes_the_due_time_even_of_a_job_that_expires_first() {
     for (action, expected) in [(ConflictAction::ReplaceBody, 0), (ConflictAction::Keep, 1)] {
         let mut node = delayed(ExchangeKind::Fanout, &[QUEUE]);
         let on_conflict = Some(OnConflict { action: action.into(), max_wait_ms: 0 });
-        node.publish([PublishMessage { expire_at_ms: 2 * LEAD_MS, ..replacing("old", 3 * LEAD_MS) }]);
+        node.publish([PublishMessage { expires_at_ms: 2 * LEAD_MS, ..replacing("old", 3 * LEAD_MS) }]);
         node.publish([PublishMessage { on_conflict, ..later(replacing("new", 0), 100) }]);
         assert_eq!(workload(&node)[0], expected);
     }

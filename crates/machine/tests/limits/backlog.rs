@@ -20,12 +20,12 @@ fn backlog() -> (Fixture, BTreeMap<u64, u64>) {
     let mut due = BTreeMap::new();
     for sequence in 1..=MESSAGES {
         let mut message = published("", &queue_of(sequence).to_string());
-        message.deliver_at_ms = 100 + sequence * 7919 % 499;
+        message.due_at_ms = 100 + sequence * 7919 % 499;
         message.content.body = vec![0; if sequence % 13 == 0 { 5000 } else { 10 }].into();
         if sequence % 11 == 0 {
-            message.expire_at_ms = message.deliver_at_ms;
+            message.expires_at_ms = message.due_at_ms;
         } else {
-            due.insert(sequence, message.deliver_at_ms);
+            due.insert(sequence, message.due_at_ms);
         }
         fixture.publish(message, 1);
     }
@@ -69,9 +69,9 @@ fn messages_are_recalled_rescheduled_and_released_in_one_order() {
             mutate(&mut fixture, sequence, Mutation::Recall(Recall {}));
             due.remove(&sequence);
         } else if sequence % 5 == 0 {
-            let deliver_at_ms = 700 - due_ms;
-            mutate(&mut fixture, sequence, Mutation::Reschedule(Reschedule { deliver_at_ms, delay_ms: 0 }));
-            due.insert(sequence, deliver_at_ms);
+            let due_at_ms = 700 - due_ms;
+            mutate(&mut fixture, sequence, Mutation::Reschedule(Reschedule { due_at_ms, delay_ms: 0 }));
+            due.insert(sequence, due_at_ms);
         }
     }
     assert_eq!(release_with_restarts(&mut fixture), in_release_order(due.clone()));

@@ -26,7 +26,7 @@ fn every_second(limits: StorageLimits) -> Fixture {
 }
 
 /// Restarts the machine at `at_ms`, runs everything that is due, and returns the number of ready messages in `q`.
-fn ready_at(fixture: &mut Fixture, at_ms: u64) -> u64 {
+fn due_at(fixture: &mut Fixture, at_ms: u64) -> u64 {
     (fixture.machine, fixture.at_ms) = (Machine::open(&fixture.store).unwrap(), at_ms);
     fixture.release_all("q");
     fixture.ready("q")
@@ -36,11 +36,11 @@ fn ready_at(fixture: &mut Fixture, at_ms: u64) -> u64 {
 fn firings_wait_at_a_watermark_and_then_follow_the_misfire_policy() {
     let mut fixture = every_second(StorageLimits { is_at_watermark: true, ..StorageLimits::default() });
     fixture.publish(PublishMessage { delay_ms: 5000, ..published("", "q") }, 1);
-    assert_eq!(ready_at(&mut fixture, 100_500), 1, "only the delayed message is released");
+    assert_eq!(due_at(&mut fixture, 100_500), 1, "only the delayed message is released");
     fixture.run(Command::FireSchedules(FireSchedules { turn: 0 }));
     assert_eq!((fixture.machine.schedules_pending(), fixture.machine.next_wake_ms()), (1, None));
     fixture.run(Command::SetStorageLimits(StorageLimits::default()));
-    assert_eq!(ready_at(&mut fixture, 100_600), 1 + 60, "older due times are missed");
+    assert_eq!(due_at(&mut fixture, 100_600), 1 + 60, "older due times are missed");
 }
 
 #[test]
@@ -48,11 +48,11 @@ fn firings_stop_at_a_quota_and_resume_when_messages_leave() {
     let none = StorageLimits::default();
     for limits in [StorageLimits { messages_max: 3, ..none }, StorageLimits { bytes_max: 3000, ..none }] {
         let mut fixture = every_second(limits);
-        assert_eq!(ready_at(&mut fixture, 30_500), 3);
+        assert_eq!(due_at(&mut fixture, 30_500), 3);
         fixture.run(Command::DeleteQueue(DeleteQueue { queue: "q".into(), ..Default::default() }));
         fixture.declare("q", QueueSettings::default());
         assert_eq!(fixture.machine.usage(), Usage { queues: 1, messages: 0, bytes: 0 });
-        assert_eq!(ready_at(&mut fixture, 30_600), 3);
+        assert_eq!(due_at(&mut fixture, 30_600), 3);
         assert_eq!(fixture.machine.usage(), Machine::open(&fixture.store).unwrap().usage());
         assert_eq!(fixture.machine.schedule("s", 0).unwrap().fired, 6);
     }
@@ -84,7 +84,7 @@ fn a_delayed_exchange_waits_while_the_disk_is_critically_low() {
     fixture.publish(PublishMessage { delay_ms: 30, ..published("", "q") }, 1);
     fixture.run(Command::SetStorageLimits(CRITICAL));
     for at_ms in [100, 200] {
-        assert_eq!(ready_at(&mut fixture, at_ms), 4 + 1);
+        assert_eq!(due_at(&mut fixture, at_ms), 4 + 1);
         let holding = fixture.machine.queue("later@delayed").unwrap();
         assert_eq!((holding.counts.scheduled, holding.totals.expired), (3, 0));
     }
@@ -104,10 +104,10 @@ fn rescheduling_a_delayed_backlog_does_not_bypass_the_pause() {
         let (queue, mutation) = ("later@delayed".into(), Some(Mutation::Reschedule(Reschedule::default())));
         let reply = fixture.run(Command::MutateMatching(MutateMatching { queue, mutation, ..Default::default() }));
         assert!(matches!(reply, Reply::MutatedMatching { mutated, next: None, .. } if mutated == waiting), "{reply:?}");
-        assert_eq!(ready_at(&mut fixture, at_ms), 4);
+        assert_eq!(due_at(&mut fixture, at_ms), 4);
     }
     fixture.run(Command::SetStorageLimits(StorageLimits::default()));
-    assert_eq!(ready_at(&mut fixture, 300), 6);
+    assert_eq!(due_at(&mut fixture, 300), 6);
 }
 
 /// Returns a fixture with a critically low disk, in which six large messages expire from `source` to `q`.
@@ -126,17 +126,17 @@ fn with_expiring_backlog(settings: QueueSettings) -> Fixture {
 fn dead_letters_are_retained_while_the_disk_is_critically_low() {
     let mut fixture =
         with_expiring_backlog(QueueSettings { idle_ttl_ms: 150, idle_discards: true, ..QueueSettings::default() });
-    assert_eq!(ready_at(&mut fixture, 100), 4);
+    assert_eq!(due_at(&mut fixture, 100), 4);
     fixture.declare("other", QueueSettings::default());
-    assert_eq!((ready_at(&mut fixture, 200), fixture.machine.queue("source").unwrap().counts.retained), (4, 2));
+    assert_eq!((due_at(&mut fixture, 200), fixture.machine.queue("source").unwrap().counts.retained), (4, 2));
     fixture.run(Command::SetStorageLimits(StorageLimits::default()));
-    assert_eq!(ready_at(&mut fixture, 2000), 6, "the idle timer fires before the scan, and must wait for it");
-    assert_eq!(ready_at(&mut fixture, 4000), 6);
+    assert_eq!(due_at(&mut fixture, 2000), 6, "the idle timer fires before the scan, and must wait for it");
+    assert_eq!(due_at(&mut fixture, 4000), 6);
     assert!(fixture.machine.queue("source").is_none());
 }
 
 #[test]
 fn an_auto_delete_queue_does_not_wait_for_disk_space() {
     let mut fixture = with_expiring_backlog(QueueSettings { auto_delete: true, ..QueueSettings::default() });
-    assert_eq!(ready_at(&mut fixture, 100), 6);
+    assert_eq!(due_at(&mut fixture, 100), 6);
 }

@@ -65,7 +65,7 @@ fn convert_message(message: &mut PublishMessage) {
     (message.content.properties, message.independent) = (vec![0, 0], true);
     if !message.delay_ms.is_multiple_of(2) {
         message.content.headers.insert("x-delay".into(), message.delay_ms.to_string());
-        (message.from_x_delay, message.deliver_at_ms) = (true, 0);
+        (message.from_x_delay, message.due_at_ms) = (true, 0);
     }
     if (1..20).contains(&message.ttl_ms) {
         (message.zero_ttl, message.ttl_ms) = (true, ZERO_TTL_MS);

@@ -210,7 +210,7 @@ impl Pair {
         self.entry(commands)?;
         for _ in 0..ROUNDS_MAX {
             // If cluster time was set back, scheduled messages may be due far in the future.
-            let last_ms = self.reference.messages.values().map(|message| message.ready_at_ms).max().unwrap_or(0);
+            let last_ms = self.reference.messages.values().map(|message| message.due_at_ms).max().unwrap_or(0);
             self.settle(Clock::Forward(last_ms.saturating_sub(self.clock_ms).max(60_000)))?;
             if self.reference.messages.is_empty() {
                 break;

@@ -62,17 +62,17 @@ impl Reference {
         let Some(options) = on_conflict else { return (self.admit(queue, record, first_death), None) };
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
         let outcome = if leased.is_empty() { ConflictOutcome::Inserted } else { ConflictOutcome::Successor };
-        let mut result = ConflictResult { outcome: outcome.into(), due_at_ms: record.ready_at_ms, capped: false };
+        let mut result = ConflictResult { outcome: outcome.into(), due_at_ms: record.due_at_ms, capped: false };
         if options.max_wait_ms > 0 && result.due_at_ms > self.now_ms + options.max_wait_ms {
             (result.due_at_ms, result.capped) = (self.now_ms + options.max_wait_ms, true);
         }
         if let Some(&newest) = waiting.last() {
-            result = self.resolve(newest, options, record.ready_at_ms);
+            result = self.resolve(newest, options, record.due_at_ms);
             if result.outcome() != ConflictOutcome::Replaced {
                 self.totals(queue).deduplicated += 1;
-                if result.due_at_ms != self.messages[&newest].ready_at_ms {
+                if result.due_at_ms != self.messages[&newest].due_at_ms {
                     self.message(newest).debounced_since_ms = self.waiting_since_ms(newest);
-                    self.reschedule(newest, Reschedule { delay_ms: 0, deliver_at_ms: result.due_at_ms });
+                    self.reschedule(newest, Reschedule { delay_ms: 0, due_at_ms: result.due_at_ms });
                     self.turns_ended.insert(queue);
                 }
                 self.inherits_lost_lease = false;
@@ -80,8 +80,8 @@ impl Reference {
             }
             record.first_published_at_ms = self.waiting_since_ms(newest);
             let (old, new) = (&self.messages[&newest], self.last_sequence + 1);
-            if !record.group.is_empty() && old.record.group == record.group && result.due_at_ms <= old.ready_at_ms {
-                if result.due_at_ms == old.ready_at_ms {
+            if !record.group.is_empty() && old.record.group == record.group && result.due_at_ms <= old.due_at_ms {
+                if result.due_at_ms == old.due_at_ms {
                     record.rank_offset = new - newest + old.record.rank_offset;
                 }
                 self.hand_over(newest, new);
@@ -89,8 +89,8 @@ impl Reference {
         }
         self.inherits_lost_lease |= waiting.iter().any(|old| self.messages[old].lease_lost);
         self.replace_with(Conflicts { waiting, leased }, self.last_sequence + 1);
-        record.ready_at_ms = result.due_at_ms;
-        record.expires_at_ms = expiry(result.due_at_ms.max(self.now_ms), record.ttl_ms, record.expire_at_ms);
+        record.due_at_ms = result.due_at_ms;
+        record.expires_at_ms = expiry(result.due_at_ms.max(self.now_ms), record.ttl_ms, record.published_expiry_ms);
         record.conflict_action = Some(options.action);
         (self.admit(queue, record, first_death), Some(result))
     }
@@ -159,8 +159,8 @@ impl Reference {
     /// Resolves the conflicts of a message that can run only once it is rescheduled. Returns whether it remains.
     pub fn revive(&mut self, sequence: u64, to: Reschedule) -> bool {
         let message = &self.messages[&sequence];
-        let due_ms = if to.deliver_at_ms == 0 { self.now_ms + to.delay_ms } else { to.deliver_at_ms.max(self.now_ms) };
-        if self.can_still_run(sequence) || (1..=due_ms).contains(&message.record.expire_at_ms) {
+        let due_ms = if to.due_at_ms == 0 { self.now_ms + to.delay_ms } else { to.due_at_ms.max(self.now_ms) };
+        if self.can_still_run(sequence) || (1..=due_ms).contains(&message.record.published_expiry_ms) {
             return true;
         }
         let (queue, version) = (message.queue, self.lineage(sequence, message).version);
@@ -179,11 +179,11 @@ impl Reference {
     }
 
     fn resolve(&self, old: u64, options: OnConflict, requested_ms: u64) -> ConflictResult {
-        let old_ms = self.messages[&old].ready_at_ms;
+        let old_ms = self.messages[&old].due_at_ms;
         let latest_ms = (self.waiting_since_ms(old) + options.max_wait_ms).max(old_ms).max(self.now_ms);
         let capped = options.max_wait_ms > 0 && latest_ms < requested_ms;
         let new_ms = if capped { latest_ms } else { requested_ms };
-        let expires_first = (1..=new_ms).contains(&self.messages[&old].record.expire_at_ms);
+        let expires_first = (1..=new_ms).contains(&self.messages[&old].record.published_expiry_ms);
         let outcome = match options.action() {
             ConflictAction::Keep if self.can_still_run(old) => ConflictOutcome::Kept,
             ConflictAction::ReplaceDueTime if self.can_still_run(old) && !expires_first => ConflictOutcome::Rescheduled,
@@ -207,7 +207,7 @@ impl Reference {
     }
 
     fn can_still_run(&self, sequence: u64) -> bool {
-        let expires_first = |it: &Message| (1..=it.ready_at_ms.max(self.now_ms)).contains(&it.expires_at_ms);
+        let expires_first = |it: &Message| (1..=it.due_at_ms.max(self.now_ms)).contains(&it.expires_at_ms);
         self.messages.get(&sequence).is_some_and(|it| !it.is_retained() && !expires_first(it))
     }
 
@@ -221,7 +221,7 @@ impl Reference {
     pub fn yield_to(&mut self, sequence: u64, successor: u64) {
         self.message(successor).lease_lost |= self.messages[&sequence].lease_lost;
         let heir = &self.messages[&successor];
-        if heir.record.group == self.messages[&sequence].record.group && heir.ready_at_ms <= self.now_ms {
+        if heir.record.group == self.messages[&sequence].record.group && heir.due_at_ms <= self.now_ms {
             self.hand_over(sequence, successor);
         }
         self.remove_replaced(sequence);

@@ -86,8 +86,8 @@ impl Reference {
             let ttl_ms = earliest([record.ttl_ms, settings.message_ttl_ms]);
             let copy = MessageRecord {
                 priority: record.priority.min(settings.priority_max.unwrap_or(255)),
-                ready_at_ms: self.now_ms,
-                expires_at_ms: expiry(self.now_ms, ttl_ms, record.expire_at_ms),
+                due_at_ms: self.now_ms,
+                expires_at_ms: expiry(self.now_ms, ttl_ms, record.published_expiry_ms),
                 ttl_ms,
                 dedupe_id: String::new(),
                 first_published_at_ms: 0,
@@ -142,18 +142,18 @@ impl Reference {
         self.record_departure(dead, if stored == 0 { Disposition::Lost } else { Disposition::DeadLettered });
         for queue in targets {
             let settings = &self.queue(queue).settings;
-            let ready_at_ms = self.now_ms + settings.default_delay_ms;
+            let due_at_ms = self.now_ms + settings.default_delay_ms;
             let copy = MessageRecord {
                 content: content.clone(),
                 priority: record.priority.min(settings.priority_max.unwrap_or(255)),
                 published_at_ms: self.now_ms,
-                ready_at_ms,
-                expires_at_ms: expiry(ready_at_ms, settings.message_ttl_ms, 0),
+                due_at_ms,
+                expires_at_ms: expiry(due_at_ms, settings.message_ttl_ms, 0),
                 exchange: letter.exchange.clone(),
                 routing_key: if by_default && additional_keys.is_empty() { String::new() } else { routing_key.clone() },
                 group: record.group.clone(),
                 ttl_ms: settings.message_ttl_ms,
-                expire_at_ms: 0,
+                published_expiry_ms: 0,
                 dedupe_id: String::new(),
                 shared_body: 0,
                 deaths: deaths.clone(),
@@ -174,7 +174,7 @@ fn ending(reason: DeathReason) -> HistoryEventKind {
     match reason {
         DeathReason::Expired => HistoryEventKind::Expired,
         DeathReason::Rejected => HistoryEventKind::Rejected,
-        DeathReason::DeliveryLimit => HistoryEventKind::Exhausted,
+        DeathReason::Exhausted => HistoryEventKind::Exhausted,
         DeathReason::Overflow => HistoryEventKind::Evicted,
     }
 }
@@ -208,7 +208,7 @@ fn with_headers(content: &Content, first: &Death, deaths: &[Death]) -> Content {
         let reason = match death.reason() {
             DeathReason::Expired => "expired",
             DeathReason::Rejected => "rejected",
-            DeathReason::DeliveryLimit => "delivery-limit",
+            DeathReason::Exhausted => "exhausted",
             DeathReason::Overflow => "overflow",
         };
         set(&format!("{which}-queue"), &death.queue);
@@ -232,7 +232,7 @@ fn with_headers(content: &Content, first: &Death, deaths: &[Death]) -> Content {
 /// limit.
 fn is_cycle(deaths: &[Death], queue: &str) -> bool {
     let is_verdict =
-        |death: &Death| death.redriven || matches!(death.reason(), DeathReason::Rejected | DeathReason::DeliveryLimit);
+        |death: &Death| death.redriven || matches!(death.reason(), DeathReason::Rejected | DeathReason::Exhausted);
     let upto = deaths.iter().position(|death| death.queue == queue);
     upto.is_some_and(|upto| !deaths[..=upto].iter().any(is_verdict))
 }

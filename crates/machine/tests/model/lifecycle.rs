@@ -62,13 +62,13 @@ impl Reference {
     }
 
     pub fn nack(&mut self, nack: &Nack) -> Result<Reply, Refusal> {
-        let how = match nack.skip_delivery_count {
+        let how = match nack.skip_attempt_count {
             true if nack.delay_ms > 0 => Return::Uncounted { delay_ms: nack.delay_ms },
             true => Return::InOrder,
             false => Return::Nack { delay_ms: nack.delay_ms, immediate: nack.immediate },
         };
         let (queue, reply) = self.settle(&nack.queue, &nack.leases, |this, queue, sequence| {
-            this.message(sequence).alone &= nack.skip_delivery_count && nack.delay_ms == 0;
+            this.message(sequence).alone &= nack.skip_attempt_count && nack.delay_ms == 0;
             this.message(sequence).is_shared = false;
             let deaths = this.deaths.len();
             if nack.reject {
@@ -157,7 +157,8 @@ impl Reference {
         };
         let message = self.message(sequence);
         if delay_ms > 0 {
-            message.expires_at_ms = expiry(now_ms + delay_ms, message.record.ttl_ms, message.record.expire_at_ms);
+            message.expires_at_ms =
+                expiry(now_ms + delay_ms, message.record.ttl_ms, message.record.published_expiry_ms);
         }
         let is_delayed = delay_ms > 0 && !is_exhausted && successor.is_none() && !self.is_expired(sequence);
         self.record_event(
@@ -166,12 +167,12 @@ impl Reference {
         );
         if is_exhausted {
             self.totals(queue).exhausted += 1;
-            self.die(sequence, DeathReason::DeliveryLimit);
+            self.die(sequence, DeathReason::Exhausted);
         } else if let Some(successor) = successor {
             self.yield_to(sequence, successor);
         } else if is_delayed {
             let message = self.message(sequence);
-            message.ready_at_ms = now_ms + delay_ms;
+            message.due_at_ms = now_ms + delay_ms;
             message.place = Place::Scheduled;
         } else {
             self.become_ready(sequence);
@@ -219,13 +220,13 @@ impl Reference {
                     }
                 }
                 Timer::Release { sequence, .. } if self.messages[&sequence].routes_due => {
-                    self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
+                    self.released_due_ms.push(self.messages[&sequence].due_at_ms);
                     self.leave_holding_queue(sequence);
                     self.process_deaths();
                 }
                 Timer::Release { queue, sequence, .. } => {
                     // Report the due time for the lateness metrics even if the message has already expired.
-                    self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
+                    self.released_due_ms.push(self.messages[&sequence].due_at_ms);
                     self.become_ready(sequence);
                     self.dispatch_arrival(queue, sequence);
                 }
@@ -276,7 +277,7 @@ impl Reference {
             let (queue, expires_at_ms) = (message.queue, message.expires_at_ms);
             if message.place == Place::Scheduled {
                 timers.push((
-                    message.ready_at_ms,
+                    message.due_at_ms,
                     Timer::Release { queue, rank: sequence - message.record.rank_offset, sequence },
                 ));
             }

@@ -159,10 +159,10 @@ impl Reference {
     /// Moves a message to the queue `target`. Returns whether it has moved. If `goes_back` is set, the message
     /// is returning to its source queue, so its earlier exchange and routing key are restored.
     fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool, not_redriven: &mut NotRedriven) -> bool {
-        let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
+        let Message { record, queue, due_at_ms, first_death, .. } = self.messages[&sequence].clone();
         let is_retained = self.messages[&sequence].is_retained();
-        let (expire_at_ms, published_ttl_ms) =
-            if is_retained { (0, 0) } else { (record.expire_at_ms, record.published_ttl_ms) };
+        let (published_expiry_ms, published_ttl_ms) =
+            if is_retained { (0, 0) } else { (record.published_expiry_ms, record.published_ttl_ms) };
         let is_unique = self.unique.contains(&sequence) && self.known(target, &record.dedupe_id).is_none();
         let lineage = self.lineage(sequence, &self.messages[&sequence]);
         if self.is_superseded(
@@ -181,7 +181,7 @@ impl Reference {
         self.totals(queue).redriven += 1;
         self.inherits_lost_lease = self.remove_message(sequence, HistoryEventKind::Redriven.into()).lease_lost;
         let settings = self.queue(target).settings.clone();
-        let ready_at_ms = ready_at_ms.max(self.now_ms);
+        let due_at_ms = due_at_ms.max(self.now_ms);
         let mut deaths = record.deaths;
         deaths.iter_mut().take(1).for_each(|death| death.redriven = true);
         let came_by = deaths.first().filter(|death| goes_back && !death.exchange.is_empty());
@@ -199,14 +199,14 @@ impl Reference {
             content: record.content,
             priority: record.priority.min(settings.priority_max.unwrap_or(255)),
             published_at_ms: self.now_ms,
-            ready_at_ms,
-            expires_at_ms: expiry(ready_at_ms, ttl_ms, expire_at_ms),
+            due_at_ms,
+            expires_at_ms: expiry(due_at_ms, ttl_ms, published_expiry_ms),
             exchange,
             routing_key,
             group: record.group,
             ttl_ms,
             published_ttl_ms,
-            expire_at_ms,
+            published_expiry_ms,
             shared_body: 0,
             deaths,
             dedupe_id: if is_unique { record.dedupe_id } else { String::new() },
@@ -223,10 +223,10 @@ impl Reference {
     /// Returns a message's sort key for browsing and bulk operations.
     pub fn walk_position(&self, sequence: u64) -> (u8, Reverse<u32>, u64, u64) {
         let message = &self.messages[&sequence];
-        let (priority, ready_at_ms, rank) = lane_position(sequence, message);
+        let (priority, due_at_ms, rank) = lane_position(sequence, message);
         match message.place {
-            Place::Scheduled => (0, Reverse(0), ready_at_ms, rank),
-            Place::Ready => (1, priority, ready_at_ms, rank),
+            Place::Scheduled => (0, Reverse(0), due_at_ms, rank),
+            Place::Ready => (1, priority, due_at_ms, rank),
             Place::Leased { .. } => (2, Reverse(0), 0, sequence),
             Place::Retained(_) => (3, Reverse(0), 0, sequence),
         }
@@ -235,13 +235,13 @@ impl Reference {
     /// Returns whether a bulk reschedule would leave the message unchanged.
     fn is_already_due_then(&self, sequence: u64, mutation: Mutation) -> bool {
         let Mutation::Reschedule(new) = mutation else { return false };
-        let due_ms = if new.deliver_at_ms == 0 { self.now_ms + new.delay_ms } else { new.deliver_at_ms };
+        let due_ms = if new.due_at_ms == 0 { self.now_ms + new.delay_ms } else { new.due_at_ms };
         let message = &self.messages[&sequence];
         match message.place {
-            Place::Scheduled if !message.record.group.is_empty() && message.ready_at_ms <= self.now_ms => {
+            Place::Scheduled if !message.record.group.is_empty() && message.due_at_ms <= self.now_ms => {
                 due_ms <= self.now_ms
             }
-            Place::Scheduled => message.ready_at_ms == due_ms,
+            Place::Scheduled => message.due_at_ms == due_ms,
             Place::Ready => due_ms <= self.now_ms,
             Place::Leased { .. } | Place::Retained(_) => false,
         }
@@ -292,22 +292,22 @@ impl Reference {
             self.dedupe.insert((*queue, record.dedupe_id.clone()), (sequence, None));
         }
         let now_ms = self.now_ms;
-        let due_ms = match new.deliver_at_ms {
+        let due_ms = match new.due_at_ms {
             0 => now_ms + new.delay_ms,
-            deliver_at_ms => deliver_at_ms.max(now_ms),
+            due_at_ms => due_at_ms.max(now_ms),
         };
-        if self.messages[&sequence].place != Place::Scheduled || due_ms > self.messages[&sequence].ready_at_ms {
+        if self.messages[&sequence].place != Place::Scheduled || due_ms > self.messages[&sequence].due_at_ms {
             self.release_group(sequence);
         }
         let message = self.message(sequence);
-        message.ready_at_ms = due_ms;
-        message.expires_at_ms = expiry(message.ready_at_ms, message.record.ttl_ms, message.record.expire_at_ms);
+        message.due_at_ms = due_ms;
+        message.expires_at_ms = expiry(message.due_at_ms, message.record.ttl_ms, message.record.published_expiry_ms);
         message.place = Place::Scheduled;
-        let event = HistoryEvent { due_at_ms: message.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
+        let event = HistoryEvent { due_at_ms: message.due_at_ms, ..HistoryEventKind::Rescheduled.into() };
         self.record_event(sequence, event);
         if self.is_expired(sequence) {
             self.expire(sequence);
-        } else if self.messages[&sequence].ready_at_ms <= now_ms {
+        } else if self.messages[&sequence].due_at_ms <= now_ms {
             match self.messages[&sequence].routes_due {
                 true => self.leave_holding_queue(sequence),
                 false if self.follows_release(sequence) => {}
@@ -330,7 +330,7 @@ pub fn matches(filter: &Filter, message: &Message) -> bool {
     (any_state || state)
         && filter.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
         && filter.absent_headers.iter().all(|name| !headers.contains_key(name))
-        && (filter.due_from_ms == 0 || message.ready_at_ms >= filter.due_from_ms)
-        && (filter.due_before_ms == 0 || message.ready_at_ms < filter.due_before_ms)
+        && (filter.due_from_ms == 0 || message.due_at_ms >= filter.due_from_ms)
+        && (filter.due_before_ms == 0 || message.due_at_ms < filter.due_before_ms)
         && (filter.priority_min..=filter.priority_max.unwrap_or(255)).contains(&message.record.priority)
 }

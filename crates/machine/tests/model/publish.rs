@@ -240,8 +240,8 @@ impl Reference {
     fn store_copy(&mut self, message: &PublishMessage, queue: u64) -> (u64, Option<ConflictResult>) {
         let now_ms = self.now_ms;
         let settings = self.queue(queue).settings.clone();
-        let ready_at_ms = match message {
-            PublishMessage { deliver_at_ms: 1.., .. } => message.deliver_at_ms.max(now_ms),
+        let due_at_ms = match message {
+            PublishMessage { due_at_ms: 1.., .. } => message.due_at_ms.max(now_ms),
             PublishMessage { delay_ms: 1.., .. } => now_ms + message.delay_ms,
             PublishMessage { immediate: true, .. } => now_ms,
             _ => now_ms + settings.default_delay_ms,
@@ -256,14 +256,14 @@ impl Reference {
             content: message.content.clone(),
             priority: message.priority.min(settings.priority_max.unwrap_or(255)),
             published_at_ms: now_ms,
-            ready_at_ms,
-            expires_at_ms: expiry(ready_at_ms, ttl_ms, message.expire_at_ms),
+            due_at_ms,
+            expires_at_ms: expiry(due_at_ms, ttl_ms, message.expires_at_ms),
             exchange,
             routing_key,
             group: message.group.clone(),
             ttl_ms,
             published_ttl_ms: message.ttl_ms,
-            expire_at_ms: message.expire_at_ms,
+            published_expiry_ms: message.expires_at_ms,
             shared_body: 0,
             deaths: Vec::new(),
             dedupe_id: message.dedupe_id.clone(),
@@ -295,7 +295,7 @@ impl Reference {
         let sequence = self.last_sequence;
         self.totals(queue).published += 1;
         self.record_activity(queue);
-        let (ready_at_ms, expires_at_ms) = (record.ready_at_ms, record.expires_at_ms);
+        let (due_at_ms, expires_at_ms) = (record.due_at_ms, record.expires_at_ms);
         let place = Place::Scheduled;
         let (delivery_count, requeued, alone) = (0, 0, false);
         let size = self.size_of(&record.content);
@@ -303,7 +303,7 @@ impl Reference {
             queue,
             size,
             record,
-            ready_at_ms,
+            due_at_ms,
             expires_at_ms,
             delivery_count,
             requeued,
@@ -318,12 +318,12 @@ impl Reference {
             explanation: String::new(),
         };
         self.messages.insert(sequence, message);
-        self.record_event(sequence, HistoryEvent { due_at_ms: ready_at_ms, ..HistoryEventKind::Published.into() });
+        self.record_event(sequence, HistoryEvent { due_at_ms: due_at_ms, ..HistoryEventKind::Published.into() });
         if self.is_expired(sequence) {
             self.expire(sequence);
-        } else if ready_at_ms <= self.now_ms && self.is_holding(queue) {
+        } else if due_at_ms <= self.now_ms && self.is_holding(queue) {
             self.leave_holding_queue(sequence);
-        } else if ready_at_ms <= self.now_ms && !self.follows_release(sequence) {
+        } else if due_at_ms <= self.now_ms && !self.follows_release(sequence) {
             self.become_ready(sequence);
             self.dispatch_arrival(queue, sequence);
         }
@@ -470,6 +470,6 @@ pub fn earliest(times_ms: [u64; 2]) -> u64 {
 }
 
 /// Returns a message's expiry time, or 0 if it never expires.
-pub fn expiry(ready_at_ms: u64, ttl_ms: u64, expire_at_ms: u64) -> u64 {
-    earliest([if ttl_ms == 0 { 0 } else { ready_at_ms + ttl_ms }, expire_at_ms])
+pub fn expiry(due_at_ms: u64, ttl_ms: u64, expires_at_ms: u64) -> u64 {
+    earliest([if ttl_ms == 0 { 0 } else { due_at_ms + ttl_ms }, expires_at_ms])
 }

@@ -273,12 +273,12 @@ impl Reference {
 
     fn delivery_order(&self, sequence: u64) -> (Reverse<i64>, u64, u64) {
         let message = &self.messages[&sequence];
-        let (Reverse(priority), ready_at_ms, rank) = lane_position(sequence, message);
+        let (Reverse(priority), due_at_ms, rank) = lane_position(sequence, message);
         let effective = match self.queue(message.queue).settings.aging_ms {
             0 => priority.into(),
-            aging_ms => (u64::from(priority) * aging_ms + self.now_ms) as i64 - ready_at_ms as i64,
+            aging_ms => (u64::from(priority) * aging_ms + self.now_ms) as i64 - due_at_ms as i64,
         };
-        (Reverse(effective), ready_at_ms, rank)
+        (Reverse(effective), due_at_ms, rank)
     }
 
     /// Returns whether a new message has a group and follows a message that has yet to be released.
@@ -344,7 +344,7 @@ impl Reference {
             token,
             delivery_count: message.delivery_count,
             requeued: message.requeued,
-            ready_at_ms: message.ready_at_ms,
+            due_at_ms: message.due_at_ms,
             deadline_ms,
             bytes: 0,
             key_due_ms: 0,
@@ -416,5 +416,5 @@ impl Reference {
 
 /// Returns the key that sorts ready messages into delivery order. Priority aging is ignored.
 pub fn lane_position(sequence: u64, message: &Message) -> (Reverse<u32>, u64, u64) {
-    (Reverse(message.record.priority), message.ready_at_ms, sequence - message.record.rank_offset)
+    (Reverse(message.record.priority), message.due_at_ms, sequence - message.record.rank_offset)
 }

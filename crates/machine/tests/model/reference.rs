@@ -58,7 +58,7 @@ pub struct Message {
     pub record: MessageRecord,
     /// The ready time that determines the delivery order. Unlike the ready time in `record`, it is updated when the
     /// message is rescheduled or is requeued with a delay.
-    pub ready_at_ms: u64,
+    pub due_at_ms: u64,
     /// The expiry time, or 0 if the message never expires. Unlike the expiry time in `record`, it is updated when the
     /// message is rescheduled.
     pub expires_at_ms: u64,

@@ -31,7 +31,7 @@ impl Reference {
         let message = Message {
             place: Place::Retained(dead.reason),
             explanation: dead.explanation.clone(),
-            ready_at_ms: dead.at_ms,
+            due_at_ms: dead.at_ms,
             expires_at_ms: 0,
             delivery_count: 0,
             requeued: 0,
@@ -73,7 +73,7 @@ impl Reference {
                 let dead = self.dead(sequence, message.clone(), reason);
                 letters.push(Dead {
                     explanation: message.explanation.clone(),
-                    at_ms: message.ready_at_ms,
+                    at_ms: message.due_at_ms,
                     was_retained: true,
                     ..dead
                 });

@@ -63,8 +63,7 @@ impl Reference {
     /// Returns the internal queue that holds a delayed message until it is due, or `None` if the message is routed
     /// immediately.
     pub fn holding_queue(&self, message: &PublishMessage) -> Option<u64> {
-        let is_for_later =
-            if message.deliver_at_ms > 0 { message.deliver_at_ms > self.now_ms } else { message.delay_ms > 0 };
+        let is_for_later = if message.due_at_ms > 0 { message.due_at_ms > self.now_ms } else { message.delay_ms > 0 };
         let holds = self.exchange_of(message)?.routes_when_due && is_for_later;
         holds.then(|| self.find(&format!("{}@delayed", message.exchange)).expect("the holding queue should exist"))
     }

@@ -167,7 +167,7 @@ impl Pair {
         let scheduled = |message: &&Message| message.queue == queue.id && message.place == Place::Scheduled;
         let before = |due_ms: u64| {
             let scheduled = self.reference.messages.values().filter(scheduled).chain(self.held_for(&queue.name));
-            scheduled.filter(|message| message.ready_at_ms <= due_ms).count() as u64
+            scheduled.filter(|message| message.due_at_ms <= due_ms).count() as u64
         };
         let expected = HORIZONS_MS.iter().map(|&horizon_ms| (horizon_ms, before(now_ms + horizon_ms), true));
         prop_assert_eq!(due.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "forecast of {}", queue.name);
@@ -186,19 +186,19 @@ impl Pair {
         let reaches = |message: &PublishMessage| {
             // Clear the delay so that routing returns the final destination, not the exchange's internal queue for
             // delayed messages.
-            let routes = self.reference.routes(&[PublishMessage { delay_ms: 0, deliver_at_ms: 0, ..message.clone() }]);
+            let routes = self.reference.routes(&[PublishMessage { delay_ms: 0, due_at_ms: 0, ..message.clone() }]);
             routes.is_ok_and(|routes| routes[0].contains(&queue.id))
         };
         let going = self.reference.schedules.values().filter(|schedule| reaches(&schedule.definition.message));
         going
             .map(|schedule| {
                 let message = &schedule.definition.message;
-                let delay_ms = match (message.delay_ms, message.deliver_at_ms) {
+                let delay_ms = match (message.delay_ms, message.due_at_ms) {
                     (0, 0) if !message.immediate => queue.settings.default_delay_ms,
                     (delay_ms, 0) => delay_ms,
                     _ => 0,
                 };
-                let fires = |due_ms: &u64| (due_ms + delay_ms).max(message.deliver_at_ms) <= until_ms;
+                let fires = |due_ms: &u64| (due_ms + delay_ms).max(message.due_at_ms) <= until_ms;
                 let firings = schedule.firings_until(self.reference.now_ms, until_ms);
                 firings.into_iter().filter(fires).take(schedule.firings_left()).count() as u64
             })
@@ -264,8 +264,8 @@ impl Pair {
                 exchange: record.exchange.clone(),
                 routing_key: record.routing_key_in(queue).to_owned(),
                 count: 1,
-                first_at_ms: message.ready_at_ms,
-                last_at_ms: message.ready_at_ms,
+                first_at_ms: message.due_at_ms,
+                last_at_ms: message.due_at_ms,
                 explanation: message.explanation.clone(),
                 ..Default::default()
             };
@@ -277,7 +277,7 @@ impl Pair {
             record,
             body_bytes: message.record.content.body.len() as u64,
             delivery_count: message.delivery_count,
-            ready_at_ms: message.ready_at_ms,
+            due_at_ms: message.due_at_ms,
             expires_at_ms: message.expires_at_ms,
             lease_deadline_ms,
             consumer_id: consumer.map(|consumer| consumer.consumer_id.clone()).unwrap_or_default(),

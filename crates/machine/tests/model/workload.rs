@@ -148,7 +148,7 @@ pub enum Op {
         delay_ms: u64,
         reject: bool,
         immediate: bool,
-        skip_delivery_count: bool,
+        skip_attempt_count: bool,
     },
     Extend {
         leases: LeasePicks,

@@ -19,7 +19,7 @@ pub fn check(trace: &Trace) -> Checked {
         let has_ended = |sequence| step.find(sequence).is_none_or(|it| it.state.is_parked());
         if let Some((sequence, nack)) = step.nacked() {
             let used = attempts.entry(sequence).or_default();
-            if nack.skip_delivery_count {
+            if nack.skip_attempt_count {
                 used.started -= 1;
             } else {
                 used.failed += 1;

@@ -141,8 +141,7 @@ impl Broker {
                 let page =
                     self.machine.browse(&self.store, &page(&queue, state, &Bytes::new(), 1000)).unwrap().unwrap();
                 assert_eq!(page.next, None);
-                for MessageView { sequence, record, ready_at_ms: due_ms, expires_at_ms: expires_ms, .. } in
-                    page.messages
+                for MessageView { sequence, record, due_at_ms: due_ms, expires_at_ms: expires_ms, .. } in page.messages
                 {
                     let job = u64::from_be_bytes(record.content.body[..].try_into().unwrap()) as usize;
                     let (id, group, priority) = (self.trace.jobs[job].id, self.trace.jobs[job].group, record.priority);

@@ -27,7 +27,7 @@ impl Eligibility {
         for old in before.queued().filter(|it| !step.messages.contains(it) || step.starts.contains(it)) {
             if let Some((_, nack)) = step.nacked().filter(|it| it.0 == old.sequence) {
                 // A plain requeue does not show that a handler has survived the message.
-                self.suspects.retain(|it| *it != old.sequence || nack.skip_delivery_count && nack.delay_ms == 0);
+                self.suspects.retain(|it| *it != old.sequence || nack.skip_attempt_count && nack.delay_ms == 0);
             } else if old.state == MessageState::Leased && step.view.settings.delivery_limit != 0 {
                 self.suspects.insert(old.sequence);
             }

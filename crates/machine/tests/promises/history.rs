@@ -13,7 +13,7 @@ pub fn check(trace: &Trace) -> Checked {
         let mut witness = |sequence, kind| witnessed.entry(sequence).or_default().push((kind, step.now_ms));
         (before.last_sequence + 1..=step.last_sequence).for_each(|sequence| witness(sequence, Published));
         step.acked().into_iter().for_each(|sequence| witness(sequence, Acknowledged));
-        step.nacked().into_iter().filter(|it| !it.1.skip_delivery_count).for_each(|it| witness(it.0, Failed));
+        step.nacked().into_iter().filter(|it| !it.1.skip_attempt_count).for_each(|it| witness(it.0, Failed));
         step.starts.iter().for_each(|it| witness(it.sequence, Delivered));
         for old in before.queued().filter(|it| !step.messages.contains(it)) {
             let is_dead_letter = step.messages.iter().any(|it| it.job == old.job && it.place == Place::Wait);

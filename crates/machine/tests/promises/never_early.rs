@@ -47,7 +47,7 @@ pub fn check(trace: &Trace) -> Checked {
 fn requested(trace: &Trace, before: &Step, step: &Step) -> Option<(usize, u64)> {
     let settings = &step.view.settings;
     if let Some((sequence, nack)) = step.nacked() {
-        let backoff = settings.backoff.as_ref().filter(|_| nack.delay_ms == 0 && !nack.skip_delivery_count);
+        let backoff = settings.backoff.as_ref().filter(|_| nack.delay_ms == 0 && !nack.skip_attempt_count);
         let delay_ms = backoff.map_or(nack.delay_ms, |it| it.base_ms * u64::from(100 - it.jitter_percent) / 100);
         return Some((step.find(sequence)?.job, step.now_ms + delay_ms));
     }

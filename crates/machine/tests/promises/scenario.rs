@@ -150,7 +150,7 @@ fn job() -> impl Strategy<Value = Job> {
 
 /// Returns a command that an operator sends.
 fn command() -> impl Strategy<Value = Command> {
-    let [now, soon] = [0, 700].map(|delay_ms| Mutation::Reschedule(Reschedule { delay_ms, deliver_at_ms: 0 }));
+    let [now, soon] = [0, 700].map(|delay_ms| Mutation::Reschedule(Reschedule { delay_ms, due_at_ms: 0 }));
     let recall = Mutation::Recall(Recall {});
     let mutation = || select([recall, recall, now, now, soon, Mutation::ExpireNow(ExpireNow {})].map(Some).to_vec());
     let filter = (0..5, sometimes(&[1])).prop_map(|(state, priority_min)| {

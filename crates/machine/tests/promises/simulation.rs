@@ -107,7 +107,7 @@ impl Simulation {
             routing_key: QUEUE.into(),
             content: Content { body, message_id: job.id.into(), ..Content::default() },
             group: job.group.into(),
-            expire_at_ms: if job.expires_in_ms == 0 { 0 } else { self.broker.now_ms + job.expires_in_ms },
+            expires_at_ms: if job.expires_in_ms == 0 { 0 } else { self.broker.now_ms + job.expires_in_ms },
             on_conflict: job.action.map(|action| OnConflict { action: action.into(), max_wait_ms }),
             priority,
             delay_ms,
@@ -139,7 +139,7 @@ impl Simulation {
         let command = match verdict {
             Verdict::Ack => Command::Ack(Ack { queue: nack.queue, leases: nack.leases }),
             Verdict::Fail(delay_ms) => Command::Nack(Nack { delay_ms, ..nack }),
-            Verdict::Snooze(delay_ms) => Command::Nack(Nack { delay_ms, skip_delivery_count: true, ..nack }),
+            Verdict::Snooze(delay_ms) => Command::Nack(Nack { delay_ms, skip_attempt_count: true, ..nack }),
             Verdict::Reject => Command::Nack(Nack { reject: true, ..nack }),
         };
         self.send(worker, command);

@@ -15,7 +15,7 @@ use crate::transcripts::script::{Words, message, number, producer};
 /// - `declare-exchange NAME direct|topic|fanout|headers [alternate=NAME] [auto_delete] [internal] [when_due]
 ///   [with=WORD]`, `delete-exchange NAME [if_unused]`
 /// - `bind|unbind EXCHANGE queue|exchange NAME [key=KEY] [headers=NAME:VALUE,...] [types=NAME:TYPE,...] [any]`
-/// - `recall|expire|reschedule QUEUE [revoke] SEQUENCE... [delay=MS] [deliver_at=MS] [producer=ID/SEQUENCE]`. The
+/// - `recall|expire|reschedule QUEUE [revoke] SEQUENCE... [delay=MS] [due_at=MS] [producer=ID/SEQUENCE]`. The
 ///   sequences can be replaced by `id=ID [after=SEQUENCE]` or `matching FILTER`, where `FILTER` is `[scheduled] [ready]
 ///   [leased] [retained] [failed] [headers=NAME:VALUE,...] [from=MS] [before=MS] [priority_min=N] [priority_max=N]`.
 /// - `redrive QUEUE FILTER [to=QUEUE]`
@@ -42,8 +42,8 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
         "recall" => mutate(Mutation::Recall(Recall {}), words),
         "expire" => mutate(Mutation::ExpireNow(ExpireNow {}), words),
         "reschedule" => {
-            let (delay_ms, deliver_at_ms) = (words.number("delay", 0)?, words.number("deliver_at", 0)?);
-            mutate(Mutation::Reschedule(Reschedule { delay_ms, deliver_at_ms }), words)
+            let (delay_ms, due_at_ms) = (words.number("delay", 0)?, words.number("due_at", 0)?);
+            mutate(Mutation::Reschedule(Reschedule { delay_ms, due_at_ms }), words)
         }
         "redrive" => redrive(words),
         "schedule" => schedule(words),

@@ -204,7 +204,7 @@ impl Runner {
     }
 
     fn delivery(&mut self, delivery: &Delivery) -> Result<String, String> {
-        let Delivery { queue, sequence, token, delivery_count, requeued, ready_at_ms, deadline_ms, message, .. } =
+        let Delivery { queue, sequence, token, delivery_count, requeued, due_at_ms, deadline_ms, message, .. } =
             delivery;
         let stored = match message {
             Some(message) => Some(Arc::clone(message)),
@@ -225,7 +225,7 @@ impl Runner {
             count => format!(", requeued {count}x"),
         };
         let died: String = deaths.iter().map(death).collect();
-        Ok(format!("{sequence}/{token} {body}, ready {ready_at_ms}, until {deadline_ms}{returned}{requeued}{died}"))
+        Ok(format!("{sequence}/{token} {body}, ready {due_at_ms}, until {deadline_ms}{returned}{requeued}{died}"))
     }
 
     fn show(&self, name: &str) -> Result<String, String> {

@@ -133,7 +133,7 @@ fn lease(text: &str) -> Result<Lease, String> {
 ///   [ignores_priority] [zero_ttl] [zero_length] [reject_dlx]`.
 /// - `update QUEUE FIELD [SETTING...]`: updates one setting, given by its full field name
 /// - `delete QUEUE [if_empty] [if_unused] [if_none_waits]`
-/// - `publish QUEUE BODY [copies=N] [priority=N] [delay=MS] [deliver_at=MS] [ttl=MS] [expire_at=MS]
+/// - `publish QUEUE BODY [copies=N] [priority=N] [delay=MS] [due_at=MS] [ttl=MS] [expires_at=MS]
 ///   [producer=ID/SEQUENCE] [exchange=NAME] [dedupe=ID] [group=NAME] [id=ID] [headers=NAME:VALUE,...] [mandatory]
 ///   [immediate] [unique] [independent] [additional=KEY,...] [only=QUEUE] [types=NAME:TYPE,...] [zero_ttl]
 ///   [x_delay=MS]`: with an exchange, `QUEUE` is the routing key
@@ -146,7 +146,7 @@ fn lease(text: &str) -> Result<Lease, String> {
 /// - `credit CONSUMER N [cancel]`
 /// - `receive QUEUE [max=N] [lease_timeout=MS]`
 /// - `ack QUEUE SEQUENCE/TOKEN...`
-/// - `nack QUEUE [reject] [immediate] [skip_delivery_count] SEQUENCE/TOKEN... [delay=MS] [reason=WORD]`
+/// - `nack QUEUE [reject] [immediate] [skip_attempt_count] SEQUENCE/TOKEN... [delay=MS] [reason=WORD]`
 /// - `extend QUEUE SEQUENCE/TOKEN... [lease_timeout=MS]`
 /// - `release`, `detach-all`
 /// - exchange, mutation and schedule commands: see [`admin::parse`]
@@ -192,7 +192,7 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             queue: words.next("queue")?.into(),
             reject: words.flag("reject"),
             immediate: words.flag("immediate"),
-            skip_delivery_count: words.flag("skip_delivery_count"),
+            skip_attempt_count: words.flag("skip_attempt_count"),
             leases: words.leases()?,
             delay_ms: words.number("delay", 0)?,
             reason: words.text("reason").unwrap_or_default(),
@@ -308,9 +308,9 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         },
         priority: words.number("priority", 0)?,
         delay_ms: words.number("delay", 0)?,
-        deliver_at_ms: words.number("deliver_at", 0)?,
+        due_at_ms: words.number("due_at", 0)?,
         ttl_ms: words.number("ttl", 0)?,
-        expire_at_ms: words.number("expire_at", 0)?,
+        expires_at_ms: words.number("expires_at", 0)?,
         exchange: words.text("exchange").unwrap_or_default(),
         dedupe_id: words.text("dedupe").unwrap_or_default(),
         group: words.text("group").unwrap_or_default(),
@@ -325,7 +325,7 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         recall_pattern: None,
     };
     if let Some(delay_ms) = words.text("x_delay") {
-        if (message.delay_ms, message.deliver_at_ms) == (0, 0) {
+        if (message.delay_ms, message.due_at_ms) == (0, 0) {
             (message.delay_ms, message.from_x_delay) = (number(&delay_ms)?, true);
         }
         message.content.headers.insert("x-delay".into(), delay_ms);

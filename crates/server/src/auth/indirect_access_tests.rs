@@ -314,7 +314,7 @@ impl World {
                 (content.headers, content.properties) = ([("x-delay".into(), "15".into())].into(), vec![0, 0].into());
                 v1::Timing { from_x_delay: true, ..delayed }
             }
-            Timing::ExpiresFirst => v1::Timing { expire_at_ms: Some(self.now_ms.cast_signed() + 12), ..delayed },
+            Timing::ExpiresFirst => v1::Timing { expires_at_ms: Some(self.now_ms.cast_signed() + 12), ..delayed },
         };
         let (exchange, routing_key) = if QUEUES.contains(&target) { ("", target) } else { (target, "a") };
         v1::PublishMessage {
@@ -526,7 +526,7 @@ impl World {
         for (&(queue, sequence), old) in before.iter().filter(|((queue, _), _)| is_protected(queue)) {
             let id = &old.record.content.message_id;
             let is_in = |queue: Name| after.iter().any(|(at, it)| at.0 == queue && it.record.content.message_id == *id);
-            let is_unchanged = after.get(&(queue, sequence)).is_some_and(|new| new.ready_at_ms == old.ready_at_ms);
+            let is_unchanged = after.get(&(queue, sequence)).is_some_and(|new| new.due_at_ms == old.due_at_ms);
             let is_exception = match op {
                 Op::RecreateQueue(name, _) => *name == queue && has(&self.grants.configure, queue),
                 Op::Purge(name) => *name == queue && old.state == MessageState::Ready && has(&self.grants.read, queue),
@@ -541,7 +541,7 @@ impl World {
             if is_unchanged || is_exception || is_expired || is_evicted || is_replaced_by_copy || !is_waiting {
                 continue;
             }
-            let exchange = queue.strip_suffix(HOLDING_QUEUE_SUFFIX).filter(|_| old.ready_at_ms <= self.now_ms);
+            let exchange = queue.strip_suffix(HOLDING_QUEUE_SUFFIX).filter(|_| old.due_at_ms <= self.now_ms);
             prop_assert!(exchange.is_some(), "{op:?} changed {id} in {queue}");
             // A message with `keep` asks to be discarded in favor of any other.
             if old.record.conflict_action == Some(ConflictAction::Keep.into()) {

@@ -179,7 +179,7 @@ impl Dispatcher {
     /// because the time would include earlier delivery attempts.
     pub fn delivered(&self, delivery: &Delivery) {
         if delivery.delivery_count == 0 && delivery.requeued == 0 {
-            let waited_ms = self.clock.now_ms().saturating_sub(delivery.ready_at_ms);
+            let waited_ms = self.clock.now_ms().saturating_sub(delivery.due_at_ms);
             self.metrics.queue_latency.delivered(delivery.queue, waited_ms);
         }
     }
@@ -274,7 +274,7 @@ impl EffectSink for Dispatcher {
                 Effect::DelayIgnored { queue } if leads => tracing::warn!(
                     %queue,
                     "ignoring `x-delay` on a message that did not pass through a delayed exchange; if it should have \
-                     been delayed, use the header `x-dwell-delay` or `x-dwell-deliver-at` (logged once per queue)"
+                     been delayed, use the header `x-dwell-delay` or `x-dwell-due-at` (logged once per queue)"
                 ),
                 Effect::Unroutable { exchange, routing_key } if leads => self.warn_unroutable(&exchange, &routing_key),
                 Effect::Fired { .. } | Effect::Unroutable { .. } | Effect::DelayIgnored { .. } => {}
@@ -492,7 +492,7 @@ mod tests {
         let message = Arc::new(message);
         for sequence in 0..MESSAGES as u64 {
             let message = Some(message.clone());
-            let (token, delivery_count, requeued, ready_at_ms, deadline_ms, bytes) = Default::default();
+            let (token, delivery_count, requeued, due_at_ms, deadline_ms, bytes) = Default::default();
             let delivery = Delivery {
                 queue: 1,
                 key_due_ms: 0,
@@ -500,7 +500,7 @@ mod tests {
                 token,
                 delivery_count,
                 requeued,
-                ready_at_ms,
+                due_at_ms,
                 deadline_ms,
                 bytes,
                 message,

@@ -236,10 +236,10 @@ mod tests {
     #[test]
     fn a_timestamp_in_seconds_gets_a_hint() {
         let now_ms = 1_800_000_000_000;
-        let refused = time("deliver_at_ms", 1_800_000_060, now_ms).unwrap_err().to_string();
+        let refused = time("due_at_ms", 1_800_000_060, now_ms).unwrap_err().to_string();
         assert!(refused.ends_with("this looks like seconds, did you mean 1800000060000?"), "{refused}");
         for other in [-1, 0, 60, i64::MAX] {
-            let refused = time("deliver_at_ms", other, now_ms).unwrap_err().to_string();
+            let refused = time("due_at_ms", other, now_ms).unwrap_err().to_string();
             assert!(refused.ends_with(&format!("10 years of now, in Unix milliseconds (got {other})")), "{refused}");
         }
     }

@@ -61,7 +61,7 @@ async fn a_consumer_gets_only_what_it_demands_until_the_limit_is_removed() {
     let mut consumer = Consumer::attach(&mut client).await;
     consumer.delivery().await;
     let queue = client.describe("q").await;
-    assert_eq!((queue.counts.unwrap().leased, queue.startable), (1, 1));
+    assert_eq!((queue.counts.unwrap().leased, queue.deliverable), (1, 1));
     consumer.send(Request::Demand(v1::Demand { count: 1 })).await;
     consumer.delivery().await;
 

@@ -186,7 +186,7 @@ async fn rescheduling_reports_unchanged_messages() {
     client.declare("q", v1::QueueSettings::default()).await;
     let begin_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64 + HOUR_MS;
     let due = |second: i64| {
-        let visible = Some(v1::timing::Visible::DeliverAtMs(begin_ms + second * 1000));
+        let visible = Some(v1::timing::Visible::DueAtMs(begin_ms + second * 1000));
         v1::PublishMessage { timing: Some(v1::Timing { visible, ..Default::default() }), ..message("q", "later") }
     };
     client.publish((0..400).map(due).collect()).await.unwrap();
@@ -197,8 +197,8 @@ async fn rescheduling_reports_unchanged_messages() {
         let last = *progress_of(stream).await.last().unwrap();
         (last.mutated, last.unchanged, last.matched)
     };
-    use v1::new_time::Visible::{DelayMs, DeliverAtMs};
-    let time = DeliverAtMs(begin_ms + 7000);
+    use v1::new_time::Visible::{DelayMs, DueAtMs};
+    let time = DueAtMs(begin_ms + 7000);
     assert_eq!(reschedule(&mut client, time).await, (399, 1, 399), "one message already has that due time");
     assert_eq!(reschedule(&mut client, time).await, (0, 400, 0), "a retry should change nothing");
     assert_eq!(reschedule(&mut client, DelayMs(0)).await, (400, 0, 400));
@@ -295,7 +295,7 @@ async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
     assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
     let again = client.receive("q", 3).await;
     assert_eq!(bodies_of(&again), [b"a", b"b"]);
-    assert_eq!((again[0].delivery_count, &*again[0].deaths[0].queue), (0, "q"));
+    assert_eq!((again[0].attempt, &*again[0].deaths[0].queue), (0, "q"));
 
     let elsewhere = v1::RedriveMatchingRequest { to_queue: "spare".into(), ..back };
     let stream = client.inventory.redrive_matching(elsewhere.clone()).await.unwrap().into_inner();

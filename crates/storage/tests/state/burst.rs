@@ -37,8 +37,8 @@ impl Replica {
         let message = |number: u64| {
             let message_id = number.checked_rem(distinct_ids).map(|id| id.to_string()).unwrap_or_default();
             let content = Content { body: vec![0; 100].into(), message_id, ..Default::default() };
-            let (deliver_at_ms, priority) = (ALL_DUE_MS - number * 7919 % 1000, (number % 3) as u32);
-            PublishMessage { routing_key: "q".into(), content, deliver_at_ms, priority, ..Default::default() }
+            let (due_at_ms, priority) = (ALL_DUE_MS - number * 7919 % 1000, (number % 3) as u32);
+            PublishMessage { routing_key: "q".into(), content, due_at_ms, priority, ..Default::default() }
         };
         for first in (0..messages).step_by(1000) {
             replica.apply(

@@ -28,7 +28,7 @@ fn publish(batch: u64) -> Command {
     let message = |number| PublishMessage {
         routing_key: "q".into(),
         content: Content { body: incompressible(number, BODY_BYTES).into(), ..Content::default() },
-        deliver_at_ms: 2 + number * 24_733 % MESSAGES,
+        due_at_ms: 2 + number * 24_733 % MESSAGES,
         ..PublishMessage::default()
     };
     Command::Publish(Publish { messages: (batch * BATCH..(batch + 1) * BATCH).map(message).collect(), producer: None })

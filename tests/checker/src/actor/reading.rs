@@ -83,7 +83,7 @@ async fn read_all(client: &Client, queue: &str) -> Result<Vec<Found>, Error> {
                 schedule_due_ms: schedule_due_ms(&message),
                 sequence: stored.handle.map_or(0, |handle| handle.sequence),
                 state,
-                ready_at_ms: stored.ready_at_ms,
+                due_at_ms: stored.due_at_ms,
                 died: stored.deaths.first().map(|death| (death.queue.clone(), death.last_at_ms)),
             });
         }
@@ -100,9 +100,9 @@ fn delivered(delivery: &Delivery) -> Delivered {
         sequence: delivery.handle.sequence,
         token: delivery.token,
         // Count every requeue, because the checkers order leases by this value.
-        delivery_count: delivery.delivery_count + delivery.requeued_count,
+        delivery_count: delivery.attempt - 1 + delivery.requeued_count,
         published_at_ms: delivery.published_at_ms,
-        ready_at_ms: delivery.ready_at_ms,
+        due_at_ms: delivery.due_at_ms,
         deadline_ms: delivery.lease_deadline_ms,
         schedule_due_ms: schedule_due_ms(&delivery.message),
         died: delivery.deaths.first().map(|death| (death.queue.clone(), death.last_at_ms)),

@@ -32,7 +32,7 @@ fn violation(facts: &Facts<'_>, name: CopyName<'_>, lease: &LeaseFacts<'_>, reas
 }
 
 fn by_cluster_time(lease: &LeaseFacts<'_>) -> Option<String> {
-    let early_ms = lease.delivered.ready_at_ms - lease.leased_at_ms;
+    let early_ms = lease.delivered.due_at_ms - lease.leased_at_ms;
     (early_ms > 0).then(|| format!("leased {early_ms} ms before it was ready, in cluster time"))
 }
 
@@ -43,7 +43,7 @@ fn wrong_due_time(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_
     if delivered.delivery_count > 0 || facts.reschedulings(copy).next().is_some() {
         return None;
     }
-    let asked_ms = match (publication.deliver_at_ms, publication.delay_ms) {
+    let asked_ms = match (publication.due_at_ms, publication.delay_ms) {
         (Some(at_ms), _) => at_ms,
         (None, Some(delay_ms)) => delivered.published_at_ms.saturating_add_unsigned(delay_ms),
         (None, None) => return None,

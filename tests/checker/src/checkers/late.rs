@@ -75,7 +75,7 @@ fn unreadable(facts: &Facts<'_>) -> Vec<Violation> {
 /// Returns an upper bound on the real time at which a confirmed message becomes due, or `None` if no bound is known.
 fn due_ns(facts: &Facts<'_>, copy: &CopyFacts<'_>) -> Option<u64> {
     let message = facts.publication(copy)?;
-    if message.publication.deliver_at_ms.is_some() {
+    if message.publication.due_at_ms.is_some() {
         return None;
     }
     let confirmed_ns = copy.confirmed_ns?;

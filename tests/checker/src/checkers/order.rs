@@ -37,8 +37,8 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
         }
         for lease in copy.leases.values() {
             let delivered = lease.delivered;
-            let position = (Reverse(message.publication.priority), delivered.ready_at_ms, delivered.sequence);
-            let immediate = delivered.ready_at_ms == delivered.published_at_ms;
+            let position = (Reverse(message.publication.priority), delivered.due_at_ms, delivered.sequence);
+            let immediate = delivered.due_at_ms == delivered.published_at_ms;
             let turn = Turn { name: *name, lease, position, immediate };
             match &message.publication.group {
                 Some(group) => groups.entry((name.0, group)).or_default().push(turn),

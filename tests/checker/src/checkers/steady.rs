@@ -87,7 +87,7 @@ fn milliseconds(at_ns: u64) -> i64 {
 /// Returns the due time that a message has if it is stored at `stored_ms`.
 fn due_ms(publication: &Publication, stored_ms: i64) -> i64 {
     let delayed_ms = stored_ms.saturating_add_unsigned(publication.delay_ms.unwrap_or(0));
-    publication.deliver_at_ms.map_or(delayed_ms, |at_ms| at_ms.max(stored_ms))
+    publication.due_at_ms.map_or(delayed_ms, |at_ms| at_ms.max(stored_ms))
 }
 
 /// Reports a delivery that is early by any margin, regardless of the times that the server reports.
@@ -105,8 +105,8 @@ fn wrong_due_time(
 ) -> Option<String> {
     let earliest_ms = due_ms(publication, milliseconds(sent_ns) - CLUSTER_TIME_LAG_MS);
     let latest_ms = copy.confirmed_ns.map_or(i64::MAX, |at_ns| due_ms(publication, milliseconds(at_ns) + 1));
-    let (requested, ready_at_ms) = (earliest_ms..=latest_ms, arrival.delivered.ready_at_ms);
-    (!requested.contains(&ready_at_ms)).then(|| format!("its due time is {ready_at_ms} ms, not in {requested:?}"))
+    let (requested, due_at_ms) = (earliest_ms..=latest_ms, arrival.delivered.due_at_ms);
+    (!requested.contains(&due_at_ms)).then(|| format!("its due time is {due_at_ms} ms, not in {requested:?}"))
 }
 
 /// Reports a second delivery, unless a fault occurred while the first one was unacknowledged.

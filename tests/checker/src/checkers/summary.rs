@@ -138,7 +138,7 @@ impl Summary {
                 self.fired +=
                     u64::from(lease.delivered.delivery_count == 0 && lease.delivered.schedule_due_ms.is_some());
                 if lease.delivered.delivery_count == 0 {
-                    lateness.push((lease.leased_at_ms - lease.delivered.ready_at_ms) as f64);
+                    lateness.push((lease.leased_at_ms - lease.delivered.due_at_ms) as f64);
                 }
             }
             for (ending, _) in facts.endings(*name, copy).certain {

@@ -283,12 +283,12 @@ pub struct Publication {
     pub delay_ms: Option<u64>,
     /// Absolute delivery time in Unix milliseconds, as an alternative to `delay_ms`.
     #[serde(default)]
-    pub deliver_at_ms: Option<i64>,
+    pub due_at_ms: Option<i64>,
     /// The message's time to live, in milliseconds.
     pub ttl_ms: Option<u64>,
     /// Absolute expiration time in Unix milliseconds, which applies regardless of the message's state.
     #[serde(default)]
-    pub expire_at_ms: Option<i64>,
+    pub expires_at_ms: Option<i64>,
     /// The delivery priority.
     pub priority: u8,
     /// The ordering group.
@@ -436,7 +436,7 @@ pub struct Delivered {
     /// Cluster time at which the publish was committed, in Unix milliseconds.
     pub published_at_ms: i64,
     /// Cluster time at which the message became ready, in Unix milliseconds.
-    pub ready_at_ms: i64,
+    pub due_at_ms: i64,
     /// Cluster time at which the lease expires, in Unix milliseconds.
     pub deadline_ms: i64,
     /// The due time of the schedule that published the message, if any, in Unix milliseconds.
@@ -471,7 +471,7 @@ pub struct Found {
     /// The state of the message.
     pub state: State,
     /// The message's ready time, which may be in the future. Expressed in cluster time, as Unix milliseconds.
-    pub ready_at_ms: i64,
+    pub due_at_ms: i64,
     /// If a schedule published the message, the time at which the schedule was due to fire, in Unix milliseconds.
     #[serde(default)]
     pub schedule_due_ms: Option<i64>,

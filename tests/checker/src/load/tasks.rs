@@ -67,7 +67,7 @@ impl Production {
             return Publication { delay_ms: Some(delay_ms), ..publication };
         }
         let due = actor.recorder.now() + Duration::from_millis(delay_ms);
-        Publication { deliver_at_ms: i64::try_from(due.as_millis()).ok(), ..publication }
+        Publication { due_at_ms: i64::try_from(due.as_millis()).ok(), ..publication }
     }
 }
 

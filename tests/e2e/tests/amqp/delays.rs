@@ -235,14 +235,13 @@ async fn delay_headers_apply_on_any_exchange() {
             assert!(publish_to(&channel, exchange, "work", "job", properties).await);
             client.messages_by_id("work", id.as_str()).next().await.unwrap().unwrap()
         };
-        for (delay, due_time) in
-            [("x-dwell-delay", "x-dwell-deliver-at"), ("x-opt-delivery-delay", "x-opt-delivery-time")]
+        for (delay, due_time) in [("x-dwell-delay", "x-dwell-due-at"), ("x-opt-delivery-delay", "x-opt-delivery-time")]
         {
             let relative = store(delay, delay, AMQPValue::LongLongInt(HOUR_MS)).await;
-            assert_eq!(relative.ready_at_ms - relative.published_at_ms, HOUR_MS);
-            let due_s = relative.ready_at_ms / 1000;
+            assert_eq!(relative.due_at_ms - relative.published_at_ms, HOUR_MS);
+            let due_s = relative.due_at_ms / 1000;
             let absolute = store(due_time, due_time, AMQPValue::LongLongInt(due_s * 1000)).await;
-            assert_eq!(absolute.ready_at_ms, due_s * 1000);
+            assert_eq!(absolute.due_at_ms, due_s * 1000);
         }
         let now_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
         store("past", "x-opt-delivery-time", AMQPValue::Timestamp(now_s - 60)).await;

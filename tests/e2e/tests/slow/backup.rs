@@ -192,7 +192,7 @@ async fn fill(client: &Client) -> Due {
     client.declare_schedule(SCHEDULE, every).await.unwrap();
     let due = Due { soon_ms: now_ms() + SOON_MS, later_ms: now_ms() + LATER_MS };
     for (queue, due_ms) in [(SOON, due.soon_ms), (LATER, due.later_ms)] {
-        let delayed = (0..DELAYED_MESSAGES).map(|id| numbered(queue, id).deliver_at_ms(due_ms as i64));
+        let delayed = (0..DELAYED_MESSAGES).map(|id| numbered(queue, id).due_at_ms(due_ms as i64));
         publish(client, delayed.collect()).await;
     }
     due
@@ -583,7 +583,7 @@ async fn setting_cluster_time_repairs_a_backup_with_a_future_clock() {
     assert!(done.after_ms < done.before_ms - DAYS_399_MS, "{done:?}");
 
     let due_ms = now_ms() + 3000;
-    publish(&client, vec![numbered(SOON, 2).deliver_at_ms(due_ms as i64)]).await;
+    publish(&client, vec![numbered(SOON, 2).due_at_ms(due_ms as i64)]).await;
     let deliveries = client.receive(SOON, 10, WAIT).await.unwrap();
     assert_eq!(deliveries.iter().map(id).collect::<Vec<_>>(), [2], "the restored message is not due for 400 days");
     // Allow a margin of error. Clocks within 250 ms of each other are considered to agree, and cluster time can be off

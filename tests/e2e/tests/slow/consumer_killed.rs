@@ -91,7 +91,7 @@ async fn a_killed_consumers_messages_are_redelivered_after_the_session_timeout()
     let waited_ms = (now_us() - killed_at_us) / 1000;
     println!("took over 20 messages {waited_ms} ms after the kill; the session timeout is {SESSION_TIMEOUT_MS} ms");
     assert!(waited_ms >= SESSION_TIMEOUT_MS as u64, "redelivered before the session timeout");
-    assert!(inherited.iter().all(|delivery| delivery.delivery_count == 1), "{inherited:?}");
+    assert!(inherited.iter().all(|delivery| delivery.attempt == 2), "{inherited:?}");
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<Vec<_>>();
     let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
     assert_eq!(sequences(&leases), sequences(&held), "messages should be redelivered in their original order");
@@ -120,7 +120,7 @@ async fn a_frozen_consumers_messages_are_redelivered_after_the_session_timeout()
     let inherited = heir.take(10).await.unwrap();
     let waited_ms = (now_us() - frozen_at_us) / 1000;
     assert!(waited_ms >= SESSION_TIMEOUT_MS as u64, "redelivered before the session timeout: {waited_ms} ms");
-    assert!(inherited.iter().all(|delivery| delivery.delivery_count == 1), "{inherited:?}");
+    assert!(inherited.iter().all(|delivery| delivery.attempt == 2), "{inherited:?}");
     let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<BTreeSet<_>>();
     assert_eq!(sequences(&leases), sequences(&held));
@@ -137,7 +137,7 @@ async fn stopping_a_follower_does_not_raise_delivery_counts() {
     let mut heir = client.attach(attach("heir", 5, vec![])).await.unwrap();
     follower.stop().await.unwrap();
     let inherited = heir.take(5).await.unwrap();
-    assert!(inherited.iter().all(|delivery| delivery.delivery_count == 0), "{inherited:?}");
+    assert!(inherited.iter().all(|delivery| delivery.attempt == 1), "{inherited:?}");
     let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<Vec<_>>();
     assert_eq!(sequences(&leases), sequences(&held));
@@ -162,7 +162,7 @@ async fn a_consumer_that_reconnects_in_time_keeps_its_leases() {
     let again = phoenix.take(4).await.unwrap();
     let forgotten: Vec<u64> = again.iter().map(|delivery| to_lease(delivery).sequence).collect();
     assert_eq!(forgotten, held[6..].iter().map(|lease| lease.sequence).collect::<Vec<_>>());
-    assert!(again.iter().all(|delivery| delivery.delivery_count == 0), "no message should be requeued: {again:?}");
+    assert!(again.iter().all(|delivery| delivery.attempt == 1), "no message should be requeued: {again:?}");
 
     // Kill the second consumer, which never reconnects. By the time its session expires, the first consumer's original
     // session timeout has also passed. Only the second consumer's messages may be reassigned; the first consumer must

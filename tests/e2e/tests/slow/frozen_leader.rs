@@ -109,7 +109,7 @@ async fn a_resumed_leader_does_not_deliver_a_group_to_a_second_consumer() {
     while let Ok(response) = consumer.next().await {
         let Response::Deliveries(stale) = response else { continue };
         let first = stale.deliveries.iter().find(|delivery| delivery.message.as_ref().unwrap().body == "first");
-        let counts = first.map(|first| (first.delivery_count, second.delivery_count));
+        let counts = first.map(|first| (first.attempt, second.attempt));
         assert_eq!(counts, None, "both messages of the group are in flight (delivery counts shown)");
     }
 }

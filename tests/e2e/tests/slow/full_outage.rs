@@ -47,7 +47,7 @@ async fn publish_due_in_outage(client: &Client, from_ms: u64) {
             // 7 and 2000 are coprime, so every offset occurs exactly once.
             let offset_ms = position * 7 % WAITING_MESSAGES;
             let due_ms = i64::try_from(from_ms + offset_ms).unwrap();
-            PublishMessage::new(WAITING_QUEUE, body(offset_ms, 64)).deliver_at_ms(due_ms)
+            PublishMessage::new(WAITING_QUEUE, body(offset_ms, 64)).due_at_ms(due_ms)
         })
         .collect();
     let mut confirms = Vec::new();
@@ -74,7 +74,7 @@ async fn consume_in_due_order(addresses: &[String], from_ms: u64) -> u64 {
     }
     for (expected, delivery) in (0..).zip(&deliveries) {
         assert_eq!(id_of(&delivery.message.body).unwrap(), expected, "messages should arrive in due order");
-        assert_eq!(delivery.ready_at_ms, i64::try_from(from_ms + expected).unwrap(), "the due time changed");
+        assert_eq!(delivery.due_at_ms, i64::try_from(from_ms + expected).unwrap(), "the due time changed");
     }
     let acknowledged = futures::future::join_all(deliveries.iter().map(|delivery| delivery.ack())).await;
     assert!(acknowledged.iter().all(Result::is_ok));

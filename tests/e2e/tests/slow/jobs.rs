@@ -59,7 +59,7 @@ async fn a_backlog_never_exceeds_the_rate_limit_across_a_leader_kill() {
     let (cluster, client) = cluster_with(QueueSettings::default().rate_limit(limit)).await;
     let due_ms = i64::try_from(now_ms()).unwrap() + 2000;
     for first in (0..BACKLOG).step_by(1000) {
-        let message = |id: u64| PublishMessage::new(QUEUE, "job").message_id(id.to_string()).deliver_at_ms(due_ms);
+        let message = |id: u64| PublishMessage::new(QUEUE, "job").message_id(id.to_string()).due_at_ms(due_ms);
         client.publish((first..first + 1000).map(message).collect()).await.unwrap();
     }
     until("the backlog is due", async || client.queue_counts(QUEUE).await.unwrap().ready == BACKLOG).await;

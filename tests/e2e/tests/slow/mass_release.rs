@@ -112,7 +112,7 @@ async fn publish_range(client: Client, queue: &'static str, range: std::ops::Ran
         numbers
             .map(|number| {
                 let due_ms = i64::try_from(due_second * 1000 + number % 1000).unwrap();
-                PublishMessage::new(queue, body(number, BODY_BYTES)).deliver_at_ms(due_ms)
+                PublishMessage::new(queue, body(number, BODY_BYTES)).due_at_ms(due_ms)
             })
             .collect::<Vec<_>>()
     });
@@ -138,8 +138,8 @@ impl Seen {
         Self { deliveries, distinct: AtomicUsize::new(0), early: AtomicUsize::new(0) }
     }
 
-    fn record(&self, number: u64, ready_at_ms: i64, received_at_us: u64) {
-        if received_at_us < u64::try_from(ready_at_ms).unwrap() * 1000 {
+    fn record(&self, number: u64, due_at_ms: i64, received_at_us: u64) {
+        if received_at_us < u64::try_from(due_at_ms).unwrap() * 1000 {
             self.early.fetch_add(1, Ordering::Relaxed);
         }
         if self.deliveries[usize::try_from(number).unwrap()].fetch_add(1, Ordering::Relaxed) == 0 {
@@ -171,7 +171,7 @@ async fn consume(client: &Client, seen: &Arc<Seen>) -> JoinSet<()> {
             let deliveries: Vec<Delivery> = deliveries.into_iter().map(Result::unwrap).collect();
             let received_at_us = now_us();
             for delivery in &deliveries {
-                seen.record(id_of(&delivery.message.body).unwrap(), delivery.ready_at_ms, received_at_us);
+                seen.record(id_of(&delivery.message.body).unwrap(), delivery.due_at_ms, received_at_us);
             }
             async move {
                 // If the host stalls, the connection can break before these acknowledgements are confirmed. The test

@@ -88,7 +88,7 @@ async fn publish(client: &Client, first_due_ms: u64) -> BTreeMap<u64, Recall> {
                 1 => (race_ms, Recall::OnceDelivered),
                 _ => (race_ms, Recall::At(race_ms + number % 41 - 20)),
             };
-            (PublishMessage::new(QUEUE, "x").deliver_at_ms(i64::try_from(due_ms).unwrap()), recall)
+            (PublishMessage::new(QUEUE, "x").due_at_ms(i64::try_from(due_ms).unwrap()), recall)
         };
         let (messages, recalls): (Vec<_>, Vec<_>) = (first..first + 500).map(plan).unzip();
         let published = publisher.publish(messages).await.unwrap().await.unwrap();

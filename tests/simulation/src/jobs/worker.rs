@@ -75,7 +75,7 @@ impl Worker<'_> {
         Run {
             sequence: delivery.handle.sequence,
             body: String::from_utf8_lossy(&delivery.message.body).into_owned(),
-            attempt: delivery.delivery_count + 1,
+            attempt: delivery.attempt,
             settlement,
             reason,
             is_confirmed: result.is_ok(),

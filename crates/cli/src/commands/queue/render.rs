@@ -57,8 +57,8 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("consumers", queue.consumers.to_string()),
         ("created", format_time_ms(queue.created_at_ms)),
     ];
-    let ready_at_ms = queue.oldest_ready_at_ms;
-    rows.extend((ready_at_ms != 0).then(|| ("oldest ready", format_time_ms(ready_at_ms))));
+    let due_at_ms = queue.oldest_due_at_ms;
+    rows.extend((due_at_ms != 0).then(|| ("oldest ready", format_time_ms(due_at_ms))));
     rows.extend(queue.has_suspect.then(|| ("suspect", "a message waits for an idle consumer after a crash".into())));
     rows.extend((!queue.owner.is_empty()).then(|| ("declared by", queue.owner.clone())));
     rows.extend((!queue.declared_with.is_empty()).then(|| ("declared with", queue.declared_with.clone())));
@@ -182,7 +182,7 @@ fn limit_rows(queue: &Queue) -> Vec<(&'static str, String)> {
     ];
     let mut rows: Vec<_> = rows.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     if !rows.is_empty() {
-        rows.push(("startable", queue.startable.to_string()));
+        rows.push(("deliverable", queue.deliverable.to_string()));
     }
     rows
 }

@@ -189,7 +189,7 @@ impl NewTime {
 
     /// Reschedules the message for `at_ms`, in milliseconds since the Unix epoch.
     pub fn at_ms(at_ms: i64) -> NewTime {
-        NewTime(Visible::DeliverAtMs(at_ms))
+        NewTime(Visible::DueAtMs(at_ms))
     }
 
     pub(super) fn into_proto(self) -> v1::NewTime {

@@ -159,9 +159,9 @@ impl Writer {
             content: Content { body, ..Content::default() },
             priority: or_zero(self.random.below(3), 9) as u32,
             delay_ms: or_zero(self.random.below(2), self.random.below(500)),
-            deliver_at_ms: or_zero(self.random.below(6), self.clock_ms + self.random.below(300)),
+            due_at_ms: or_zero(self.random.below(6), self.clock_ms + self.random.below(300)),
             ttl_ms: or_zero(self.random.below(3), 1 + self.random.below(300)),
-            expire_at_ms: or_zero(self.random.below(6), self.clock_ms + self.random.below(600)),
+            expires_at_ms: or_zero(self.random.below(6), self.clock_ms + self.random.below(600)),
             ..PublishMessage::default()
         }
     }

@@ -30,7 +30,7 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
     let queue_id = step.queues.resolve(&command.queue)?;
     let settings = step.queues[queue_id].settings();
     let mode = match command.delay_ms {
-        delay_ms if command.skip_delivery_count => Requeue::Uncounted(delay_ms),
+        delay_ms if command.skip_attempt_count => Requeue::Uncounted(delay_ms),
         0 if !command.immediate && settings.backoff.is_some() => Requeue::AfterBackoff,
         0 if !command.immediate && settings.is_quorum() && settings.returns_max().is_none() => Requeue::ToBack,
         delay_ms => Requeue::After(delay_ms),

@@ -74,7 +74,7 @@ pub(super) struct Conflicts {
     /// The time from which the maximum wait of the newest waiting message is measured.
     first_published_at_ms: u64,
     /// The absolute expiry time of the newest waiting message, or 0.
-    expire_at_ms: u64,
+    published_expiry_ms: u64,
 }
 
 /// Stores a message in a queue, and applies its conflict action if it has one. Returns the sequence number of the
@@ -102,7 +102,7 @@ pub fn store(
     }
     let sequence = step.meta.row().last_sequence + 1;
     if let Some(old) = conflicts.waiting.last() {
-        inherit_place(step, queue_id, old, Position { ready_at_ms: result.due_at_ms, sequence }, &mut draft.row)?;
+        inherit_place(step, queue_id, old, Position { due_at_ms: result.due_at_ms, sequence }, &mut draft.row)?;
     }
     draft.lease_lost |= conflicts.has_lost_lease();
     conflicts.replace_with(step, queue_id, sequence)?;
@@ -132,10 +132,10 @@ fn inherit_place(
     row: &mut MessageRecord,
 ) -> StoreResult<()> {
     let Located { position, ticket, .. } = old;
-    if row.group.is_empty() || key::hash(&row.group) != ticket.group || new.ready_at_ms > position.ready_at_ms {
+    if row.group.is_empty() || key::hash(&row.group) != ticket.group || new.due_at_ms > position.due_at_ms {
         return Ok(());
     }
-    if new.ready_at_ms == position.ready_at_ms {
+    if new.due_at_ms == position.due_at_ms {
         row.rank_offset = new.sequence - position.ranked(ticket.rank_offset).sequence;
     }
     let mut groups = step.ordering_groups(queue_id);
@@ -176,7 +176,7 @@ impl Conflicts {
         result: ConflictResult,
     ) -> StoreResult<bool> {
         let is_kept = matches!(result.outcome(), ConflictOutcome::Kept | ConflictOutcome::Rescheduled);
-        let to = Position { ready_at_ms: result.due_at_ms, ..old.position };
+        let to = Position { due_at_ms: result.due_at_ms, ..old.position };
         if is_kept && to != old.position {
             reschedule::withdraw(step, queue_id, old)?;
             let ticket = Ticket { debounced_since_ms: self.first_published_at_ms, ..old.ticket };
@@ -244,7 +244,7 @@ impl Conflicts {
             let capped = (1..requested_ms.saturating_sub(now_ms)).contains(&options.max_wait_ms);
             return result(outcome, if capped { now_ms + options.max_wait_ms } else { requested_ms }, capped);
         };
-        let old_ms = old.position.ready_at_ms;
+        let old_ms = old.position.due_at_ms;
         let latest_ms = match options.max_wait_ms {
             0 => u64::MAX,
             max_wait_ms => self.first_published_at_ms.saturating_add(max_wait_ms).max(old_ms).max(now_ms),
@@ -257,7 +257,7 @@ impl Conflicts {
                 result(ConflictOutcome::Kept, old_ms, false)
             }
             ConflictAction::ReplaceDueTime
-                if !old.ticket.is_expired(old_ms.max(now_ms)) && !(1..=due_ms).contains(&self.expire_at_ms) =>
+                if !old.ticket.is_expired(old_ms.max(now_ms)) && !(1..=due_ms).contains(&self.published_expiry_ms) =>
             {
                 result(ConflictOutcome::Rescheduled, due_ms, capped)
             }
@@ -318,7 +318,7 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
                 || row.routing_key == identity.routing_key
                 || queue.leases.is_successor(sequence))
         {
-            let expires_first = found.ticket.is_expired(found.position.ready_at_ms.max(step.clock.now_ms()));
+            let expires_first = found.ticket.is_expired(found.position.due_at_ms.max(step.clock.now_ms()));
             if expires_first && !step.recall_patterns.allows(identity.recall_pattern, &queue.name) {
                 exempt.push(sequence);
                 continue;
@@ -329,7 +329,7 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
                 0 => row.published_at_ms,
                 first_ms => first_ms,
             };
-            conflicts.expire_at_ms = row.expire_at_ms;
+            conflicts.published_expiry_ms = row.published_expiry_ms;
             conflicts.waiting.push(found);
             conflicts.has_viable_waiting |= !expires_first;
         }

@@ -32,8 +32,8 @@ pub fn send(
     // Such a queue dead-letters a message on arrival, which may be before its due time.
     let is_early = queue.settings().dead_letters_rejected()
         && row.reason() == DeathReason::Overflow
-        && message.ready_at_ms > step.clock.now_ms();
-    let due = if is_early { Due::At(message.ready_at_ms) } else { Due::Unset };
+        && message.due_at_ms > step.clock.now_ms();
+    let due = if is_early { Due::At(message.due_at_ms) } else { Due::Unset };
     let had_additional_keys = message.content.is_amqp() && !message.additional_keys.is_empty();
     let death = Death { had_additional_keys, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
     let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
@@ -61,7 +61,7 @@ pub fn send(
         published_at_ms,
         ttl_ms: 0,
         published_ttl_ms: 0,
-        expire_at_ms: 0,
+        published_expiry_ms: 0,
         ..message
     };
     let mut draft = Draft::moved(letter, &row.ticket, due);

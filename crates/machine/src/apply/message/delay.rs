@@ -36,8 +36,8 @@ pub fn must_follow_release(
 
 /// Releases the first scheduled message of a live queue, which has become due. Returns whether that wrote no rows.
 pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<bool> {
-    let position = Position { ready_at_ms: timer.at_ms, sequence: timer.sequence }.unranked(ticket.rank_offset);
-    if ticket.is_expired(position.ready_at_ms) {
+    let position = Position { due_at_ms: timer.at_ms, sequence: timer.sequence }.unranked(ticket.rank_offset);
+    if ticket.is_expired(position.due_at_ms) {
         unschedule(step, timer.queue, position, &ticket);
         return removal::expire(step, timer.queue, position.sequence, &ticket).map(|()| false);
     }

@@ -71,7 +71,7 @@ pub fn send_early(
     for run in HeldRun::find(step, holding, sequence, &found.ticket, &message) {
         run.track_copy(step, queue_id, sequence);
     }
-    let draft = routed(message, sequence, &found.ticket, Due::Inherited(found.position.ready_at_ms));
+    let draft = routed(message, sequence, &found.ticket, Due::Inherited(found.position.due_at_ms));
     let mut copy = fan_out::copy_for(step, queue_id, draft);
     copy.row.is_tracked = true;
     if copy.on_conflict.is_some() {

@@ -50,14 +50,14 @@ impl Draft {
             content: message.content,
             priority: message.priority,
             published_at_ms: now_ms,
-            ready_at_ms: 0,
+            due_at_ms: 0,
             expires_at_ms: 0,
             // With the default exchange, the routing key is just the queue's name, so it does not need to be stored.
             routing_key: if message.exchange.is_empty() { String::new() } else { message.routing_key },
             exchange: message.exchange,
             group: message.group,
             ttl_ms: message.ttl_ms,
-            expire_at_ms: message.expire_at_ms,
+            published_expiry_ms: message.expires_at_ms,
             shared_body: 0,
             deaths: Vec::new(),
             dedupe_id: message.dedupe_id,
@@ -157,7 +157,7 @@ pub fn insert_scheduled(
     mut draft: Draft,
 ) -> StoreResult<Located> {
     let (ticket, _) = register(step, queue_id, sequence, &mut draft)?;
-    let position = Position { ready_at_ms: draft.row.ready_at_ms, sequence };
+    let position = Position { due_at_ms: draft.row.due_at_ms, sequence };
     write(step, queue_id, sequence, Arc::new(draft.row), &ticket)?;
     delay::schedule(step, queue_id, position, ticket);
     Ok(Located { state: MessageState::Scheduled, position, ticket })
@@ -182,9 +182,9 @@ fn register(
         row.published_priority = if priority > row.priority { priority } else { 0 };
         row.zero_ttl |= amqp.zero_ttl;
     }
-    row.ready_at_ms = draft.due.resolve(now_ms, queue.settings().default_delay_ms);
+    row.due_at_ms = draft.due.resolve(now_ms, queue.settings().default_delay_ms);
     row.ttl_ms = min_nonzero(row.ttl_ms, queue.settings().message_ttl_ms);
-    row.expires_at_ms = row.expiry_if_ready_at(row.ready_at_ms.max(now_ms));
+    row.expires_at_ms = row.expiry_if_ready_at(row.due_at_ms.max(now_ms));
     // Copy the body, because it is a slice of the log entry's buffer. Otherwise, one long-lived message would keep the
     // whole entry in memory.
     row.content.body = Bytes::copy_from_slice(&row.content.body);
@@ -209,7 +209,7 @@ fn register(
     };
     queue.record_activity(step.clock);
     queue.totals.published += 1;
-    let event = || HistoryEvent { due_at_ms: row.ready_at_ms, ..HistoryEventKind::Published.into() };
+    let event = || HistoryEvent { due_at_ms: row.due_at_ms, ..HistoryEventKind::Published.into() };
     queue.record_event(sequence, &ticket, event);
     queue.bytes += ticket.size();
     // The retry of a rejected message must not be mistaken for a duplicate.
@@ -255,12 +255,12 @@ fn place(
 ) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
     write(step, queue_id, sequence, Arc::clone(&row), &ticket)?;
-    let position = Position { ready_at_ms: row.ready_at_ms, sequence };
+    let position = Position { due_at_ms: row.due_at_ms, sequence };
     if overflows || ticket.is_expired(now_ms) {
         let reason = if overflows { DeathReason::Overflow } else { DeathReason::Expired };
         // Clear `expires_at_ms`, because no expiry timer has been created for this message.
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Died(reason))?;
-    } else if position.ready_at_ms > now_ms || delay::must_follow_release(step, queue_id, position, &ticket)? {
+    } else if position.due_at_ms > now_ms || delay::must_follow_release(step, queue_id, position, &ticket)? {
         delay::schedule(step, queue_id, position, ticket);
     } else if ticket.routes_due && row.conflict_action.is_some() {
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Routed)?;

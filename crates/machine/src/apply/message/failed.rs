@@ -106,7 +106,7 @@ fn stored_bytes(row: &DeathRecord) -> u64 {
 }
 
 fn order_key(queue_id: u64, sequence: u64, row: &DeathRecord) -> [u8; 24] {
-    key::due(queue_id, Position { ready_at_ms: row.failed_at_ms.unwrap_or(0), sequence })
+    key::due(queue_id, Position { due_at_ms: row.failed_at_ms.unwrap_or(0), sequence })
 }
 
 fn timer(queue: &Queue) -> Timer {

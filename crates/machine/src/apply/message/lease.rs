@@ -55,7 +55,7 @@ fn release_successor(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u
         ready::insert(step, queue_id, position, ticket)?;
         step.unblocked.insert(queue_id);
     }
-    if state.is_parked() || ticket.is_expired(position.ready_at_ms.max(step.clock.now_ms())) {
+    if state.is_parked() || ticket.is_expired(position.due_at_ms.max(step.clock.now_ms())) {
         return Ok(false);
     }
     let row = message_records::read(step.store, queue_id, sequence, &ticket)?;

@@ -67,7 +67,7 @@ impl Removal {
             Removal::Evicted | Removal::Died(DeathReason::Overflow) => HistoryEventKind::Evicted,
             Removal::Died(DeathReason::Expired) => HistoryEventKind::Expired,
             Removal::Died(DeathReason::Rejected) => HistoryEventKind::Rejected,
-            Removal::Died(DeathReason::DeliveryLimit) => HistoryEventKind::Exhausted,
+            Removal::Died(DeathReason::Exhausted) => HistoryEventKind::Exhausted,
         }
     }
 }
@@ -172,7 +172,7 @@ fn count(totals: &mut Totals, removal: Removal) {
         Removal::Evicted | Removal::Died(DeathReason::Overflow) => totals.overflowed += 1,
         Removal::Died(DeathReason::Expired) => totals.expired += 1,
         Removal::Died(DeathReason::Rejected) => totals.rejected += 1,
-        Removal::Died(DeathReason::DeliveryLimit) => totals.exhausted += 1,
+        Removal::Died(DeathReason::Exhausted) => totals.exhausted += 1,
         Removal::Redriven => totals.redriven += 1,
         // The statistics are updated later, when routing determines whether the message matches any queue.
         Removal::Routed => {}

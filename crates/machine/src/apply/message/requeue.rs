@@ -67,7 +67,7 @@ pub fn requeue(
     }
     queue.record_attempt(sequence, &lease.ticket, event);
     if is_exhausted {
-        removal::end(step, queue_id, sequence, &ticket, Removal::Died(DeathReason::DeliveryLimit))
+        removal::end(step, queue_id, sequence, &ticket, Removal::Died(DeathReason::Exhausted))
     } else if lease.successor != 0 {
         reschedule::yield_to_successor(step, queue_id, sequence, &ticket, lease.successor)
     } else if is_expired {
@@ -75,7 +75,7 @@ pub fn requeue(
     } else {
         // The expiry timer has a copy of the ticket, which has changed.
         step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
-        put_back(step, queue_id, Position { ready_at_ms: lease.ready_at_ms, sequence }, retry, mode, delay_ms)
+        put_back(step, queue_id, Position { due_at_ms: lease.due_at_ms, sequence }, retry, mode, delay_ms)
     }
 }
 
@@ -112,7 +112,7 @@ fn put_back(
     delay_ms: u64,
 ) -> StoreResult<()> {
     if delay_ms > 0 || mode == Requeue::ToBack {
-        position.ready_at_ms = step.clock.now_ms().saturating_add(delay_ms);
+        position.due_at_ms = step.clock.now_ms().saturating_add(delay_ms);
         message_records::relocate(step.store, queue_id, position, &mut ticket);
     }
     if delay_ms > 0 {

@@ -25,7 +25,7 @@ pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located)
 /// Returns a withdrawn message to its queue with a new due time, which must not be in the past.
 pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located, to: Position) -> StoreResult<()> {
     let mut ticket = if found.state.is_parked() { found.ticket.with_all_attempts() } else { found.ticket };
-    let event = || HistoryEvent { due_at_ms: to.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
+    let event = || HistoryEvent { due_at_ms: to.due_at_ms, ..HistoryEventKind::Rescheduled.into() };
     step.queues.modify(queue_id).record_event(to.sequence, &ticket, event);
     // A retry that is brought forward stays first in its group.
     if ticket.group != 0 && (found.state != MessageState::Scheduled || to > found.position) {
@@ -36,9 +36,9 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     if (ticket.expires_at_ms != 0 || found.state.is_parked())
         && let Some(message) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
     {
-        ticket.expires_at_ms = message.expiry_if_ready_at(to.ready_at_ms);
+        ticket.expires_at_ms = message.expiry_if_ready_at(to.due_at_ms);
         // A deadline that has passed must not turn a retry into a deletion.
-        if found.state == MessageState::Failed && ticket.is_expired(to.ready_at_ms) {
+        if found.state == MessageState::Failed && ticket.is_expired(to.due_at_ms) {
             ticket.expires_at_ms = 0;
         }
     }
@@ -47,7 +47,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     }
     // Only releases are limited while the disk is critically low, so leave the routing to them. An overdue message
     // keeps its place, because a bulk reschedule would otherwise meet it again and again.
-    let is_due = to.ready_at_ms <= step.clock.now_ms();
+    let is_due = to.due_at_ms <= step.clock.now_ms();
     let awaits_release = is_due && ticket.routes_due && step.meta.storage_limits().is_disk_critical;
     let to = if awaits_release && found.state == MessageState::Scheduled { to.min(found.position) } else { to };
     message_records::relocate(step.store, queue_id, to, &mut ticket);
@@ -100,7 +100,7 @@ pub fn yield_to_successor(
         withdraw(step, queue_id, &found)?;
         step.timers.disarm_expiry(step.store, queue_id, successor, heir.expires_at_ms)?;
         heir.lease_lost |= ticket.lease_lost;
-        if ticket.group != 0 && ticket.group == heir.group && position.ready_at_ms <= step.clock.now_ms() {
+        if ticket.group != 0 && ticket.group == heir.group && position.due_at_ms <= step.clock.now_ms() {
             step.ordering_groups(queue_id).hand_over(ticket.group, sequence, successor)?;
         }
         if state == MessageState::Scheduled {

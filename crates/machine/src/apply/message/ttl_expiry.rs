@@ -10,8 +10,8 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
     if step.queues.live(timer.queue).is_none_or(|queue| queue.leases.get(timer.sequence).is_some()) {
         return Ok(());
     }
-    let position = Position { ready_at_ms: row.ready_at_ms, sequence: timer.sequence };
-    if row.ticket.is_expired(row.ready_at_ms) {
+    let position = Position { due_at_ms: row.due_at_ms, sequence: timer.sequence };
+    if row.ticket.is_expired(row.due_at_ms) {
         delay::unschedule(step, timer.queue, position, &row.ticket);
     } else if row.ticket.routes_due
         && step.queues[timer.queue]

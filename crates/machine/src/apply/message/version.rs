@@ -30,9 +30,9 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     let could_run = match found.state {
         MessageState::Leased => true,
         MessageState::Retained | MessageState::Failed => false,
-        _ => !found.ticket.is_expired(found.position.ready_at_ms.max(step.clock.now_ms())),
+        _ => !found.ticket.is_expired(found.position.due_at_ms.max(step.clock.now_ms())),
     };
-    let arrives = if found.ticket.is_early_copy { to.ready_at_ms <= step.clock.now_ms() } else { !could_run };
+    let arrives = if found.ticket.is_early_copy { to.due_at_ms <= step.clock.now_ms() } else { !could_run };
     let ticket = if arrives { resolve(step, queue_id, found.ticket, found.state, to)? } else { Some(found.ticket) };
     if let Some(ticket) = ticket {
         reschedule::reinsert(step, queue_id, &Located { ticket, ..*found }, to)?;
@@ -43,7 +43,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
 /// Resolves the conflicts of an [early copy](Ticket::is_early_copy) that has become due. If it remains, it is left
 /// scheduled for an ordinary release.
 pub fn resolve_early_copy(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<()> {
-    let position = Position { ready_at_ms: timer.at_ms, sequence: timer.sequence };
+    let position = Position { due_at_ms: timer.at_ms, sequence: timer.sequence };
     delay::unschedule(step, timer.queue, position, &ticket);
     if let Some(ticket) = resolve(step, timer.queue, ticket, MessageState::Scheduled, position)? {
         step.timers.disarm_expiry(step.store, timer.queue, timer.sequence, ticket.expires_at_ms)?;
@@ -70,7 +70,7 @@ fn resolve(
     let is_early_copy = std::mem::take(&mut ticket.is_early_copy);
     if (is_early_copy || step.queues[queue_id].newest_version != 0)
         && let Some(row) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
-        && (state == MessageState::Failed || !(1..=to.ready_at_ms).contains(&row.expire_at_ms))
+        && (state == MessageState::Failed || !(1..=to.due_at_ms).contains(&row.published_expiry_ms))
     {
         let has_action = row.on_conflict_in(queue_id).is_some();
         let version = row.version_or(to.sequence);

@@ -62,7 +62,7 @@ fn withdraw_and_mutate(
         }
         Mutation::Reschedule(to) => {
             let now_ms = step.clock.now_ms();
-            let to = Position { ready_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
+            let to = Position { due_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
             let found = Located { ticket, ..*found };
             if !version::reinsert(step, queue_id, &found, to)? {
                 return Ok(MutationOutcome::Replaced);
@@ -94,7 +94,7 @@ pub fn redrive(
     (row.published_at_ms, row.ttl_ms) = (step.clock.now_ms(), row.published_ttl_ms);
     row.zero_ttl = false;
     if found.state.is_parked() {
-        (row.expire_at_ms, row.ttl_ms, row.published_ttl_ms) = (0, 0, 0);
+        (row.published_expiry_ms, row.ttl_ms, row.published_ttl_ms) = (0, 0, 0);
     }
     if let Some(death) = row.deaths.first_mut() {
         death.redriven = true;
@@ -104,7 +104,7 @@ pub fn redrive(
         }
     }
     let dedupe_id = std::mem::take(&mut row.dedupe_id);
-    let mut draft = Draft::moved(row, &found.ticket, Due::At(found.position.ready_at_ms));
+    let mut draft = Draft::moved(row, &found.ticket, Due::At(found.position.due_at_ms));
     let is_unique = found.ticket.dedupe() == DedupeKind::Unique;
     if is_unique && step.queues[target].dedupe.find(step.store, step.clock, &dedupe_id)?.is_none() {
         (draft.dedupe, draft.row.dedupe_id) = (DedupeKind::Unique, dedupe_id);

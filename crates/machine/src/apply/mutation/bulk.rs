@@ -90,19 +90,19 @@ fn will_revisit(
         return Ok(false);
     };
     let (now_ms, sequence) = (step.clock.now_ms(), found.position.sequence);
-    let ready_at_ms = to.due_ms(now_ms).max(now_ms);
-    if !scan.filter.matches_due_time(ready_at_ms) {
+    let due_at_ms = to.due_ms(now_ms).max(now_ms);
+    if !scan.filter.matches_due_time(due_at_ms) {
         return Ok(false);
     }
     // Check that the message still exists, because rescheduling may have caused it to expire.
-    let ranked = Position { ready_at_ms, sequence }.ranked(found.ticket.rank_offset);
+    let ranked = Position { due_at_ms, sequence }.ranked(found.ticket.rank_offset);
     if key::due(scan.queue_id, ranked)[..] > *page_end
-        && (ready_at_ms > now_ms || found.ticket.group != 0)
+        && (due_at_ms > now_ms || found.ticket.group != 0)
         && step.queues[scan.queue_id].due.get(step.store, found.ticket.priority, ranked)?.is_some()
     {
         return Ok(true);
     }
-    Ok(ready_at_ms == now_ms
+    Ok(due_at_ms == now_ms
         && scan.includes(Phase::Ready)
         && messages::locate(step.store, &step.queues[scan.queue_id], sequence)?
             .is_some_and(|found| found.state != MessageState::Scheduled))

@@ -84,8 +84,8 @@ fn clean_up_message(
     if place.is_some() {
         store.delete(Table::Places, &message_key);
     }
-    let (ready_at_ms, expires_at_ms) = message.current_times(place);
-    let (position, priority) = (Position { ready_at_ms, sequence }, key::priority(message.priority));
+    let (due_at_ms, expires_at_ms) = message.current_times(place);
+    let (position, priority) = (Position { due_at_ms, sequence }, key::priority(message.priority));
     store.delete_if_present(Table::Ready, &key::ready(queue_id, priority, position))?;
     // A parked message has no expiry timer, and a write-once row must not be deleted twice.
     if parked.is_none() {

@@ -11,7 +11,7 @@ use crate::store::{ReadExt, StoreRead, StoreResult, Table, key};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Jobs {
     pub all: u64,
-    pub startable: u64,
+    pub deliverable: u64,
 }
 
 /// A group that has upcoming jobs.
@@ -37,7 +37,7 @@ pub(super) struct Tally<'a, S> {
 impl<'a, S: StoreRead> Tally<'a, S> {
     /// Starts with the ready jobs.
     pub fn new(state: &'a State, store: &'a S, queue: &'a Queue, now_ms: u64, lead_time_ms: u64) -> Self {
-        let jobs = Jobs { all: queue.counts().ready, startable: queue.ready.startable() };
+        let jobs = Jobs { all: queue.counts().ready, deliverable: queue.ready.deliverable() };
         Tally { state, store, queue, now_ms, lead_time_ms, jobs, groups: BTreeMap::new() }
     }
 
@@ -50,7 +50,7 @@ impl<'a, S: StoreRead> Tally<'a, S> {
     pub fn add(&mut self, id: u64, count: u64) -> StoreResult<u64> {
         self.jobs.all = self.jobs.all.saturating_add(count);
         if id == 0 {
-            self.jobs.startable = self.jobs.startable.saturating_add(count);
+            self.jobs.deliverable = self.jobs.deliverable.saturating_add(count);
             return Ok(count);
         }
         self.update(id, |group| group.jobs.all = group.jobs.all.saturating_add(count))
@@ -79,9 +79,9 @@ impl<'a, S: StoreRead> Tally<'a, S> {
         let mut group = self.groups.remove(&id).map_or_else(|| self.read_group(id), Ok)?;
         change(&mut group);
         let slots = group.slots.saturating_sub(group.occupant.is_some().into());
-        let started = group.jobs.all.min(slots).min(group.tokens).saturating_sub(group.jobs.startable);
-        group.jobs.startable += started;
-        self.jobs.startable = self.jobs.startable.saturating_add(started);
+        let started = group.jobs.all.min(slots).min(group.tokens).saturating_sub(group.jobs.deliverable);
+        group.jobs.deliverable += started;
+        self.jobs.deliverable = self.jobs.deliverable.saturating_add(started);
         self.groups.insert(id, group);
         Ok(started)
     }
@@ -94,7 +94,7 @@ impl<'a, S: StoreRead> Tally<'a, S> {
         let slots = u64::from(settings.group_concurrency_max.max(1).saturating_sub(row.leased));
         let wanted = ready.min(slots.saturating_sub(occupant.is_some().into()));
         let tokens = self.tokens(settings.group_rate_limit, row.bucket.unwrap_or_default(), wanted);
-        Ok(Group { jobs: Jobs { all: ready, startable: row.startable }, occupant, slots, tokens })
+        Ok(Group { jobs: Jobs { all: ready, deliverable: row.deliverable }, occupant, slots, tokens })
     }
 
     /// Returns the number of jobs that a rate limit admits, if `ready` jobs wait for nothing else.

@@ -13,8 +13,8 @@ use crate::machine::held_count::{HeldCount, extrapolate, sum_due};
 use crate::record::{MessageRecord, Ticket};
 use crate::state::versions::Arrival;
 use crate::state::{
-    Held, Located, MessageState, Queue, RecallPatterns, due_before, id_index, message_records, messages, scan_index,
-    startable_ranks,
+    Held, Located, MessageState, Queue, RecallPatterns, deliverable_ranks, due_before, id_index, message_records,
+    messages, scan_index,
 };
 use crate::store::{Position, StoreRead, StoreResult, Table, Timer, decode, key, malformed};
 
@@ -186,7 +186,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             MessageState::Scheduled => Stage::Scheduled,
             MessageState::Ready if job.is_successor => Stage::Blocked,
             MessageState::Ready if ticket.group != 0 => {
-                let ranks = startable_ranks(store, queue, ticket.group, SCAN_MAX)?;
+                let ranks = deliverable_ranks(store, queue, ticket.group, SCAN_MAX)?;
                 *bytes_read += ranks.len() as u64 * ROW_BYTES;
                 if ranks.contains(&job.release.sequence) { Stage::Running } else { Stage::Blocked }
             }
@@ -292,8 +292,8 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
                 later.iter().filter(|sequence| self.jobs.get(sequence).is_some_and(|job| stages.contains(&job.stage)));
             extrapolate(*rest, hits.count() as u64, later.len() as u64)
         };
-        let Jobs { all, startable } = &mut self.tally.jobs;
+        let Jobs { all, deliverable } = &mut self.tally.jobs;
         *all += share(&[Stage::Running, Stage::Blocked]);
-        *startable += share(&[Stage::Running]);
+        *deliverable += share(&[Stage::Running]);
     }
 }

@@ -32,7 +32,7 @@ impl DueRows {
 
     #[inline]
     pub fn watermark(&self) -> Position {
-        Position { ready_at_ms: self.row.watermark_ms, sequence: self.row.watermark_sequence }
+        Position { due_at_ms: self.row.watermark_ms, sequence: self.row.watermark_sequence }
     }
 
     /// Returns the priority in a message's key. A holding queue uses only one, because it dispatches nothing, and scans
@@ -105,7 +105,7 @@ impl DueRows {
     }
 
     fn set_watermark(&mut self, position: Position) {
-        (self.row.watermark_ms, self.row.watermark_sequence) = (position.ready_at_ms, position.sequence);
+        (self.row.watermark_ms, self.row.watermark_sequence) = (position.due_at_ms, position.sequence);
     }
 
     #[inline]

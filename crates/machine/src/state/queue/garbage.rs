@@ -68,8 +68,8 @@ impl Garbage {
 
     /// Adds the `Due` row of a message that was released in place, and has been dispatched.
     #[inline]
-    pub fn add_dispatched(&mut self, priority: u32, Position { ready_at_ms, sequence }: Position) {
-        self.pending.dispatched.push(DispatchedRecord { priority, ready_at_ms, sequence });
+    pub fn add_dispatched(&mut self, priority: u32, Position { due_at_ms, sequence }: Position) {
+        self.pending.dispatched.push(DispatchedRecord { priority, due_at_ms, sequence });
     }
 
     /// Adds the rows of a message. Its ID must [have room](ObsoleteIds::has_room).
@@ -156,8 +156,8 @@ impl Garbage {
         GarbagePageRecord { dispatched, mut acknowledged }: GarbagePageRecord,
     ) {
         let queue = self.queue_id;
-        for DispatchedRecord { priority, ready_at_ms, sequence } in dispatched {
-            store.delete(Table::Due, &key::ready(queue, key::priority(priority), Position { ready_at_ms, sequence }));
+        for DispatchedRecord { priority, due_at_ms, sequence } in dispatched {
+            store.delete(Table::Due, &key::ready(queue, key::priority(priority), Position { due_at_ms, sequence }));
         }
         acknowledged.sort_unstable_by_key(|it| (it.key_due_ms, it.sequence));
         for it in &acknowledged {

@@ -21,7 +21,7 @@ impl<V: Decodable + Copy + Into<Value>> Lanes<V> {
     /// Restores the lanes of `table` from those of `records` that belong to it. Their rows precede `end`.
     pub fn restore(table: Table, queue: u64, records: &[LaneRecord], end: Position) -> Self {
         let lanes = records.iter().filter(|record| record.table == table as u32).map(|record| {
-            let head = Position { ready_at_ms: record.head_ready_at_ms, sequence: record.head_sequence };
+            let head = Position { due_at_ms: record.head_due_at_ms, sequence: record.head_sequence };
             let (priority, cache) = (key::priority(record.priority), IndexHead::starting_at(head));
             (Reverse(priority), Lane { table, queue, priority, count: record.count, head, end, cache })
         });
@@ -207,7 +207,7 @@ impl<V: Decodable + Copy> Lane<V> {
             table: self.table as u32,
             priority: self.priority.into(),
             count: self.count,
-            head_ready_at_ms: self.head.ready_at_ms,
+            head_due_at_ms: self.head.due_at_ms,
             head_sequence: self.head.sequence,
         }
     }
@@ -248,8 +248,8 @@ mod tests {
             let mut lane = Lanes::restore(Table::Ready, 1, &[], Position::MAX);
             for (number, step) in steps.into_iter().enumerate() {
                 match step {
-                    Step::Put(ready_at_ms) => {
-                        let position = Position { ready_at_ms, sequence: number as u64 };
+                    Step::Put(due_at_ms) => {
+                        let position = Position { due_at_ms, sequence: number as u64 };
                         let ticket = Ticket { priority: 7, delivery_count: number as u32, ..Ticket::default() };
                         lane.insert(&mut store, 7, position, ticket);
                         model.insert(position, ticket);

@@ -78,7 +78,7 @@ impl ReadyIndex {
     }
 
     pub(super) fn rotation_record(&self) -> Option<Box<RotationRecord>> {
-        (self.rotation.startable != 0 || self.rotation.last_number != 0).then(|| Box::new(self.rotation.clone()))
+        (self.rotation.deliverable != 0 || self.rotation.last_number != 0).then(|| Box::new(self.rotation.clone()))
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -124,8 +124,8 @@ impl ReadyIndex {
     }
 
     /// Returns the number of messages that their groups allow to start together.
-    pub fn startable(&self) -> u64 {
-        self.ungrouped.count().saturating_add(self.released.count()).saturating_add(self.rotation.startable)
+    pub fn deliverable(&self) -> u64 {
+        self.ungrouped.count().saturating_add(self.released.count()).saturating_add(self.rotation.deliverable)
     }
 
     /// Selects the source of the next delivery.
@@ -272,9 +272,9 @@ impl ReadyIndex {
         if turn.next.is_suspect { &mut self.suspect_turns } else { &mut self.turns }
     }
 
-    /// Records that the number of a group's startable messages has changed.
-    pub(in crate::state) fn replace_startable(&mut self, old: u64, new: u64) {
-        self.rotation.startable = self.rotation.startable.saturating_sub(old).saturating_add(new);
+    /// Records that the number of a group's deliverable messages has changed.
+    pub(in crate::state) fn replace_deliverable(&mut self, old: u64, new: u64) {
+        self.rotation.deliverable = self.rotation.deliverable.saturating_sub(old).saturating_add(new);
     }
 
     pub fn highest_priority(&self) -> Option<u8> {
@@ -338,11 +338,11 @@ impl ReadyIndex {
     pub fn ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
         let mut times = Vec::new();
         for lane in self.ungrouped.iter().chain(self.released.iter()) {
-            times.push(lane.peek(store, reads)?.map_or(lane.lower_bound(), |first| first.0).ready_at_ms);
+            times.push(lane.peek(store, reads)?.map_or(lane.lower_bound(), |first| first.0).due_at_ms);
         }
-        let bound_ms = self.waiting.iter().map(Lane::lower_bound).min().map(|bound| bound.ready_at_ms);
+        let bound_ms = self.waiting.iter().map(Lane::lower_bound).min().map(|bound| bound.due_at_ms);
         for lane in self.turns.iter().chain(self.suspect_turns.iter()) {
-            times.extend(lane.peek(store, reads)?.map(|(_, turn)| turn.next.ready_at_ms).or(bound_ms));
+            times.extend(lane.peek(store, reads)?.map(|(_, turn)| turn.next.due_at_ms).or(bound_ms));
         }
         Ok(times.into_iter().min())
     }
@@ -366,24 +366,24 @@ impl ReadyIndex {
 }
 
 pub(in crate::state) fn member(position: Position, ticket: &Ticket) -> MemberRecord {
-    let Position { ready_at_ms, sequence: rank } = position.ranked(ticket.rank_offset);
-    MemberRecord { priority: ticket.priority, ready_at_ms, rank, is_suspect: ticket.alone }
+    let Position { due_at_ms, sequence: rank } = position.ranked(ticket.rank_offset);
+    MemberRecord { priority: ticket.priority, due_at_ms, rank, is_suspect: ticket.alone }
 }
 
 /// Returns the position in a message's index keys.
 pub(in crate::state) fn member_position(member: &MemberRecord) -> Position {
-    Position { ready_at_ms: member.ready_at_ms, sequence: member.rank }
+    Position { due_at_ms: member.due_at_ms, sequence: member.rank }
 }
 
 /// Returns a key that sorts messages by priority, aging and age.
 pub(in crate::state) fn delivery_order(settings: &QueueSettings, member: &MemberRecord) -> (i128, Position) {
-    (settings.urgency(member.priority, member.ready_at_ms), member_position(member))
+    (settings.urgency(member.priority, member.due_at_ms), member_position(member))
 }
 
 /// Returns the position in a turn's key. Numbered turns follow all others, so switching to round-robin starves nobody.
 fn turn_position(turn: &TurnRecord) -> Position {
     match turn.number {
         0 => member_position(&turn.next),
-        number => Position { ready_at_ms: u64::MAX, sequence: number },
+        number => Position { due_at_ms: u64::MAX, sequence: number },
     }
 }

@@ -118,7 +118,7 @@ impl Client {
                 self.forget(&leases);
                 Command::Ack(Ack { queue, leases })
             }
-            Op::Nack { leases, delay_ms, reject, immediate, reason, skip_delivery_count } => {
+            Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count } => {
                 let (queue, leases) = self.leases(leases);
                 self.forget(&leases);
                 let (reject, immediate, reason) = (*reject, *immediate, (*reason).to_owned());
@@ -129,7 +129,7 @@ impl Client {
                     reject,
                     immediate,
                     reason,
-                    skip_delivery_count: *skip_delivery_count,
+                    skip_attempt_count: *skip_attempt_count,
                     abandoned: 0,
                 })
             }

@@ -27,7 +27,7 @@ pub fn floods() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(consumer, close)| Op::Detach { consumer, stale: false, close, in_order: close, started: None }),
         3 => newest().prop_map(|leases| Op::Ack { leases }),
         3 => (newest(), times(100))
-            .prop_map(|(leases, delay_ms)| Op::Nack { leases, delay_ms, reject: false, immediate: false, reason: "", skip_delivery_count: false }),
+            .prop_map(|(leases, delay_ms)| Op::Nack { leases, delay_ms, reject: false, immediate: false, reason: "", skip_attempt_count: false }),
         1 => (0_usize..2).prop_map(|queue| Op::Delete { queue, if_empty: false, if_unused: false, if_none_waits: false }),
         1 => (0_usize..2).prop_map(declare),
     ];

@@ -50,9 +50,9 @@ pub fn publish_message(message: &NewMessage, clock_ms: u64) -> PublishMessage {
         priority: message.priority,
         delay_ms: message.delay_ms,
         immediate: message.immediate,
-        deliver_at_ms: absolute(message.deliver_in_ms, clock_ms),
+        due_at_ms: absolute(message.deliver_in_ms, clock_ms),
         ttl_ms: message.ttl_ms,
-        expire_at_ms: absolute(message.expire_in_ms, clock_ms),
+        expires_at_ms: absolute(message.expire_in_ms, clock_ms),
         dedupe_id: message.dedupe_id.into(),
         group: message.group.into(),
         unique: message.unique,
@@ -72,9 +72,9 @@ pub fn mutation(mutation: NewMutation, clock_ms: u64) -> Option<Mutation> {
         NewMutation::Nothing => return None,
         NewMutation::Recall => Mutation::Recall(Recall {}),
         NewMutation::ExpireNow => Mutation::ExpireNow(ExpireNow {}),
-        NewMutation::Delay(delay_ms) => Mutation::Reschedule(Reschedule { delay_ms, deliver_at_ms: 0 }),
+        NewMutation::Delay(delay_ms) => Mutation::Reschedule(Reschedule { delay_ms, due_at_ms: 0 }),
         NewMutation::DeliverIn(offset_ms) => {
-            Mutation::Reschedule(Reschedule { delay_ms: 0, deliver_at_ms: absolute(Some(offset_ms), clock_ms) })
+            Mutation::Reschedule(Reschedule { delay_ms: 0, due_at_ms: absolute(Some(offset_ms), clock_ms) })
         }
     })
 }

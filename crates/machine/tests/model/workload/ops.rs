@@ -63,8 +63,8 @@ pub fn consumer_ops() -> impl Strategy<Value = Op> {
     let settling = prop_oneof![
         6 => lease_picks().prop_map(|leases| Op::Ack { leases }),
         6 => (lease_picks(), times(150), rejections(), any::<bool>(), rarely())
-            .prop_map(|(leases, delay_ms, (reject, reason), immediate, skip_delivery_count)| {
-                Op::Nack { leases, delay_ms, reject, immediate, reason, skip_delivery_count: skip_delivery_count && !reject }
+            .prop_map(|(leases, delay_ms, (reject, reason), immediate, skip_attempt_count)| {
+                Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count: skip_attempt_count && !reject }
             }),
         2 => (lease_picks(), times(300)).prop_map(|(leases, lease_timeout_ms)| Op::Extend { leases, lease_timeout_ms }),
     ];

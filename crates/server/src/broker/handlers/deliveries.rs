@@ -98,10 +98,10 @@ fn delivery_of(namespace: &Namespace, queue: &str, delivery: &Delivery, record: 
         handle: Some(handle_of(namespace, queue, delivery.sequence)),
         token: delivery.token,
         message: Some(parts.message),
-        delivery_count: delivery.delivery_count,
+        attempt: delivery.delivery_count.saturating_add(1),
         requeued_count: delivery.requeued,
         published_at_ms: parts.published_at_ms,
-        ready_at_ms: signed(delivery.ready_at_ms),
+        due_at_ms: signed(delivery.due_at_ms),
         lease_deadline_ms: signed(delivery.deadline_ms),
         exchange: parts.exchange,
         routing_key: parts.routing_key,
@@ -119,9 +119,9 @@ pub(super) fn stored_message_to_proto(namespace: &Namespace, queue: &str, view: 
         state: state_of(view.state).into(),
         message: Some(parts.message),
         body_bytes: view.body_bytes,
-        delivery_count: view.delivery_count,
+        attempt: view.delivery_count.saturating_add((view.state == MessageState::Leased).into()),
         published_at_ms: parts.published_at_ms,
-        ready_at_ms: signed(view.ready_at_ms),
+        due_at_ms: signed(view.due_at_ms),
         expires_at_ms: signed(view.expires_at_ms),
         lease_deadline_ms: signed(view.lease_deadline_ms),
         consumer_id: view.consumer_id,
@@ -177,7 +177,7 @@ fn death_to_proto(death: Death) -> v1::Death {
     let reason = match death.reason() {
         DeathReason::Expired => v1::DeathReason::Expired,
         DeathReason::Rejected => v1::DeathReason::Rejected,
-        DeathReason::DeliveryLimit => v1::DeathReason::DeliveryLimit,
+        DeathReason::Exhausted => v1::DeathReason::Exhausted,
         DeathReason::Overflow => v1::DeathReason::Overflow,
     };
     v1::Death {
@@ -221,7 +221,7 @@ mod tests {
             delivery_count: 2,
             requeued: 0,
             key_due_ms: 0,
-            ready_at_ms: 5,
+            due_at_ms: 5,
             deadline_ms: 6,
             bytes: 0,
             message: None,
@@ -242,7 +242,7 @@ mod tests {
     fn a_dead_letter_is_delivered_with_its_deaths_and_its_group() {
         let death = Death {
             queue: "orders".into(),
-            reason: DeathReason::DeliveryLimit.into(),
+            reason: DeathReason::Exhausted.into(),
             exchange: "e".into(),
             routing_key: "k".into(),
             count: 3,
@@ -253,7 +253,7 @@ mod tests {
         let delivery = delivered(MessageRecord { group: "g".into(), deaths: vec![death], ..Default::default() });
         assert_eq!(delivery.group, "g");
         let shown = &delivery.deaths[0];
-        assert_eq!(shown.reason(), v1::DeathReason::DeliveryLimit);
+        assert_eq!(shown.reason(), v1::DeathReason::Exhausted);
         assert_eq!((&*shown.queue, &*shown.exchange, &*shown.routing_key), ("orders", "e", "k"));
         assert_eq!((shown.count, shown.first_at_ms, shown.last_at_ms), (3, 10, 20));
     }

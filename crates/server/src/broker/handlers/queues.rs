@@ -206,10 +206,10 @@ fn queue_of(queue: QueueView, problems: Vec<String>, oldest_ready_ms: Option<u64
         owner: queue.owner,
         declared_with: queue.declared_with,
         exclusive_owner: exclusive_owner.into(),
-        startable: queue.startable,
+        deliverable: queue.deliverable,
         has_suspect: queue.has_suspect,
         history_bytes: queue.history_bytes,
-        oldest_ready_at_ms: oldest_ready_ms.map_or(0, signed),
+        oldest_due_at_ms: oldest_ready_ms.map_or(0, signed),
     }
 }
 

@@ -79,7 +79,7 @@ impl ReceiveHandler {
         }
         let bytes = leased.iter().map(|delivery| limit.size_of(delivery)).sum();
         let leases = leased.iter().map(|it| Lease { sequence: it.sequence, token: it.token }).collect();
-        let requeue = Nack { queue: command.queue.clone(), leases, skip_delivery_count: true, ..Nack::default() };
+        let requeue = Nack { queue: command.queue.clone(), leases, skip_attempt_count: true, ..Nack::default() };
         // Limit the wait for memory so that the leases do not expire in the meantime. An expired lease would count as a
         // failed delivery attempt.
         let expires_at_ms = leased.first().map_or(0, |delivery| delivery.deadline_ms);

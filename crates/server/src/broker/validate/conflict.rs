@@ -36,8 +36,8 @@ fn max_wait(max_wait_ms: i64, action: ConflictAction, message: &PublishMessage) 
     if matches!(action, ConflictAction::Keep | ConflictAction::ReplaceBody) {
         return invalid(FIELD, "requires an action that changes the due time: `REPLACE` or `REPLACE_DUE_TIME`");
     }
-    if message.deliver_at_ms != 0 {
-        return invalid(FIELD, "cannot be combined with `timing.deliver_at_ms`; use `timing.delay_ms`");
+    if message.due_at_ms != 0 {
+        return invalid(FIELD, "cannot be combined with `timing.due_at_ms`; use `timing.delay_ms`");
     }
     if max_wait_ms < message.delay_ms {
         let (delay, got) = (format_duration(message.delay_ms), format_duration(max_wait_ms));
@@ -71,7 +71,7 @@ mod tests {
             (Unspecified, 0, message(), "on_conflict.action"),
             (Keep, 5000, message(), MAX_WAIT),
             (ReplaceBody, 5000, message(), MAX_WAIT),
-            (Replace, 5000, PublishMessage { delay_ms: 0, deliver_at_ms: 1, ..message() }, MAX_WAIT),
+            (Replace, 5000, PublishMessage { delay_ms: 0, due_at_ms: 1, ..message() }, MAX_WAIT),
             (Replace, 4999, message(), MAX_WAIT),
             (Replace, -1, message(), MAX_WAIT),
             (Replace, i64::MAX, message(), MAX_WAIT),

@@ -177,13 +177,13 @@ fn state(field: &str, state: i32) -> Checked<machine::MessageState> {
 
 /// Validates the new due time in a reschedule request.
 pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<machine::Reschedule> {
-    let (mut delay_ms, mut deliver_at_ms) = (0, 0);
+    let (mut delay_ms, mut due_at_ms) = (0, 0);
     match time_given.unwrap_or_default().visible {
         Some(Visible::DelayMs(delay)) => delay_ms = within("time.delay_ms", delay, 0, HORIZON_MS)?,
-        Some(Visible::DeliverAtMs(at)) => deliver_at_ms = time("time.deliver_at_ms", at, now_ms)?,
-        None => return invalid("time", "must specify either `delay_ms` or `deliver_at_ms`"),
+        Some(Visible::DueAtMs(at)) => due_at_ms = time("time.due_at_ms", at, now_ms)?,
+        None => return invalid("time", "must specify either `delay_ms` or `due_at_ms`"),
     }
-    Ok(machine::Reschedule { delay_ms, deliver_at_ms })
+    Ok(machine::Reschedule { delay_ms, due_at_ms })
 }
 
 /// Validates a message lookup, which specifies either a sequence number or a message ID.
@@ -408,12 +408,12 @@ mod tests {
     fn a_reschedule_has_a_delay_or_a_time() {
         let with = |visible| new_time(Some(v1::NewTime { visible }), NOW_MS).map_err(|error| error.to_string());
         assert_eq!(with(Some(Visible::DelayMs(5))).unwrap().delay_ms, 5);
-        assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay_ms` or `deliver_at_ms`");
+        assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay_ms` or `due_at_ms`");
         assert_eq!(
             with(Some(Visible::DelayMs(-1))).unwrap_err(),
             "`time.delay_ms` must be between 0 and 10 years (got -1 ms)"
         );
-        assert!(with(Some(Visible::DeliverAtMs(1_800_000_000))).unwrap_err().starts_with("`time.deliver_at_ms`"));
+        assert!(with(Some(Visible::DueAtMs(1_800_000_000))).unwrap_err().starts_with("`time.due_at_ms`"));
     }
 
     #[test]

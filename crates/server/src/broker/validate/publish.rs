@@ -81,14 +81,14 @@ pub(super) fn publish_message(
     }
     text("group", &message.group)?;
     let timing = message.timing.unwrap_or_default();
-    let (mut delay_ms, mut deliver_at_ms) = (0, 0);
+    let (mut delay_ms, mut due_at_ms) = (0, 0);
     match timing.visible {
         Some(Visible::DelayMs(delay)) => delay_ms = within("timing.delay_ms", delay, 0, HORIZON_MS)?,
-        Some(Visible::DeliverAtMs(at)) => deliver_at_ms = time("timing.deliver_at_ms", at, now_ms)?,
+        Some(Visible::DueAtMs(at)) => due_at_ms = time("timing.due_at_ms", at, now_ms)?,
         None => {}
     }
     let ttl_ms = timing.ttl_ms.map_or(Ok(0), |ttl| within("timing.ttl_ms", ttl, 1, HORIZON_MS))?;
-    let expire_at_ms = optional_time("timing.expire_at_ms", timing.expire_at_ms, now_ms)?;
+    let expires_at_ms = optional_time("timing.expires_at_ms", timing.expires_at_ms, now_ms)?;
     let application = message.message.unwrap_or_default();
     let priority = priority("message.priority", application.priority)?;
     let mut checked = machine::PublishMessage {
@@ -96,9 +96,9 @@ pub(super) fn publish_message(
         content: content(application, limits)?,
         priority,
         delay_ms,
-        deliver_at_ms,
+        due_at_ms,
         ttl_ms,
-        expire_at_ms,
+        expires_at_ms,
         exchange: message.exchange,
         mandatory: message.mandatory,
         dedupe_id: message.dedupe_id,
@@ -123,19 +123,19 @@ pub(super) fn publish_message(
 /// passed in transit is not the publisher's mistake, and the message simply expires.
 #[inline]
 pub fn expiry(message: &machine::PublishMessage, now_ms: u64) -> Checked<()> {
-    let (field, due_ms) = match (message.deliver_at_ms, message.delay_ms) {
-        _ if message.expire_at_ms == 0 => return Ok(()),
+    let (field, due_ms) = match (message.due_at_ms, message.delay_ms) {
+        _ if message.expires_at_ms == 0 => return Ok(()),
         (0, delay_ms) if delay_ms == 0 || message.from_x_delay => return Ok(()),
         (0, delay_ms) => ("timing.delay_ms", now_ms + delay_ms),
-        (at_ms, _) => ("timing.deliver_at_ms", at_ms),
+        (at_ms, _) => ("timing.due_at_ms", at_ms),
     };
-    let got = match due_ms.checked_sub(message.expire_at_ms) {
+    let got = match due_ms.checked_sub(message.expires_at_ms) {
         None => return Ok(()),
         Some(0) => "the same time".to_owned(),
         Some(early_ms) => format!("{} earlier", format_duration(early_ms)),
     };
     let remedy = "set a later expiry, or a TTL, which starts at the due time";
-    invalid("timing.expire_at_ms", format!("must be after the due time that `{field}` sets (got {got}); {remedy}"))
+    invalid("timing.expires_at_ms", format!("must be after the due time that `{field}` sets (got {got}); {remedy}"))
 }
 
 /// Validates a routing key. If `names_queues` is set, the key must be a valid queue name.
@@ -220,17 +220,18 @@ mod tests {
 
     #[test]
     fn timestamps_must_be_within_ten_years_of_now() {
-        assert!(one(timed(Visible::DeliverAtMs((NOW_MS - 1) as i64))).is_ok());
-        assert!(one(timed(Visible::DeliverAtMs(1_800_000_000))).is_err());
-        assert!(one(timed(Visible::DeliverAtMs((NOW_MS + HORIZON_MS + 1) as i64))).is_err());
-        assert!(one(timed(Visible::DeliverAtMs(i64::MAX))).is_err());
+        assert!(one(timed(Visible::DueAtMs((NOW_MS - 1) as i64))).is_ok());
+        assert!(one(timed(Visible::DueAtMs(1_800_000_000))).is_err());
+        assert!(one(timed(Visible::DueAtMs((NOW_MS + HORIZON_MS + 1) as i64))).is_err());
+        assert!(one(timed(Visible::DueAtMs(i64::MAX))).is_err());
     }
 
     #[test]
     fn a_message_must_expire_after_its_due_time() {
-        let check =
-            |message, expire_at_ms| expiry(&machine::PublishMessage { expire_at_ms, ..one(message).unwrap() }, NOW_MS);
-        for visible in [Visible::DelayMs(1000), Visible::DeliverAtMs(NOW_MS as i64 + 1000)] {
+        let check = |message, expires_at_ms| {
+            expiry(&machine::PublishMessage { expires_at_ms, ..one(message).unwrap() }, NOW_MS)
+        };
+        for visible in [Visible::DelayMs(1000), Visible::DueAtMs(NOW_MS as i64 + 1000)] {
             let are_valid = [0, NOW_MS, NOW_MS + 1000, NOW_MS + 1001].map(|at_ms| check(timed(visible), at_ms).is_ok());
             assert_eq!(are_valid, [true, false, false, true]);
         }

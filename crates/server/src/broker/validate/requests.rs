@@ -227,8 +227,13 @@ fn message() -> v1::PublishMessage {
         ..Default::default()
     };
     let visible = Some(v1::timing::Visible::DelayMs(1000));
-    let timing =
-        v1::Timing { from_x_delay: false, zero_ttl: false, visible, ttl_ms: Some(60_000), expire_at_ms: Some(SOON_MS) };
+    let timing = v1::Timing {
+        from_x_delay: false,
+        zero_ttl: false,
+        visible,
+        ttl_ms: Some(60_000),
+        expires_at_ms: Some(SOON_MS),
+    };
     v1::PublishMessage {
         routing_key: "q".to_owned(),
         message: Some(content),
@@ -367,7 +372,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         header_types: BTreeMap::from([("k".to_owned(), 1)]),
     };
     add(v1::BindRequest { binding: Some(binding) }.encode_to_vec(), as_bind);
-    let time = || Some(v1::NewTime { visible: Some(v1::new_time::Visible::DeliverAtMs(SOON_MS)) });
+    let time = || Some(v1::NewTime { visible: Some(v1::new_time::Visible::DueAtMs(SOON_MS)) });
     for by in [
         v1::target::By::Sequences(v1::Sequences { sequences: vec![1, 2, 300] }),
         v1::target::By::MessageId("m".to_owned()),

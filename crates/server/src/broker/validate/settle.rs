@@ -24,18 +24,17 @@ pub fn ack(queue: String, named: Vec<v1::Lease>) -> Checked<machine::Ack> {
 
 /// Validates a negative acknowledgement and converts it to a command.
 pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
-    let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, skip_delivery_count, abandoned } =
-        nack;
+    let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, skip_attempt_count, abandoned } = nack;
     name("queue", &queue)?;
     text("reason", &reason)?;
-    if skip_delivery_count && !reason.is_empty() {
-        return invalid("reason", "must be empty with `skip_delivery_count`, because the message is not dead-lettered");
+    if skip_attempt_count && !reason.is_empty() {
+        return invalid("reason", "must be empty with `skip_attempt_count`, because the message is not dead-lettered");
     }
     if reject && delay_ms.is_some() {
         return invalid("delay_ms", "cannot be combined with `reject`");
     }
-    if skip_delivery_count && reject {
-        return invalid("skip_delivery_count", "requeues the message, so it cannot be combined with `reject`");
+    if skip_attempt_count && reject {
+        return invalid("skip_attempt_count", "requeues the message, so it cannot be combined with `reject`");
     }
     let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
     Ok(machine::Nack {
@@ -46,7 +45,7 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
         reject,
         immediate: delay == Some(0),
         reason,
-        skip_delivery_count,
+        skip_attempt_count,
     })
 }
 
@@ -82,29 +81,29 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_is_limited_to_255_bytes_and_conflicts_with_skip_delivery_count() {
-        let with = |skip_delivery_count, bytes| {
+    fn a_reason_is_limited_to_255_bytes_and_conflicts_with_skip_attempt_count() {
+        let with = |skip_attempt_count, bytes| {
             let (leases, reason) = (vec![v1::Lease::default()], "r".repeat(bytes));
-            let nack = nack("q".into(), v1::SettleNack { leases, skip_delivery_count, reason, ..Default::default() });
+            let nack = nack("q".into(), v1::SettleNack { leases, skip_attempt_count, reason, ..Default::default() });
             nack.map(|nack| nack.reason.len()).map_err(|error| error.to_string())
         };
         assert_eq!(with(false, 255), Ok(255));
         assert_eq!(with(false, 256).unwrap_err(), "`reason` must be at most 255 bytes (got 256 bytes)");
-        assert!(with(true, 1).unwrap_err().starts_with("`reason` must be empty with `skip_delivery_count`"));
+        assert!(with(true, 1).unwrap_err().starts_with("`reason` must be empty with `skip_attempt_count`"));
     }
 
     #[test]
     fn an_uncounted_nack_only_requeues_in_place() {
-        let skip_delivery_count = |delay_ms, reject| {
+        let skip_attempt_count = |delay_ms, reject| {
             let leases = vec![v1::Lease::default()];
             nack(
                 "q".into(),
-                v1::SettleNack { leases, delay_ms, reject, skip_delivery_count: true, ..Default::default() },
+                v1::SettleNack { leases, delay_ms, reject, skip_attempt_count: true, ..Default::default() },
             )
         };
-        assert!(skip_delivery_count(None, false).unwrap().skip_delivery_count);
-        assert!(skip_delivery_count(None, true).is_err());
-        assert_eq!(skip_delivery_count(Some(7), false).unwrap().delay_ms, 7);
+        assert!(skip_attempt_count(None, false).unwrap().skip_attempt_count);
+        assert!(skip_attempt_count(None, true).is_err());
+        assert_eq!(skip_attempt_count(Some(7), false).unwrap().delay_ms, 7);
     }
 
     #[test]

@@ -140,9 +140,9 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
     }
     let gauges: [(&str, &str, ReadQueue); 5] = [
         (
-            "dwell_queue_startable_messages",
+            "dwell_queue_deliverable_messages",
             "Ready messages that additional workers could start, given the queue's limits and groups.",
-            |queue| queue.startable,
+            |queue| queue.deliverable,
         ),
         (
             "dwell_queue_suspect_waiting",

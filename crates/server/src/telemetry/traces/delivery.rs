@@ -33,15 +33,15 @@ impl Tracer {
     fn delivered(&self, group: GroupId, parent: SpanContext, delivery: &v1::Delivery) {
         let now = SystemTime::now();
         let handle = delivery.handle.clone().unwrap_or_default();
-        let ready = time(delivery.ready_at_ms);
+        let ready = time(delivery.due_at_ms);
         // The same delivery can be sent twice: when a consumer reconnects, the server resends any deliveries that the
         // consumer does not report having received.
         let is_repeated = self.leases.lock().get(group, delivery.token).is_some();
-        let is_first = delivery.delivery_count == 0 && !is_repeated;
-        let attempt = i64::from(delivery.delivery_count) + 1;
+        let is_first = delivery.attempt == 1 && !is_repeated;
+        let attempt = i64::from(delivery.attempt);
         // Do not record a delay span for a dead letter, because its age includes the time that it spent in its original
         // queue.
-        let was_delayed = delivery.ready_at_ms > delivery.published_at_ms && delivery.deaths.is_empty();
+        let was_delayed = delivery.due_at_ms > delivery.published_at_ms && delivery.deaths.is_empty();
         if is_first && was_delayed {
             self.exporter.export(Span {
                 parent: parent.clone(),

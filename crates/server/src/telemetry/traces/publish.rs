@@ -106,7 +106,7 @@ impl Sampled {
         };
         match message.timing.as_ref().and_then(|timing| timing.visible) {
             Some(Visible::DelayMs(delay)) => attributes.push(dwell_attribute("delay_ms", delay)),
-            Some(Visible::DeliverAtMs(at)) => attributes.push(dwell_attribute("deliver_at_ms", at)),
+            Some(Visible::DueAtMs(at)) => attributes.push(dwell_attribute("due_at_ms", at)),
             None => {}
         }
         Some(Sampled { position, parent, destination, attributes })

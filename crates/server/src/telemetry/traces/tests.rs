@@ -96,7 +96,8 @@ fn delivery(sequence: u64, token: u64) -> v1::Delivery {
         token,
         message: Some(content(Some(PARENT))),
         published_at_ms: 1_000,
-        ready_at_ms: 61_000,
+        due_at_ms: 61_000,
+        attempt: 1,
         ..Default::default()
     }
 }
@@ -234,7 +235,7 @@ async fn a_redelivery_stays_in_the_trace_without_a_second_delay_span() {
         Command::Nack(Nack { queue: "orders".into(), leases, reject, ..Default::default() })
     };
     traces.start_settlement(1, &nack(false)).unwrap().answered(Ok(&[]));
-    traces.delivered(1, &v1::Delivery { delivery_count: 1, ..delivery(7, 41) });
+    traces.delivered(1, &v1::Delivery { attempt: 2, ..delivery(7, 41) });
     let lost = v1::Lease { sequence: 7, token: 41 };
     traces.start_settlement(1, &nack(true)).unwrap().answered(Ok(&[lost]));
     let dead = v1::Delivery { deaths: vec![v1::Death::default()], ..delivery(9, 42) };

@@ -17,18 +17,18 @@ struct Script {
 }
 
 impl Script {
-    fn publishing(delay_ms: Option<u64>, deliver_at_ms: Option<i64>) -> Script {
+    fn publishing(delay_ms: Option<u64>, due_at_ms: Option<i64>) -> Script {
         let now_ms = Arc::new(AtomicU64::new(1000));
         let clock = now_ms.clone();
         let recorder = Recorder::with_clock(move || Duration::from_millis(clock.load(Ordering::Relaxed)));
         let queue = QueueFacts { name: QUEUE.into(), lease_timeout_ms: LEASE_MS, ..QueueFacts::default() };
         recorder.topology(Topology { queues: vec![queue], exchanges: Vec::new() });
-        let message = Publication { message: 1, to: QUEUE.into(), delay_ms, deliver_at_ms, ..Publication::default() };
+        let message = Publication { message: 1, to: QUEUE.into(), delay_ms, due_at_ms, ..Publication::default() };
         let delivered = Delivered {
             message: 1,
             sequence: 1,
             published_at_ms: 1001,
-            ready_at_ms: due_ms(&message, 1001),
+            due_at_ms: due_ms(&message, 1001),
             ..Delivered::default()
         };
         let publish = recorder.invoke(0, Call::Publish { producer: None, messages: vec![message] });
@@ -127,7 +127,7 @@ fn one_millisecond_is_early_even_if_the_server_reports_otherwise() {
 #[test]
 fn a_postponed_due_time_is_reported() {
     for script in [Script::due_at_5000(), Script::publishing(Some(2000), None)] {
-        let postponed = script.reporting(|delivered| delivered.ready_at_ms = 7000);
+        let postponed = script.reporting(|delivered| delivered.due_at_ms = 7000);
         assert_eq!(postponed.deliver(7000).ack(7001).violated(), [Invariant::Early]);
     }
 }

@@ -366,7 +366,7 @@ impl Broker {
             token,
             delivery_count: message.count,
             published_at_ms: message.published_ms,
-            ready_at_ms: message.ready_ms,
+            due_at_ms: message.ready_ms,
             deadline_ms,
             schedule_due_ms: message.due_ms,
             died: message.died.clone(),
@@ -483,7 +483,7 @@ impl Broker {
                         None if message.ready_ms > now_ms => State::Scheduled,
                         None => State::Ready,
                     },
-                    ready_at_ms: message.ready_ms,
+                    due_at_ms: message.ready_ms,
                     schedule_due_ms: message.due_ms,
                     died: message.died.clone(),
                 });

@@ -200,7 +200,7 @@ fn acknowledged_and_there(history: &mut History, random: &mut StdRng) -> bool {
         Value::Call(Call::Browse { queue }) if *queue == lease.queue => Some(event.index),
         _ => None,
     });
-    let found = Found { message: 1, sequence, state: State::Ready, ready_at_ms: 0, schedule_due_ms: None, died: None };
+    let found = Found { message: 1, sequence, state: State::Ready, due_at_ms: 0, schedule_due_ms: None, died: None };
     complete(history, browse.unwrap(), Kind::Ok, Some(Answer::Found(vec![found])));
     true
 }
@@ -321,7 +321,7 @@ fn swapped(history: &mut History, random: &mut StdRng, grouped: bool) -> bool {
     for one in &first {
         for other in &first {
             let both_there = other.2.published_at_ms < one.3 && one.2.published_at_ms < one.3;
-            let ahead = (one.1, one.2.ready_at_ms, one.2.sequence) < (other.1, other.2.ready_at_ms, other.2.sequence);
+            let ahead = (one.1, one.2.due_at_ms, one.2.sequence) < (other.1, other.2.due_at_ms, other.2.sequence);
             if one.0 == other.0 && both_there && ahead && one.3 < other.3 {
                 pairs.push((one.2.token, one.2.deadline_ms, other.2.token, other.2.deadline_ms));
             }

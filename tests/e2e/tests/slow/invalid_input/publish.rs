@@ -112,10 +112,10 @@ fn wrong_times() -> Vec<InvalidRequest> {
     // Passing seconds instead of milliseconds is a common mistake.
     let far = [now / 1000, 1, now - TEN_YEARS_MS - HOUR_MS, now + TEN_YEARS_MS + HOUR_MS, -1, i64::MIN, i64::MAX];
     for at in far {
-        let timing = Timing { visible: Some(Visible::DeliverAtMs(at)), ..Default::default() };
-        wrong.push(invalid(format!("due at {at}"), timed(timing), "deliver_at_ms"));
-        let timing = Timing { expire_at_ms: Some(at), ..Default::default() };
-        wrong.push(invalid(format!("expires at {at}"), timed(timing), "expire_at_ms"));
+        let timing = Timing { visible: Some(Visible::DueAtMs(at)), ..Default::default() };
+        wrong.push(invalid(format!("due at {at}"), timed(timing), "due_at_ms"));
+        let timing = Timing { expires_at_ms: Some(at), ..Default::default() };
+        wrong.push(invalid(format!("expires at {at}"), timed(timing), "expires_at_ms"));
     }
     for ttl in [0, -1, TEN_YEARS_MS + 1, i64::MIN, i64::MAX] {
         let timing = Timing { ttl_ms: Some(ttl), ..Default::default() };

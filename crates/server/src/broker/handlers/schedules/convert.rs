@@ -111,17 +111,17 @@ fn message_of(message: PublishMessage) -> v1::PublishMessage {
 }
 
 fn timing_to_proto(message: &PublishMessage) -> v1::Timing {
-    let visible = match (message.deliver_at_ms, message.delay_ms) {
+    let visible = match (message.due_at_ms, message.delay_ms) {
         (0, 0) => message.immediate.then_some(Visible::DelayMs(0)),
         (0, delay_ms) => Some(Visible::DelayMs(signed(delay_ms))),
-        (deliver_at_ms, _) => Some(Visible::DeliverAtMs(signed(deliver_at_ms))),
+        (due_at_ms, _) => Some(Visible::DueAtMs(signed(due_at_ms))),
     };
     v1::Timing {
         from_x_delay: message.from_x_delay,
         zero_ttl: message.zero_ttl,
         visible,
         ttl_ms: optional(message.ttl_ms),
-        expire_at_ms: optional(message.expire_at_ms),
+        expires_at_ms: optional(message.expires_at_ms),
     }
 }
 
@@ -178,7 +178,7 @@ mod tests {
                     zero_ttl: true,
                     visible: Some(visible),
                     ttl_ms: Some(9),
-                    expire_at_ms: None,
+                    expires_at_ms: None,
                 }),
                 exchange: "e".into(),
                 mandatory: true,
