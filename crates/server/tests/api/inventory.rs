@@ -295,7 +295,7 @@ async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
     assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
     let again = client.receive("q", 3).await;
     assert_eq!(bodies_of(&again), [b"a", b"b"]);
-    assert_eq!((again[0].attempt, &*again[0].deaths[0].queue), (0, "q"));
+    assert_eq!((again[0].attempt, &*again[0].deaths[0].queue), (1, "q"));
 
     let elsewhere = v1::RedriveMatchingRequest { to_queue: "spare".into(), ..back };
     let stream = client.inventory.redrive_matching(elsewhere.clone()).await.unwrap().into_inner();
