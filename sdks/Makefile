@@ -24,10 +24,6 @@ go: server setup-sdk-go
 typescript: server setup-sdk-typescript
 	typescript/check
 
-# These two clients leave the following operations to their generated stubs.
-conformance-go conformance-typescript: export DWELL_CONFORMANCE_UNSUPPORTED = exchange.bind exchange.declare exchange.publish \
-	message.reply queue.browse queue.call queue.expire queue.get queue.recall_matching queue.redrive transaction
-
 conformance-rust:
 	$(DRIVER)
 

@@ -18,19 +18,16 @@ const PROGRAM_VARIABLE: &str = "DWELL_CONFORMANCE_PROGRAM";
 /// The environment variable that selects which scenarios run. Its value must be a substring of the scenario's name or
 /// file name.
 const ONLY_VARIABLE: &str = "DWELL_CONFORMANCE_ONLY";
-/// The environment variable that lists the operations that the client does not offer, separated by spaces. Scenarios
-/// that use one of them are skipped.
-const UNSUPPORTED_VARIABLE: &str = "DWELL_CONFORMANCE_UNSUPPORTED";
-const UNSUPPORTED_IN_RUST: &str = "message.reply queue.call worker.run";
+/// The operations for which the Rust client has no helper. Its runner skips the scenarios that use them.
+const UNSUPPORTED_IN_RUST: [&str; 3] = ["message.reply", "queue.call", "worker.run"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_passes_all_scenarios() {
     let mut scenarios = scenarios();
-    let (command, unsupported) = match std::env::var(PROGRAM_VARIABLE) {
-        Ok(command) => (command, std::env::var(UNSUPPORTED_VARIABLE).unwrap_or_default()),
-        Err(_) => (format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner")), UNSUPPORTED_IN_RUST.to_owned()),
-    };
-    scenarios.retain(|(_, scenario)| !unsupported.split_whitespace().any(|operation| scenario.uses(operation)));
+    let command = std::env::var(PROGRAM_VARIABLE).unwrap_or_else(|_| {
+        scenarios.retain(|(_, scenario)| !UNSUPPORTED_IN_RUST.iter().any(|operation| scenario.uses(operation)));
+        format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner"))
+    });
     let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();
     scenarios.retain(|(subject, scenario)| subject.contains(&only) || scenario.name.contains(&only));
     assert!(!scenarios.is_empty(), "no scenario has {only:?} in its name");
