@@ -57,13 +57,13 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
         }
         ("exchange", "bind") => {
             let binding = Binding::to_queue(name, arguments.take::<String>("queue")?);
-            let binding = binding.routing_key(arguments.text("key")?);
+            let binding = binding.routing_key(arguments.text("routing_key")?);
             arguments.end()?;
             client.bind(binding).await?;
             Value::Null
         }
         ("exchange", "publish") => {
-            let key = arguments.text("key")?;
+            let key = arguments.text("routing_key")?;
             let message = outgoing(&key, &mut arguments)?.exchange(name);
             arguments.end()?;
             responses::published(&client.publish_one(message).await?)

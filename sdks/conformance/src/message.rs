@@ -38,7 +38,7 @@ pub async fn consumer(
 
 /// Acknowledges, nacks, snoozes, requeues or rejects a delivery, or waits until it is cancelled.
 pub async fn settle(method: &str, delivery: &Delivery, mut arguments: Arguments) -> anyhow::Result<Value> {
-    let (delay, reason) = (arguments.duration("delay")?, arguments.text("reason")?);
+    let (delay, reason) = (arguments.duration("delay")?, arguments.text("with_error")?);
     arguments.end()?;
     match method {
         "ack" => delivery.ack().await?,

@@ -56,7 +56,7 @@ pub fn delivery(delivery: &Delivery) -> Value {
     let mut answer = content(&delivery.message, &delivery.deaths);
     answer["attempt"] = delivery.attempt.into();
     answer["exchange"] = delivery.exchange.clone().into();
-    answer["key"] = delivery.routing_key.clone().into();
+    answer["routing_key"] = delivery.routing_key.clone().into();
     answer["group"] = delivery.group.clone().into();
     answer["due_at"] = delivery.due_at_ms.into();
     answer
@@ -76,7 +76,7 @@ pub fn history(history: &History) -> Value {
     let event = |event: &HistoryEvent| {
         let kind = word(event.kind().as_str_name(), "HISTORY_EVENT_KIND_");
         let disposition = word(event.disposition().as_str_name(), "DISPOSITION_");
-        json!({ "kind": kind, "attempt": event.attempt, "reason": event.reason, "disposition": disposition })
+        json!({ "kind": kind, "attempt": event.attempt, "error": event.reason, "disposition": disposition })
     };
     let events: Vec<Value> = history.events.iter().map(event).collect();
     json!({ "events": events, "enabled": history.enabled, "complete": history.complete })
@@ -85,7 +85,7 @@ pub fn history(history: &History) -> Value {
 fn content(message: &Message, deaths: &[Death]) -> Value {
     let death = |death: &Death| {
         let reason = word(death.reason().as_str_name(), "DEATH_REASON_");
-        json!({ "queue": death.queue, "reason": reason, "explanation": death.explanation })
+        json!({ "queue": death.queue, "reason": reason, "error": death.explanation })
     };
     json!({
         "body": body(&message.body),
