@@ -20,25 +20,25 @@ def task(**headers: Any) -> OutgoingMessage:
     "eta", [NOW + HOUR, (NOW + HOUR).astimezone(timezone(HOUR)), (NOW + HOUR).replace(tzinfo=None)]
 )
 def test_eta_sets_delivery_time_and_defaults_to_utc(eta: datetime) -> None:
-    assert options(task(eta=eta.isoformat()))["at"] == NOW + HOUR
+    assert options(task(eta=eta.isoformat()))["due_at"] == NOW + HOUR
 
 
 @pytest.mark.parametrize(
     "eta", [None, (NOW - HOUR).isoformat(), (NOW - 99999 * HOUR).isoformat()], ids=["none", "lately", "long ago"]
 )
 def test_past_eta_is_delivered_immediately(eta: str | None) -> None:
-    assert "at" not in options(task(eta=eta))
+    assert "due_at" not in options(task(eta=eta))
 
 
 def test_expiry_is_set_unless_out_of_range() -> None:
-    assert options(task(expires=(NOW + HOUR).isoformat()))["expire_at"] == NOW + HOUR
-    assert "expire_at" not in options(task(expires="2999-01-01T00:00:00+00:00"))
+    assert options(task(expires=(NOW + HOUR).isoformat()))["expires_at"] == NOW + HOUR
+    assert "expires_at" not in options(task(expires="2999-01-01T00:00:00+00:00"))
 
 
 def test_task_that_expires_before_its_eta_expires_on_arrival() -> None:
     found = options(task(eta=(NOW + HOUR).isoformat(), expires=(NOW + HOUR).isoformat()))
-    assert "at" not in found
-    assert found["expire_at"] < NOW
+    assert "due_at" not in found
+    assert found["expires_at"] < NOW
 
 
 def test_task_id_and_string_headers_are_preserved() -> None:

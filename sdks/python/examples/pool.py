@@ -18,7 +18,7 @@ def handle(message: dwell.Message) -> None:
 
 with dwell.connect() as client:
     dead = client.queue("dead-jobs").declare()
-    jobs = client.queue("jobs").declare(attempts=5, backoff=dwell.exponential("100ms", cap="1m"), dead_letters=dead)
+    jobs = client.queue("jobs").declare(attempts_max=5, backoff=dwell.exponential("100ms", cap="1m"), dead_letter=dead)
     jobs.publish_all([{"to": "ada"}, {"to": "ben"}, {}])
     dwell.run(handle, client=client)
-    print(*(letter.deaths[0].explanation for letter in dead.browse()))
+    print(*(letter.deaths[0].error for letter in dead.browse()))

@@ -3,7 +3,7 @@
 import dwell
 
 with dwell.connect() as client:
-    client.queue("watched").declare(dead_letters="nowhere").publish("hello")
+    client.queue("watched").declare(dead_letter="nowhere").publish("hello")
     for queue in client.queues():
         print(f"{queue.name}: {queue.ready} ready, {queue.scheduled} scheduled, {queue.consumers} consumers")
         for problem in queue.problems:

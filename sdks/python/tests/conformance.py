@@ -82,10 +82,10 @@ class Runner:
                 case {"until_requeued": many}:
                     while (await client._inner.queue(queue).describe()).totals.requeued < many:
                         pass
-                case {"fail": reason}:
-                    raise RuntimeError(reason)
-                case {"reject": reason}:
-                    raise dwell.Reject(reason)
+                case {"fail": text}:
+                    raise RuntimeError(text)
+                case {"reject": text}:
+                    raise dwell.Reject(text)
                 case {"retry": after}:
                     raise dwell.Retry(after)
                 case {"snooze": after}:
@@ -104,7 +104,7 @@ class Runner:
     def _arguments(self, operation: dict[str, Any]) -> dict[str, Any]:
         """Converts JSON arguments to the client's types."""
         for name, value in operation.items():
-            if name == "at":
+            if name == "due_at":
                 operation[name] = datetime.fromtimestamp(value / 1000, timezone.utc)
             elif name == "body" and value.startswith(_HEX):
                 operation[name] = bytes.fromhex(value.removeprefix(_HEX))
@@ -114,6 +114,8 @@ class Runner:
                 operation[name] = dwell.fixed(value)
             elif name in ("rate_limit", "group_rate_limit"):
                 operation[name] = dwell.RateLimit(**value)
+        if "with_error" in operation:
+            operation["error"] = operation.pop("with_error")
         if "cron" in operation:
             operation["when"] = dwell.cron(operation.pop("cron"), operation.pop("zone"))
         elif "every" in operation:
@@ -140,19 +142,20 @@ def _as_json(result: Any) -> Any:
             }
         case dwell.History():
             events = [
-                {"kind": event.kind, "attempt": event.attempt, "reason": event.reason, "disposition": event.disposition}
+                {"kind": event.kind, "attempt": event.attempt, "error": event.error, "disposition": event.disposition}
                 for event in result.events
             ]
             return {"events": events, "enabled": result.enabled, "complete": result.complete}
         case dwell.Received() | dwell.StoredMessage():
             names = ("id", "headers", "priority", "content_type", "correlation_id", "reply_to", "group")
-            more = ("attempt", "exchange", "key") if isinstance(result, dwell.Received) else ("state", "attempts")
+            more = (
+                ("attempt", "exchange", "routing_key") if isinstance(result, dwell.Received) else ("state", "attempt")
+            )
             return {
                 "body": _body(result.body),
                 "due_at": round(result.due_at.timestamp() * 1000),
                 "deaths": [
-                    {"queue": death.queue, "reason": death.reason, "explanation": death.explanation}
-                    for death in result.deaths
+                    {"queue": death.queue, "reason": death.reason, "error": death.error} for death in result.deaths
                 ],
                 **{name: getattr(result, name) for name in names + more},
             }

@@ -46,7 +46,7 @@ def test_durations_at_the_limit_are_accepted(queue: dwell.Queue) -> None:
 
 @pytest.mark.parametrize(
     ("field", "expected"),
-    [("messages[3].timing.deliver_at_ms", "at"), ("attach.credit", "prefetch"), ("some.other", "some.other")],
+    [("messages[3].timing.due_at_ms", "due_at"), ("attach.credit", "prefetch"), ("some.other", "some.other")],
 )
 def test_known_field_paths_are_replaced_with_parameter_names(field: str, expected: str) -> None:
     error = from_status(grpc.StatusCode.INVALID_ARGUMENT.value[0], f"`{field}` is invalid")
@@ -58,7 +58,7 @@ def test_unknown_call_names_the_remedy() -> None:
 
 
 def test_server_error_names_parameter(queue: dwell.Queue) -> None:
-    with pytest.raises(dwell.InvalidArgument, match=r"^`at` "):
-        queue.publish(b"", at=datetime(2999, 1, 1, tzinfo=timezone.utc))
+    with pytest.raises(dwell.InvalidArgument, match=r"^`due_at` "):
+        queue.publish(b"", due_at=datetime(2999, 1, 1, tzinfo=timezone.utc))
     with pytest.raises(dwell.InvalidArgument, match=r"^`priority` "):
         queue.publish(b"", priority=256)

@@ -56,20 +56,20 @@ def test_exception_in_with_block_nacks_message(queue: dwell.Queue) -> None:
 
 def test_rejected_message_is_dead_lettered_with_reason(client: dwell.Client) -> None:
     dead = client.queue("rejected").declare()
-    queue = client.queue("rejecting").declare(dead_letters=dead)
+    queue = client.queue("rejecting").declare(dead_letter=dead)
     queue.publish({"order": None})
     with queue.consume() as consumer, next(consumer):
         raise dwell.Reject("no order in it")
     letter = dead.receive(wait="30s")
     assert letter
     (death,) = letter.deaths
-    assert (death.queue, death.reason, death.explanation) == ("rejecting", "rejected", "no order in it")
-    assert letter.headers["x-last-death-explanation"] == "no order in it"
+    assert (death.queue, death.reason, death.error) == ("rejecting", "rejected", "no order in it")
+    assert letter.headers["x-last-death-error"] == "no order in it"
 
 
 def test_dead_letters_can_be_redriven(client: dwell.Client) -> None:
     dead = client.queue("redriven").declare()
-    queue = client.queue("redriving").declare(dead_letters=dead, attempts=1)
+    queue = client.queue("redriving").declare(dead_letter=dead, attempts_max=1)
     queue.publish("try again")
     message = queue.receive(wait="30s")
     assert message

@@ -15,7 +15,7 @@ def test_expiry_before_due_time_is_refused_except_in_a_retry(
     dwell_test_server: TestServer, queue: dwell.Queue, dedupe_id: str
 ) -> None:
     deadline = dwell_test_server.now + timedelta(seconds=61)
-    request = PublishRequest(messages=[outgoing("", queue.name, b"", delay=60, expire_at=deadline)])
+    request = PublishRequest(messages=[outgoing("", queue.name, b"", delay=60, expires_at=deadline)])
     request.messages[0].dedupe_id = dedupe_id
     if not dedupe_id:
         request.producer.producer_id, request.producer.sequence = "p", 1
@@ -23,4 +23,4 @@ def test_expiry_before_due_time_is_refused_except_in_a_retry(
         assert dwell_test_server._call(PUBLISH, request, Idempotency.IDEMPOTENT).results[0].duplicate == is_retry
         dwell_test_server.advance(1)
     with pytest.raises(dwell.InvalidArgument, match="must be after the due time"):
-        queue.publish(b"", delay=60, expire_at=deadline)
+        queue.publish(b"", delay=60, expires_at=deadline)

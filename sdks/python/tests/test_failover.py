@@ -29,7 +29,7 @@ async def leader(client: dwell.aio.Client, servers: DevServer) -> int:
 
 async def publish_and_consume_while(servers: DevServer, name: str, fault: signal.Signals) -> None:
     async with dwell.aio.connect() as client:
-        queue = await client.queue(name).declare(attempts=20)
+        queue = await client.queue(name).declare(attempts_max=20)
         seen: Counter[str] = Counter()
         stored: dict[str, dwell.Handle] = {}
 

@@ -6,7 +6,7 @@ from dwell.testing import TestServer
 
 def test_history_lists_attempts_and_the_ending(queue: dwell.Queue) -> None:
     order = queue.publish(b"", id="order")
-    receive(queue).nack(reason="smtp 550")
+    receive(queue).nack(error="smtp 550")
     receive(queue).ack()
     history = queue.history(id="order")
     assert [event.kind for event in history.events] == ["published", "delivered", "failed", "delivered", "acknowledged"]

@@ -55,16 +55,18 @@ def test_filter_requires_condition_and_supports_dry_run(queue: dwell.Queue) -> N
 
 
 def test_queues_are_declared_changed_listed_and_deleted(client: dwell.Client) -> None:
-    queue = client.queue("settings").declare(attempts=3, backoff=dwell.exponential("1s", cap="1m"), message_ttl="1d")
+    queue = client.queue("settings").declare(
+        attempts_max=3, backoff=dwell.exponential("1s", cap="1m"), message_ttl="1d"
+    )
     settings = queue.describe().settings
     assert (settings.attempts_max, settings.backoff.cap_ms, settings.message_ttl_ms) == (3, 60_000, 86_400_000)
     with pytest.raises(dwell.AlreadyExists):
-        queue.declare(attempts=4)
+        queue.declare(attempts_max=4)
     queue.update(paused=True)
     assert [info.settings.paused for info in client.queues("settings")] == [True]
-    queue.declare(attempts=3, backoff=dwell.exponential("1s", cap="1m"), message_ttl="1d")
+    queue.declare(attempts_max=3, backoff=dwell.exponential("1s", cap="1m"), message_ttl="1d")
     assert queue.describe().settings.paused
-    with pytest.raises(TypeError, match="attempts"):
+    with pytest.raises(TypeError, match="attempts_max"):
         queue.update(attemps=4)  # type: ignore[call-arg]
     queue.publish(b"")
     assert queue.delete() == 1
@@ -73,5 +75,5 @@ def test_queues_are_declared_changed_listed_and_deleted(client: dwell.Client) ->
 
 
 def test_declare_warns_about_message_loss(client: dwell.Client, caplog: pytest.LogCaptureFixture) -> None:
-    client.queue("letters").declare(dead_letters="lettres")
+    client.queue("letters").declare(dead_letter="lettres")
     assert "lettres" in caplog.text

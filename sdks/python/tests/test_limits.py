@@ -18,7 +18,7 @@ def waiting(queue: dwell.Queue) -> int:
 def test_work_timeout_starts_with_the_handler(
     dwell_test_server: TestServer, client: dwell.Client, queue: dwell.Queue
 ) -> None:
-    queue.update(work_timeout="3s", attempts=2)
+    queue.update(work_timeout="3s", attempts_max=2)
     queue.publish_all(range(6))
     with working(client, queue) as handlers:
         for number in range(6):
@@ -32,7 +32,7 @@ def test_work_timeout_starts_with_the_handler(
 def test_stuck_worker_receives_no_more_jobs(
     dwell_test_server: TestServer, client: dwell.Client, queue: dwell.Queue
 ) -> None:
-    queue.update(work_timeout="500ms", attempts=3)
+    queue.update(work_timeout="500ms", attempts_max=3)
     queue.publish_all(range(10))
     with working(client, queue) as handlers:
         message = handlers.started()
@@ -40,7 +40,7 @@ def test_stuck_worker_receives_no_more_jobs(
         assert message.wait_cancelled()
         assert message.cancel_reason == "timed_out"
         dwell_test_server.advance("1m")
-        assert sorted(stored.attempts for stored in queue.browse(state="ready")) == [0] * 9 + [1]
+        assert sorted(stored.attempt for stored in queue.browse(state="ready")) == [0] * 9 + [1]
 
 
 def test_worker_fetches_one_job_per_free_handler(client: dwell.Client, queue: dwell.Queue) -> None:
@@ -113,7 +113,7 @@ def test_new_limit_returns_prefetched_jobs(client: dwell.Client, queue: dwell.Qu
         queue.update(concurrency_max=1)
         while waiting(queue) < 4:
             pass
-        assert [stored.attempts for stored in queue.browse()] == [0] * 5
+        assert [stored.attempt for stored in queue.browse()] == [0] * 5
 
 
 def test_polling_without_a_timeout_receives_messages(queue: dwell.Queue) -> None:
@@ -159,7 +159,7 @@ def test_limits_are_declared(client: dwell.Client) -> None:
         *(("rate_limit", value) for value in (100, "100", "0/s", "1.5/s", "1/M", "1/ms", "1/32d")),
         ("group_rate_limit", dwell.RateLimit(1, burst=-1)),
         ("concurrency_max", -1),
-        ("attempts", -1),
+        ("attempts_max", -1),
         ("history", "7d"),
         ("history", dwell.HistorySettings(bytes_max=1)),
     ],

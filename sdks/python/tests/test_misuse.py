@@ -25,11 +25,11 @@ async def async_generator(message: object) -> AsyncIterator[None]:
 
 @pytest.mark.parametrize("handler", [coroutine, generator, async_generator])
 def test_handler_that_cannot_run_leaves_the_job(client: dwell.Client, queue: dwell.Queue, handler: Any) -> None:
-    queue.update(attempts=1)
+    queue.update(attempts_max=1)
     queue.publish(b"")
     with pytest.raises(TypeError, match="the handler returned"):
         dwell.run(dwell.worker(queue)(lambda message: handler(message)), client=client)
-    assert [(stored.state, stored.attempts) for stored in queue.browse()] == [("ready", 0)]
+    assert [(stored.state, stored.attempt) for stored in queue.browse()] == [("ready", 0)]
 
 
 @pytest.mark.parametrize("handler", [generator, async_generator])
@@ -75,12 +75,12 @@ def test_body_that_was_not_fetched_raises(queue: dwell.Queue) -> None:
 
 
 def test_datetime_as_delay_suggests_at(queue: dwell.Queue) -> None:
-    with pytest.raises(dwell.InvalidArgument, match="use `at`"):
+    with pytest.raises(dwell.InvalidArgument, match="use `due_at`"):
         queue.publish(b"", delay=datetime.now(timezone.utc))  # type: ignore[arg-type]
 
 
 def test_none_resets_a_setting(queue: dwell.Queue) -> None:
     defaults = queue.describe().settings
-    queue.update(dead_letters="dead", backoff=dwell.fixed(1), lease_timeout="1m", overflow="drop_head", attempts=2)
-    queue.update(dead_letters=None, backoff=None, lease_timeout=None, overflow=None, attempts=None)
+    queue.update(dead_letter="dead", backoff=dwell.fixed(1), lease_timeout="1m", overflow="drop_head", attempts_max=2)
+    queue.update(dead_letter=None, backoff=None, lease_timeout=None, overflow=None, attempts_max=None)
     assert queue.describe().settings == defaults

@@ -27,7 +27,9 @@ def test_a_body_is_bytes_text_or_json(queue: dwell.Queue) -> None:
 
 def test_message_options_round_trip(queue: dwell.Queue) -> None:
     at = datetime.now(timezone.utc) - timedelta(seconds=1)
-    queue.publish(b"", id="a", at=at, priority=9, group="g", headers={"customer": "42"}, content_type="x/y", ttl="1h")
+    queue.publish(
+        b"", id="a", due_at=at, priority=9, group="g", headers={"customer": "42"}, content_type="x/y", ttl="1h"
+    )
     message = received(queue)
     assert (message.id, message.priority, message.group, message.content_type) == ("a", 9, "g", "x/y")
     assert message.headers == {"customer": "42"}

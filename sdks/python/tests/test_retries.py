@@ -31,7 +31,7 @@ def test_retry_backs_off(dwell_test_server: TestServer, queue: dwell.Queue, stre
 
 
 def test_snooze_uses_no_attempt(dwell_test_server: TestServer, queue: dwell.Queue) -> None:
-    queue.update(attempts=1)
+    queue.update(attempts_max=1)
     queue.publish(b"")
     receive(queue).snooze("1h")
     assert next_delay(dwell_test_server, queue) == timedelta(hours=1)
@@ -42,21 +42,21 @@ def test_snooze_uses_no_attempt(dwell_test_server: TestServer, queue: dwell.Queu
 
 
 @pytest.mark.parametrize(
-    ("error", "explanation"),
+    ("error", "expected"),
     [
         (KeyError("to"), "KeyError: 'to'"),
         (TimeoutError(), "TimeoutError"),
         (OSError("a\nb"), "OSError: a\nb"),
         (ValueError("é" * 200), "ValueError: " + "é" * 121),
-        (dwell.Retry(reason="busy"), "busy"),
+        (dwell.Retry(error="busy"), "busy"),
     ],
     ids=["text", "empty", "multiline", "long", "retry"],
 )
 def test_dead_letter_names_the_exception(
-    client: dwell.Client, queue: dwell.Queue, error: Exception, explanation: str
+    client: dwell.Client, queue: dwell.Queue, error: Exception, expected: str
 ) -> None:
     dead = client.queue(f"{queue.name}-dead").declare()
-    queue.update(attempts=1, dead_letters=dead)
+    queue.update(attempts_max=1, dead_letter=dead)
     queue.publish(b"")
 
     @dwell.worker(queue)
@@ -66,4 +66,4 @@ def test_dead_letter_names_the_exception(
 
     dwell.run(fail, client=client)
     with dead.consume() as letters, next(letters) as letter:
-        assert letter.deaths[0].explanation == explanation
+        assert letter.deaths[0].error == expected

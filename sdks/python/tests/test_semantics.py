@@ -63,10 +63,10 @@ def test_recall_clears_dedupe_id_but_ack_does_not(queue: dwell.Queue) -> None:
 @pytest.mark.parametrize(
     ("kind", "binding", "match", "other"),
     [
-        ("direct", {"key": "a.b"}, {"key": "a.b"}, {"key": "a"}),
-        ("topic", {"key": "a.#.z"}, {"key": "a.z"}, {"key": "a.z.b"}),
-        ("topic", {"key": "*.b"}, {"key": "a.b"}, {"key": "b"}),
-        ("topic", {"key": "*"}, {"key": "a"}, {"key": ""}),
+        ("direct", {"routing_key": "a.b"}, {"routing_key": "a.b"}, {"routing_key": "a"}),
+        ("topic", {"routing_key": "a.#.z"}, {"routing_key": "a.z"}, {"routing_key": "a.z.b"}),
+        ("topic", {"routing_key": "*.b"}, {"routing_key": "a.b"}, {"routing_key": "b"}),
+        ("topic", {"routing_key": "*"}, {"routing_key": "a"}, {"routing_key": ""}),
         (
             "headers",
             {"headers": {"a": "1", "b": "2"}},
@@ -98,7 +98,7 @@ def test_exchange_routes_unmatched_messages_to_alternate(
 
 
 def test_unroutable_dead_letter_is_retained_until_its_target_exists(client: dwell.Client) -> None:
-    queue = client.queue("retaining").declare(dead_letters="declared-later")
+    queue = client.queue("retaining").declare(dead_letter="declared-later")
     queue.publish("kept")
     assert queue.expire_matching(everything=True).mutated == 1
     assert (queue.describe().retained, [message.state for message in queue.browse()]) == (1, ["retained"])
@@ -109,7 +109,7 @@ def test_unroutable_dead_letter_is_retained_until_its_target_exists(client: dwel
 
 
 def test_at_most_once_drops_an_unroutable_dead_letter(client: dwell.Client) -> None:
-    queue = client.queue("dropping").declare(dead_letters="never-declared", dead_letter_strategy="at_most_once")
+    queue = client.queue("dropping").declare(dead_letter="never-declared", dead_letter_strategy="at_most_once")
     queue.publish("lost")
     assert queue.expire_matching(everything=True).mutated == 1
     info = queue.describe()
@@ -131,8 +131,8 @@ def test_consistent_hash_exchange_partitions_by_header(client: dwell.Client, que
 
 
 def test_dead_letter_cycle_requires_a_rejection(client: dwell.Client) -> None:
-    client.queue("work").declare(dead_letters="wait")
-    client.queue("wait").declare(dead_letters="work")
+    client.queue("work").declare(dead_letter="wait")
+    client.queue("wait").declare(dead_letter="work")
     work, wait = client.queue("work"), client.queue("wait")
     work.publish("expires", ttl="1h")
     assert work.expire_matching(everything=True).mutated == 1
@@ -153,7 +153,7 @@ def test_dead_letter_cycle_requires_a_rejection(client: dwell.Client) -> None:
         "x-first-death-queue": "work",
         "x-first-death-reason": "rejected",
         "x-first-death-exchange": "",
-        "x-first-death-explanation": "later",
+        "x-first-death-error": "later",
         "x-last-death-queue": "wait",
         "x-last-death-reason": "expired",
         "x-last-death-exchange": "",

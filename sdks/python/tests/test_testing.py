@@ -73,8 +73,8 @@ def test_client_still_publishes_after_a_long_advance(server: TestServer, queue: 
 
 def test_one_advance_plays_out_a_dead_letter_chain(server: TestServer, client: dwell.Client) -> None:
     last = client.queue("last").declare()
-    second = client.queue("second").declare(message_ttl="1h", dead_letters=last)
-    client.queue("first").declare(message_ttl="1h", dead_letters=second).publish(b"")
+    second = client.queue("second").declare(message_ttl="1h", dead_letter=last)
+    client.queue("first").declare(message_ttl="1h", dead_letter=second).publish(b"")
     server.advance("2h")
     assert last.receive()
 
@@ -84,7 +84,7 @@ def test_advance_finishes_routing_that_takes_several_log_entries(server: TestSer
     targets = [client.queue(f"dead-{number}").declare() for number in range(50)]
     for target in targets:
         fanout.bind(target)
-    queue = client.queue("expiring").declare(dead_letters=fanout)
+    queue = client.queue("expiring").declare(dead_letter=fanout)
     with client.transaction() as transaction:
         for _ in range(200):
             transaction.publish(queue, b"")
@@ -95,7 +95,7 @@ def test_advance_finishes_routing_that_takes_several_log_entries(server: TestSer
 
 def test_failure_is_retried_with_backoff_then_dead_lettered(server: TestServer, client: dwell.Client) -> None:
     dead = client.queue("dead").declare()
-    mails = client.queue("mails").declare(attempts=3, backoff=dwell.exponential("1h"), dead_letters=dead)
+    mails = client.queue("mails").declare(attempts_max=3, backoff=dwell.exponential("1h"), dead_letter=dead)
     mails.publish("to Ada")
     for wait in ("1h", "2h", "0s"):
         message = mails.receive()
@@ -105,7 +105,7 @@ def test_failure_is_retried_with_backoff_then_dead_lettered(server: TestServer, 
         server.advance(wait)
     letter = dead.receive()
     assert letter
-    assert [(death.queue, death.reason) for death in letter.deaths] == [("mails", "delivery_limit")]
+    assert [(death.queue, death.reason) for death in letter.deaths] == [("mails", "exhausted")]
 
 
 def test_schedule_fires_at_every_due_time_in_order() -> None:
@@ -113,7 +113,7 @@ def test_schedule_fires_at_every_due_time_in_order() -> None:
     with TestServer(now=monday) as server, dwell.connect() as client:
         queue = client.queue("all").declare()
         client.schedule("workdays").declare(dwell.cron("0 9 * * MON-FRI", "Europe/Vienna"), queue, "nine")
-        queue.publish("ten", at=monday + timedelta(hours=10))
+        queue.publish("ten", due_at=monday + timedelta(hours=10))
         queue.publish("never", delay="1h", ttl="1h")
         server.advance("1w")
         came = []
@@ -127,10 +127,10 @@ def test_schedule_fires_at_every_due_time_in_order() -> None:
 
 def test_validation_and_previews_use_the_clock(server: TestServer, client: dwell.Client, queue: dwell.Queue) -> None:
     distant = server.now + timedelta(days=5000)
-    with pytest.raises(dwell.InvalidArgument, match="`at`"):
-        queue.publish(b"", at=distant)
+    with pytest.raises(dwell.InvalidArgument, match="`due_at`"):
+        queue.publish(b"", due_at=distant)
     server.advance("3000d")
-    queue.publish(b"", at=distant)
+    queue.publish(b"", due_at=distant)
     (due,) = client.schedule("any").preview(dwell.cron("0 * * * *", "UTC"), 1)
     assert server.now <= due <= server.now + timedelta(hours=1)
 

@@ -11,7 +11,7 @@ def test_messages_and_firings_fall_into_their_buckets(client: dwell.Client, queu
     start = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=10)
     due = start + timedelta(hours=5)
     for at in (start - timedelta(days=1), due, due, start + timedelta(days=2)):
-        queue.publish(b"", at=at)
+        queue.publish(b"", due_at=at)
     client.schedule(queue.name).declare(dwell.dates([due]), queue, b"")
 
     timeline = client.timeline("1d", queue=queue.name, start=start, buckets=24)

@@ -40,9 +40,9 @@ def test_negative_duration_is_rejected(duration: dwell.times.Duration) -> None:
 
 def test_naive_datetime_is_rejected_and_aware_one_round_trips() -> None:
     with pytest.raises(dwell.InvalidArgument, match="zone"):
-        epoch_milliseconds(datetime(2030, 1, 1), "at")
-    with pytest.raises(dwell.InvalidArgument, match="`at` must be a datetime"):
-        epoch_milliseconds("2030-01-01T12:00:00Z", "at")  # type: ignore[arg-type]
+        epoch_milliseconds(datetime(2030, 1, 1), "due_at")
+    with pytest.raises(dwell.InvalidArgument, match="`due_at` must be a datetime"):
+        epoch_milliseconds("2030-01-01T12:00:00Z", "due_at")  # type: ignore[arg-type]
     time = datetime(2030, 1, 1, 12, 0, 0, 7000, tzinfo=timezone.utc)
-    assert from_epoch_milliseconds(epoch_milliseconds(time, "at")) == time
-    assert from_epoch_milliseconds(epoch_milliseconds(time, "at"), 3600).hour == 13
+    assert from_epoch_milliseconds(epoch_milliseconds(time, "due_at")) == time
+    assert from_epoch_milliseconds(epoch_milliseconds(time, "due_at"), 3600).hour == 13

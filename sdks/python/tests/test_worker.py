@@ -36,7 +36,7 @@ async def until(queue: dwell.Queue, holds: Callable[[dwell.QueueInfo], bool]) ->
 
 def test_handler_outcome_determines_settlement(client: dwell.Client) -> None:
     dead = client.queue("worker-dead").declare()
-    queue = client.queue("worker").declare(attempts=2, dead_letters=dead, backoff=dwell.fixed("10ms"))
+    queue = client.queue("worker").declare(attempts_max=2, dead_letter=dead, backoff=dwell.fixed("10ms"))
     queue.publish_all(["return", "reject", "retry", "raise"])
     done, seen = threading.Event(), []
 
@@ -55,7 +55,7 @@ def test_handler_outcome_determines_settlement(client: dwell.Client) -> None:
 
     run_until(handle, client, done)
     assert sorted(seen) == [("raise", 1), ("raise", 2), ("reject", 1), ("retry", 1), ("retry", 2), ("return", 1)]
-    assert {letter.deaths[0].reason for letter in dead.browse()} == {"rejected", "delivery_limit"}
+    assert {letter.deaths[0].reason for letter in dead.browse()} == {"rejected", "exhausted"}
     assert queue.describe().totals.acknowledged == 2
 
 
@@ -76,7 +76,7 @@ def test_shutdown_finishes_started_messages_and_requeues_the_rest(queue: dwell.Q
     info = queue.describe()
     assert (info.leased, info.ready + info.totals.acknowledged) == (0, 20)
     assert info.totals.acknowledged in (1, 2)
-    assert all(message.attempts == 0 for message in queue.browse())
+    assert all(message.attempt == 0 for message in queue.browse())
 
 
 def test_signal_delivered_to_another_thread_is_handled(queue: dwell.Queue, client: dwell.Client) -> None:
@@ -136,7 +136,7 @@ dwell.run(handle)
 
 
 def test_system_exit_and_stop_iteration_are_handler_failures(queue: dwell.Queue, client: dwell.Client) -> None:
-    queue.update(attempts=3, backoff=dwell.fixed("10ms"))
+    queue.update(attempts_max=3, backoff=dwell.fixed("10ms"))
     queue.publish(b"")
     done = threading.Event()
 
@@ -174,7 +174,7 @@ def test_handler_raising_cancellation_does_not_spin(queue: dwell.Queue, raised: 
 
     asyncio.run(work())
     assert attempts == [1]
-    assert [(message.state, message.attempts) for message in queue.browse()] == [("scheduled", 1)]
+    assert [(message.state, message.attempt) for message in queue.browse()] == [("scheduled", 1)]
 
 
 def test_queue_backoff_applies_if_settings_are_unreadable(
@@ -249,7 +249,7 @@ def test_second_cancellation_stops_worker_immediately(queue: dwell.Queue) -> Non
         assert working.cancelled()
 
     asyncio.run(serve())
-    assert [message.attempts for message in queue.browse()] == [0, 0]
+    assert [message.attempt for message in queue.browse()] == [0, 0]
 
 
 def test_invalid_worker_is_rejected_before_consuming(queue: dwell.Queue, client: dwell.Client) -> None:
@@ -267,7 +267,7 @@ def test_invalid_worker_is_rejected_before_consuming(queue: dwell.Queue, client:
 
 def test_invalid_disposition_fails_and_exception_is_accepted_as_reason(client: dwell.Client) -> None:
     dead = client.queue("verdicts-dead").declare()
-    queue = client.queue("verdicts").declare(dead_letters=dead, backoff=dwell.fixed("10ms"))
+    queue = client.queue("verdicts").declare(dead_letter=dead, backoff=dwell.fixed("10ms"))
     queue.publish(b"")
     done = threading.Event()
 
@@ -283,7 +283,7 @@ def test_invalid_disposition_fails_and_exception_is_accepted_as_reason(client: d
                 raise dwell.Reject(ValueError("no order in it"))
 
     run_until(handle, client, done)
-    assert [letter.deaths[0].explanation for letter in dead.browse()] == ["no order in it"]
+    assert [letter.deaths[0].error for letter in dead.browse()] == ["no order in it"]
 
 
 def test_worker_without_server_stops_on_signal(queue: dwell.Queue) -> None:

@@ -27,7 +27,7 @@ _SETTINGS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "x-max-length": ("messages_max", int),
     "x-max-length-bytes": ("bytes_max", int),
     "x-max-priority": ("priority_max", int),
-    "x-delivery-limit": ("attempts", _attempts),
+    "x-delivery-limit": ("attempts_max", _attempts),
     "x-dead-letter-strategy": ("dead_letter_strategy", lambda strategy: strategy.replace("-", "_")),
     "x-single-active-consumer": ("single_active_consumer", bool),
 }
@@ -66,7 +66,7 @@ def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> dwell.QueueS
         found["idle_discards"] = True
     if "x-dead-letter-exchange" in arguments:
         key = arguments.get("x-dead-letter-routing-key")
-        found["dead_letters"] = dwell.DeadLetters(arguments["x-dead-letter-exchange"], key)
+        found["dead_letter"] = dwell.DeadLetter(arguments["x-dead-letter-exchange"], key)
     if "messages_max" in found or "bytes_max" in found:
         found["overflow"] = _overflow(arguments)
     return cast(dwell.QueueSettings, found)

@@ -95,7 +95,7 @@ def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
     if expires:
         # Omit an expiry time that is outside Dwell's range. The Celery worker still enforces it.
         if abs(expires - datetime.now(timezone.utc)) < _EXPIRY_MAX:
-            found["expire_at"] = expires
+            found["expires_at"] = expires
     elif expiration_ms is not None:
         found["ttl"] = max(int(expiration_ms), 1) / 1000
     eta = _time(outgoing.headers.get("eta")) if outgoing.is_task else None
@@ -104,9 +104,9 @@ def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
         if expires and expires - eta < timedelta(milliseconds=1):
             # Celery allows a task that expires before its ETA, such as a late retry, but the server would refuse it. It
             # can never run, so let it expire on arrival, even if the clocks differ.
-            found["expire_at"] = datetime.now(timezone.utc) - timedelta(days=1)
+            found["expires_at"] = datetime.now(timezone.utc) - timedelta(days=1)
         else:
-            found["at"] = eta
+            found["due_at"] = eta
     if (group := outgoing.headers.get(_GROUP_HEADER)) is not None:
         found["group"] = str(group)
     if outgoing.is_task and outgoing.headers.get("stamps"):
@@ -160,7 +160,7 @@ def delivery(tag: int, message: dwell.Message) -> Delivery:
         content_type=published.content_type,
         content_encoding=published.content_encoding,
         exchange=message.exchange,
-        key=message.key,
+        key=message.routing_key,
         redelivered=message.attempt > 1,
     )
 

@@ -71,6 +71,6 @@ def _recall(queue: dwell.Queue, id: str) -> RecalledTask | None:
         return None
     if stored and message and outcomes & {"done", "revoked"}:
         # A task that was requeued after its worker died is also "revoked", but no worker will report its result.
-        was_requeued = stored.state != "leased" and stored.attempts > 0
+        was_requeued = stored.state != "leased" and stored.attempt > 0
         return RecalledTask(message, was_leased="revoked" in outcomes and not was_requeued)
     return None

@@ -47,7 +47,7 @@ from dwell.schedules import Firing, ScheduleInfo, SchedulePreview, cron, dates, 
 from dwell.selection import Filter
 from dwell.settings import (
     Backoff,
-    DeadLetters,
+    DeadLetter,
     FailedSettings,
     HistorySettings,
     QueueInfo,
@@ -65,7 +65,7 @@ __all__ = [
     "Client",
     "ConflictResult",
     "Consumer",
-    "DeadLetters",
+    "DeadLetter",
     "Death",
     "Displaced",
     "DwellError",

@@ -10,27 +10,27 @@ class Disposition(Exception):
 
 
 class Reject(Disposition):
-    """Raised by a handler to fail the current message without retrying. `reason` is truncated to 255 bytes."""
+    """Raised by a handler to fail the current message without retrying. `error` is truncated to 255 bytes."""
 
-    def __init__(self, reason: object = "") -> None:
-        super().__init__(reason)
-        self.reason = str(reason)
-        """The reason as a string. The constructor accepts any object, such as an exception."""
+    def __init__(self, error: object = "") -> None:
+        super().__init__(error)
+        self.error = str(error)
+        """The error as a string. The constructor accepts any object, such as an exception."""
 
 
 class Retry(Disposition):
     """Raised by a handler to retry the current message after a delay. The delivery counts as an attempt.
 
     The delay defaults to the queue's backoff. If the queue has none, it starts at one second and doubles up to a
-    minute. `reason` is recorded in the message's history, and defaults to the exception being handled, if any.
+    minute. `error` is recorded in the message's history, and defaults to the exception being handled, if any.
 
     The constructor raises `InvalidArgument` if `after` is not a valid duration.
     """
 
-    def __init__(self, after: Duration | None = None, *, reason: object = "") -> None:
+    def __init__(self, after: Duration | None = None, *, error: object = "") -> None:
         super().__init__(f"retry after {after}" if after is not None else "retry")
         self.delay_ms = None if after is None else milliseconds(after, "after")
-        self.reason = str(reason)
+        self.error = str(error)
 
 
 class Snooze(Disposition):

@@ -105,17 +105,17 @@ The text must be checked because these errors have the same status code (INTERNA
 """
 
 _FIELD_PATH = re.compile(r"`(?:[\w\[\]]+\.)*(\w+)`")
-"""The protobuf field path at the start of a validation error, such as `messages[0].timing.deliver_at_ms`."""
+"""The protobuf field path at the start of a validation error, such as `messages[0].timing.due_at_ms`."""
 
 _PARAMETERS = {
     "anchor_ms": "anchor",
-    "attempts_max": "attempts",
+    "attempts_max": "attempts_max",
     "credit": "prefetch",
-    "deliver_at_ms": "at",
+    "due_at_ms": "due_at",
     "due_before_ms": "due_before",
     "due_from_ms": "due_from",
     "end_at_ms": "end",
-    "expire_at_ms": "expire_at",
+    "expires_at_ms": "expires_at",
     "max_wait_ms": "max_wait",
     "message_id": "id",
     "next_max": "count",

@@ -30,7 +30,7 @@ class HistoryEvent:
     """The delivery attempt, starting at 1, or 0 if the event does not concern a delivery."""
     due_at: datetime | None
     """The due time that was set by a publish, a reschedule or a delayed retry."""
-    reason: str
+    error: str
     """The error that the consumer reported, or empty if there is none."""
     disposition: str | None
     """What became of the message: "dead_lettered", "lost" (it reached no queue), "retained" or "failed".
@@ -42,8 +42,8 @@ class HistoryEvent:
         attempt = f", attempt {self.attempt}" if self.attempt else ""
         due = f", due {_format(self.due_at)}" if self.due_at else ""
         disposition = f", {_DISPOSITIONS.get(self.disposition, self.disposition)}" if self.disposition else ""
-        reason = f": {self.reason}" if self.reason else ""
-        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{due}{disposition}{reason}"
+        error = f": {self.error}" if self.error else ""
+        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{due}{disposition}{error}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ def history_from_proto(response: inventory_pb2.GetHistoryResponse) -> History:
             sequence=event.sequence,
             attempt=event.attempt,
             due_at=optional_time(event.due_at_ms),
-            reason=event.reason,
+            error=event.error,
             disposition=word(inventory_pb2.Disposition, event.disposition) if event.disposition else None,
         )
         for event in response.events

@@ -49,18 +49,18 @@ class MessageOptions(TypedDict, total=False):
     max_wait: Duration
     """The longest time that repeated replacements can postpone a message, measured from the first publish.
 
-    Requires `on_conflict="replace"` or `"replace_due_time"`. Must be at least `delay`. Cannot be combined with `at`.
+    Requires `on_conflict="replace"` or `"replace_due_time"`. Must be at least `delay`. Cannot be combined with `due_at`.
     """
     delay: Duration
     """The delay until the message is ready, at most 10 years.
 
     A delay of 0 makes the message ready immediately, even if the queue has a default delay.
     """
-    at: datetime
+    due_at: datetime
     """The time at which the message becomes ready. Must be timezone-aware. Cannot be combined with `delay`."""
     ttl: Duration
     """The time to live, measured from when the message becomes ready."""
-    expire_at: datetime
+    expires_at: datetime
     """The time at which the message expires, even if it is not ready yet."""
     priority: int
     """The priority, from 0 to 255. Higher priorities are delivered first."""
@@ -117,7 +117,7 @@ def chunks(bodies: Iterable[Body]) -> Iterator[list[Body]]:
 
 def outgoing(
     exchange: str,
-    key: str,
+    routing_key: str,
     body: Body,
     *,
     mandatory: bool = False,
@@ -125,9 +125,9 @@ def outgoing(
     on_conflict: ConflictAction | None = None,
     max_wait: Duration | None = None,
     delay: Duration | None = None,
-    at: datetime | None = None,
+    due_at: datetime | None = None,
     ttl: Duration | None = None,
-    expire_at: datetime | None = None,
+    expires_at: datetime | None = None,
     priority: int = 0,
     group: str = "",
     headers: Mapping[str, str] | None = None,
@@ -137,12 +137,12 @@ def outgoing(
     correlation_id: str = "",
     reply_to: str = "",
 ) -> messages_pb2.PublishMessage:
-    """Builds a protobuf message for `exchange`, or for the queue named `key` if `exchange` is empty."""
+    """Builds a protobuf message for `exchange`, or for the queue named `routing_key` if `exchange` is empty."""
     content, kind = encode(body)
-    if delay is not None and at is not None:
-        raise InvalidArgument("`delay` and `at` cannot be used together")
+    if delay is not None and due_at is not None:
+        raise InvalidArgument("`delay` and `due_at` cannot be used together")
     # Protobuf assignments and copies are slow, so build the message in place and skip fields that were not given.
-    made = messages_pb2.PublishMessage(routing_key=key)
+    made = messages_pb2.PublishMessage(routing_key=routing_key)
     message = made.message
     message.body = content
     if exchange:
@@ -169,12 +169,12 @@ def outgoing(
         message.headers.update(headers)
     if delay is not None:
         made.timing.delay_ms = milliseconds(delay, "delay")
-    if at is not None:
-        made.timing.deliver_at_ms = epoch_milliseconds(at, "at")
+    if due_at is not None:
+        made.timing.due_at_ms = epoch_milliseconds(due_at, "due_at")
     if ttl is not None:
         made.timing.ttl_ms = milliseconds(ttl, "ttl", POSITIVE)
-    if expire_at is not None:
-        made.timing.expire_at_ms = epoch_milliseconds(expire_at, "expire_at")
+    if expires_at is not None:
+        made.timing.expires_at_ms = epoch_milliseconds(expires_at, "expires_at")
     if on_conflict is not None:
         if not id:
             raise InvalidArgument("`on_conflict` requires `id`, which identifies the message to keep or replace")
@@ -184,8 +184,8 @@ def outgoing(
             raise InvalidArgument(
                 f"`max_wait` requires `on_conflict` to be 'replace' or 'replace_due_time' (got {on_conflict!r})"
             )
-        if at is not None:
-            raise InvalidArgument("`max_wait` and `at` cannot be used together; use `delay`")
+        if due_at is not None:
+            raise InvalidArgument("`max_wait` and `due_at` cannot be used together; use `delay`")
         made.on_conflict.max_wait_ms = milliseconds(max_wait, "max_wait", POSITIVE)
         if made.on_conflict.max_wait_ms < made.timing.delay_ms:
             raise InvalidArgument(f"`max_wait` must be at least `delay` (got max_wait={max_wait}, delay={delay})")

@@ -34,9 +34,9 @@ class Death:
 
     queue: str
     reason: str
-    """One of "expired", "rejected", "delivery_limit" or "overflow"."""
-    explanation: str
-    """The reason for the rejection, or the error of the last attempt."""
+    """One of "expired", "rejected", "exhausted" or "overflow"."""
+    error: str
+    """The error of the rejection or of the last attempt."""
     count: int
     first_at: datetime
     last_at: datetime
@@ -124,7 +124,7 @@ class Received(Content):
     @property
     def attempt(self) -> int:
         """The number of this delivery attempt, starting at 1."""
-        return self._delivery.delivery_count + 1
+        return self._delivery.attempt
 
     @property
     def published_at(self) -> datetime:
@@ -134,7 +134,7 @@ class Received(Content):
     @property
     def due_at(self) -> datetime:
         """The time at which the message was due, in UTC."""
-        return from_epoch_milliseconds(self._delivery.ready_at_ms)
+        return from_epoch_milliseconds(self._delivery.due_at_ms)
 
     @property
     def exchange(self) -> str:
@@ -142,7 +142,7 @@ class Received(Content):
         return self._delivery.exchange
 
     @property
-    def key(self) -> str:
+    def routing_key(self) -> str:
         """The routing key that the message was published with."""
         return self._delivery.routing_key
 
@@ -193,9 +193,9 @@ class StoredMessage(Content):
         return self._stored.body_bytes
 
     @property
-    def attempts(self) -> int:
-        """The number of failed delivery attempts."""
-        return self._stored.delivery_count
+    def attempt(self) -> int:
+        """The number of the current or latest delivery attempt, starting at 1, or 0 if there has been none."""
+        return self._stored.attempt
 
     @property
     def published_at(self) -> datetime:
@@ -205,7 +205,7 @@ class StoredMessage(Content):
     @property
     def due_at(self) -> datetime:
         """The time at which the message is or was due, in UTC."""
-        return from_epoch_milliseconds(self._stored.ready_at_ms)
+        return from_epoch_milliseconds(self._stored.due_at_ms)
 
     @property
     def expires_at(self) -> datetime | None:
@@ -227,7 +227,7 @@ def _death(death: message_pb2.Death) -> Death:
     return Death(
         queue=death.queue,
         reason=word(message_pb2.DeathReason, death.reason),
-        explanation=death.explanation,
+        error=death.error,
         count=death.count,
         first_at=from_epoch_milliseconds(death.first_at_ms),
         last_at=from_epoch_milliseconds(death.last_at_ms),

@@ -28,27 +28,27 @@ class Backoff:
     jitter_percent: int = 0
 
 
-def fixed(wait: Duration, *, jitter_percent: int = 0) -> Backoff:
+def fixed(base: Duration, *, jitter_percent: int = 0) -> Backoff:
     """Returns a backoff with a constant delay, randomly shortened by up to `jitter_percent` percent."""
-    return Backoff("fixed", wait, 0, jitter_percent)
+    return Backoff("fixed", base, 0, jitter_percent)
 
 
-def linear(first: Duration, *, cap: Duration = 0, jitter_percent: int = 0) -> Backoff:
-    """Returns a backoff that grows by `first` with each retry, up to `cap` (0 means 10 years)."""
-    return Backoff("linear", first, cap, jitter_percent)
+def linear(base: Duration, *, cap: Duration = 0, jitter_percent: int = 0) -> Backoff:
+    """Returns a backoff that grows by `base` with each retry, up to `cap` (0 means 10 years)."""
+    return Backoff("linear", base, cap, jitter_percent)
 
 
-def exponential(first: Duration, *, cap: Duration = 0, jitter_percent: int = 0) -> Backoff:
-    """Returns a backoff that starts at `first` and doubles with each retry, up to `cap` (0 means 10 years)."""
-    return Backoff("exponential", first, cap, jitter_percent)
+def exponential(base: Duration, *, cap: Duration = 0, jitter_percent: int = 0) -> Backoff:
+    """Returns a backoff that starts at `base` and doubles with each retry, up to `cap` (0 means 10 years)."""
+    return Backoff("exponential", base, cap, jitter_percent)
 
 
 @dataclass(frozen=True, slots=True)
-class DeadLetters:
-    """A dead-letter exchange and routing key. If `key` is None, each message keeps its own key."""
+class DeadLetter:
+    """A dead-letter exchange and routing key. If `routing_key` is None, each message keeps its own key."""
 
     exchange: str | Named
-    key: str | None = None
+    routing_key: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,24 +76,24 @@ class HistorySettings:
 class QueueSettings(TypedDict, total=False):
     """The settings of a queue. None selects the default, as does omitting a setting from `declare`."""
 
-    attempts: int | None
+    attempts_max: int | None
     """The maximum number of delivery attempts before a message fails for good. 0 means unlimited."""
     backoff: Backoff | None
     """The delay before a failed message is retried. By default, there is no delay."""
     failed: bool | FailedSettings | None
     """Whether messages that are rejected or run out of attempts are kept for `Queue.retry`, as they are by default.
 
-    Cannot be combined with `dead_letters`.
+    Cannot be combined with `dead_letter`.
     """
-    dead_letters: str | Named | DeadLetters | None
+    dead_letter: str | Named | DeadLetter | None
     """The destination for messages that expire, are rejected or run out of attempts.
 
-    A string names a queue. An exchange handle is equivalent to `DeadLetters(exchange)`.
+    A string names a queue. An exchange handle is equivalent to `DeadLetter(exchange)`.
     """
     dead_letter_strategy: Literal["at_least_once", "at_most_once"] | None
     """Whether an unroutable dead letter is retained in this queue until it can be routed (the default) or dropped."""
     default_delay: Duration | None
-    """The delay for messages published without `delay` or `at`."""
+    """The delay for messages published without `delay` or `due_at`."""
     message_ttl: Duration | None
     """How long a message can remain in the queue before it expires, measured from when it becomes ready."""
     messages_max: int | None
@@ -153,7 +153,7 @@ _RETENTION = DELAY._replace(min_ms=1000, allows_zero=True)
 _HISTORY_BYTES = (4 * 1024, 1024**3)
 _INTEGER_MAX = {"concurrency_max": 1_000_000, "group_concurrency_max": 1_000_000}
 _ENUMS = {"overflow": queues_pb2.Overflow, "dead_letter_strategy": queues_pb2.DeadLetterStrategy}
-_PROTO_FIELD_NAMES = {"attempts": "attempts_max", "dead_letters": "dead_letter"}
+_PROTO_FIELD_NAMES = {"attempts_max": "attempts_max", "dead_letter": "dead_letter"}
 
 
 def queue_settings(settings: QueueSettings) -> tuple[queues_pb2.QueueSettings, list[str]]:
@@ -203,13 +203,13 @@ def _value(name: str, value: Any) -> Any:
         case Backoff():
             return queues_pb2.Backoff(
                 kind=number(queues_pb2.BackoffKind, value.kind, "kind"),  # type: ignore[arg-type]
-                base_ms=milliseconds(value.base, "wait" if value.kind == "fixed" else "first", POSITIVE),
+                base_ms=milliseconds(value.base, "base", POSITIVE),
                 cap_ms=milliseconds(value.cap, "cap"),
                 jitter_percent=value.jitter_percent,
             )
-        case DeadLetters():
-            return queues_pb2.DeadLetter(exchange=name_of(value.exchange), routing_key=value.key)
-    if name == "dead_letters":
+        case DeadLetter():
+            return queues_pb2.DeadLetter(exchange=name_of(value.exchange), routing_key=value.routing_key)
+    if name == "dead_letter":
         if getattr(value, "binding_field", None) == "to_exchange":
             return queues_pb2.DeadLetter(exchange=name_of(value))
         return queues_pb2.DeadLetter(routing_key=name_of(value))
@@ -244,7 +244,7 @@ class QueueInfo:
     policy: str | None = None
     """The name of the policy that applies to the queue. `settings` includes its effect."""
     operator_policy: str | None = None
-    startable: int = 0
+    deliverable: int = 0
     """The number of ready messages that additional workers could start, given the queue's limits and groups."""
     history_bytes: int = 0
     """The size of the queue's message history."""
@@ -269,7 +269,7 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         totals=queue.totals,
         policy=queue.policy or None,
         operator_policy=queue.operator_policy or None,
-        startable=queue.startable,
+        deliverable=queue.deliverable,
         history_bytes=queue.history_bytes,
         has_suspect=queue.has_suspect,
     )

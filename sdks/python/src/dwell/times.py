@@ -15,7 +15,7 @@ Duration: TypeAlias = timedelta | str | float
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MILLISECOND = timedelta(milliseconds=1)
 _DAY_MS = 86_400_000
-_ABSOLUTE_PARAMETERS = {"delay": "at", "ttl": "expire_at"}
+_ABSOLUTE_PARAMETERS = {"delay": "due_at", "ttl": "expires_at"}
 
 
 class Limits(NamedTuple):

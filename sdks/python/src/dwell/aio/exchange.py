@@ -70,40 +70,54 @@ class Exchange:
         await self._session.cluster.call(methods.DELETE_EXCHANGE, request, Idempotency.IDEMPOTENT_DELETE)
 
     async def bind(
-        self, queue: str | Named, key: str = "", *, headers: Mapping[str, str] | None = None, match_any: bool = False
+        self,
+        queue: str | Named,
+        routing_key: str = "",
+        *,
+        headers: Mapping[str, str] | None = None,
+        match_any: bool = False,
     ) -> None:
-        """Routes messages that match `key` to a queue or another exchange.
+        """Routes messages that match `routing_key` to a queue or another exchange.
 
-        For a topic exchange, `key` is a pattern of dot-separated words, where `*` matches one word and `#` matches zero
+        For a topic exchange, `routing_key` is a pattern of dot-separated words, where `*` matches one word and `#` matches zero
         or more. For a headers exchange, a message must match all of `headers`, or at least one if `match_any` is set.
-        For a consistent-hash exchange, `key` is a positive integer weight, such as "1".
+        For a consistent-hash exchange, `routing_key` is a positive integer weight, such as "1".
 
         Raises `NotFound` if the exchange or the destination does not exist.
         """
-        binding = _binding(self.name, queue, key, headers, match_any)
+        binding = _binding(self.name, queue, routing_key, headers, match_any)
         request = exchanges_pb2.BindRequest(binding=binding)
         response = (await self._session.cluster.call(methods.BIND, request, Idempotency.IDEMPOTENT_CREATE)).response
         log_warnings("exchange", self.name, response.warnings)
 
     async def unbind(
-        self, queue: str | Named, key: str = "", *, headers: Mapping[str, str] | None = None, match_any: bool = False
+        self,
+        queue: str | Named,
+        routing_key: str = "",
+        *,
+        headers: Mapping[str, str] | None = None,
+        match_any: bool = False,
     ) -> None:
         """Removes the binding that was created with the same arguments, if it exists."""
-        request = exchanges_pb2.UnbindRequest(binding=_binding(self.name, queue, key, headers, match_any))
+        request = exchanges_pb2.UnbindRequest(binding=_binding(self.name, queue, routing_key, headers, match_any))
         await self._session.cluster.call(methods.UNBIND, request, Idempotency.IDEMPOTENT)
 
     async def publish(
-        self, body: Body, key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
+        self, body: Body, routing_key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
     ) -> Published:
         """Publishes a message atomically to all queues that the exchange routes it to. See `Queue.publish`.
 
         Raises `Unroutable` if no queue matches, unless `mandatory` is false, in which case the result has no `handles`.
         Raises `QueueFull` if a queue is full, and `NotFound` if the exchange does not exist.
         """
-        message = outgoing(self.name, key, body, **options)
+        message = outgoing(self.name, routing_key, body, **options)
         return published(await self._session.publisher.publish(message), mandatory=mandatory)
 
 
-def _binding(exchange: str, to: str | Named, key: str, headers: Mapping[str, str] | None, match_any: bool) -> Any:
+def _binding(
+    exchange: str, to: str | Named, routing_key: str, headers: Mapping[str, str] | None, match_any: bool
+) -> Any:
     end: dict[str, Any] = {getattr(to, "binding_field", "queue"): name_of(to)}
-    return exchanges_pb2.Binding(exchange=exchange, routing_key=key, headers=headers, match_any=match_any, **end)
+    return exchanges_pb2.Binding(
+        exchange=exchange, routing_key=routing_key, headers=headers, match_any=match_any, **end
+    )

@@ -85,27 +85,27 @@ class Message(Received):
         """
         await self._settle(ACK)
 
-    async def nack(self, *, delay: Duration | None = None, reason: str = "") -> None:
+    async def nack(self, *, delay: Duration | None = None, error: str = "") -> None:
         """Requeues the message, to be retried after `delay`. If `delay` is omitted, the queue's backoff applies.
 
-        `reason` is truncated to 255 bytes and recorded in the message's history. Raises the same errors as `ack`.
+        `error` is truncated to 255 bytes and recorded in the message's history. Raises the same errors as `ack`.
         """
         delay_ms = None if delay is None else milliseconds(delay, "delay")
-        await self._settle(Settlement(delay_ms=delay_ms, reason=_truncate(reason)))
+        await self._settle(Settlement(delay_ms=delay_ms, error=_truncate(error)))
 
     async def snooze(self, after: Duration) -> None:
         """Requeues the message, to be delivered again `after` a delay (1 ms to 10 years), without using an attempt.
 
         Raises the same errors as `ack`.
         """
-        await self._settle(Settlement(delay_ms=milliseconds(after, "after", POSITIVE), skip_delivery_count=True))
+        await self._settle(Settlement(delay_ms=milliseconds(after, "after", POSITIVE), skip_attempt_count=True))
 
-    async def reject(self, reason: str = "") -> None:
-        """Fails the message for good; see `QueueSettings.failed`. `reason` is truncated to 255 bytes.
+    async def reject(self, error: str = "") -> None:
+        """Fails the message for good; see `QueueSettings.failed`. `error` is truncated to 255 bytes.
 
         Raises the same errors as `ack`.
         """
-        await self._settle(Settlement(reject=True, reason=_truncate(reason)))
+        await self._settle(Settlement(reject=True, error=_truncate(error)))
 
     async def requeue(self) -> None:
         """Requeues the message immediately at its original position, without counting a delivery attempt.
@@ -190,16 +190,16 @@ class Message(Received):
 def _settlement_for(error: BaseException, attempt: int, backoff: bool) -> Settlement:
     match error:
         case Reject():
-            return Settlement(reject=True, reason=_truncate(error.reason))
+            return Settlement(reject=True, error=_truncate(error.error))
         case Snooze():
-            return Settlement(delay_ms=error.delay_ms, skip_delivery_count=True)
+            return Settlement(delay_ms=error.delay_ms, skip_attempt_count=True)
         case Retry():
-            reason = _truncate(error.reason) or _describe(error.__cause__ or error.__context__ or error)
+            reason = _truncate(error.error) or _describe(error.__cause__ or error.__context__ or error)
             if error.delay_ms is None:
                 return _with_backoff(attempt, reason)
-            return Settlement(delay_ms=error.delay_ms, reason=reason)
+            return Settlement(delay_ms=error.delay_ms, error=reason)
         case Exception():
-            return _with_backoff(attempt, _describe(error)) if backoff else Settlement(reason=_describe(error))
+            return _with_backoff(attempt, _describe(error)) if backoff else Settlement(error=_describe(error))
         case _:
             # The program is exiting or the task was cancelled. Neither case should count as a failed delivery attempt.
             # Work that the handler passed to a thread may still be running.
@@ -208,7 +208,7 @@ def _settlement_for(error: BaseException, attempt: int, backoff: bool) -> Settle
 
 def _with_backoff(attempt: int, reason: str) -> Settlement:
     delay_ms = min(_BACKOFF_INITIAL_MS * 2 ** min(attempt - 1, 16), _BACKOFF_MAX_MS)
-    return Settlement(delay_ms=delay_ms, delay_is_fallback=True, reason=reason)
+    return Settlement(delay_ms=delay_ms, delay_is_fallback=True, error=reason)
 
 
 def _describe(error: BaseException) -> str:

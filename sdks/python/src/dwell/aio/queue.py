@@ -106,7 +106,7 @@ class Queue:
         """Publishes a message and waits until a majority of nodes have it on disk.
 
         `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON. See `MessageOptions` for options such as
-        `delay`, `at`, `ttl`, `priority` and `on_conflict`. Concurrent publishes are batched, and automatic retries
+        `delay`, `due_at`, `ttl`, `priority` and `on_conflict`. Concurrent publishes are batched, and automatic retries
         never create duplicates.
 
         Raises `QueueFull` if the queue is full, `NotFound` if it does not exist, and `InvalidArgument` if the message
@@ -207,14 +207,14 @@ class Queue:
         *,
         id: str | None = None,
         delay: Duration | None = None,
-        at: datetime | None = None,
+        due_at: datetime | None = None,
         revoke: bool = False,
     ) -> Mutation:
         """Reschedules a message, or all messages with the given `id`.
 
-        Specify either `delay` (from now) or `at`. The result is truthy only on success.
+        Specify either `delay` (from now) or `due_at`. The result is truthy only on success.
         """
-        return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, at))
+        return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, due_at))
 
     async def retry(self, id: str) -> Mutation:
         """Makes the failed messages with the given `id` ready again, with all their attempts.
@@ -279,7 +279,7 @@ class Queue:
         self,
         *,
         delay: Duration | None = None,
-        at: datetime | None = None,
+        due_at: datetime | None = None,
         everything: bool = False,
         dry_run: bool = False,
         revoke: bool = False,
@@ -287,7 +287,7 @@ class Queue:
         **conditions: Unpack[Filter],
     ) -> Progress:
         """Reschedules all messages that match the conditions. See `recall_matching`."""
-        time = _new_time(delay, at)
+        time = _new_time(delay, due_at)
         return await self._mutate_matching(
             methods.RESCHEDULE_MATCHING, everything, dry_run, revoke, on_progress, conditions, time=time
         )
@@ -405,10 +405,10 @@ class Queue:
         return Forecast(due=due.messages, firings=due.firings, exact=due.exact)
 
 
-def _new_time(delay: Duration | None, at: datetime | None) -> inventory_pb2.NewTime:
-    if (delay is None) == (at is None):
-        raise InvalidArgument("specify exactly one of `delay` and `at`")
+def _new_time(delay: Duration | None, due_at: datetime | None) -> inventory_pb2.NewTime:
+    if (delay is None) == (due_at is None):
+        raise InvalidArgument("specify exactly one of `delay` and `due_at`")
     if delay is not None:
         return inventory_pb2.NewTime(delay_ms=milliseconds(delay, "delay"))
-    assert at is not None
-    return inventory_pb2.NewTime(deliver_at_ms=epoch_milliseconds(at, "at"))
+    assert due_at is not None
+    return inventory_pb2.NewTime(due_at_ms=epoch_milliseconds(due_at, "due_at"))

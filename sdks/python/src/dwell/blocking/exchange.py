@@ -30,8 +30,8 @@ class Exchange:
 
     @documented_as(aio.Exchange.publish)
     def publish(
-        self, body: Body, key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
+        self, body: Body, routing_key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
     ) -> Published:
         """Publishes a message to all matching queues. See `dwell.aio.Exchange.publish`."""
-        message = outgoing(self.name, key, body, **options)
+        message = outgoing(self.name, routing_key, body, **options)
         return published(publish(self._inner._session, message), mandatory=mandatory)

@@ -29,7 +29,7 @@ def worker(
 
     If the handler returns, the message is acknowledged. If the handler raises, the message is retried after the queue's
     backoff. If the queue has no backoff, the delay starts at one second and doubles up to a minute. Raise
-    `Reject(reason)` to fail it for good, `Retry(after)` to choose the delay, or `Snooze(after)` to postpone it
+    `Reject(error)` to fail it for good, `Retry(after)` to choose the delay, or `Snooze(after)` to postpone it
     without using an attempt. A long-running handler should check `message.cancelled`.
 
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as

@@ -140,8 +140,8 @@ def _request(request_id: int, settlement: Settlement, leases: list[Lease]) -> me
             request_id=request_id,
             delay_ms=settlement.delay_ms,
             reject=settlement.reject,
-            reason=settlement.reason,
-            skip_delivery_count=settlement.skip_delivery_count,
+            error=settlement.error,
+            skip_attempt_count=settlement.skip_attempt_count,
             abandoned=settlement.abandoned,
         )
         request = messages_pb2.ConsumeRequest(nack=nack)

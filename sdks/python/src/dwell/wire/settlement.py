@@ -25,8 +25,8 @@ class Settlement(NamedTuple):
     delay_ms: int | None = None
     """The delay before redelivery, or None to use the queue's backoff."""
     reject: bool = False
-    reason: str = ""
-    skip_delivery_count: bool = False
+    error: str = ""
+    skip_attempt_count: bool = False
     abandoned: int = 0
     """1 if the application may still be processing the message."""
     delay_is_fallback: bool = False
@@ -40,7 +40,7 @@ class Settlement(NamedTuple):
 
 
 ACK = Settlement(ack=True)
-REQUEUE = Settlement(skip_delivery_count=True)
+REQUEUE = Settlement(skip_attempt_count=True)
 
 
 def ignore_result(error: Exception | None) -> None:

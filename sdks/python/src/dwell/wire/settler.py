@@ -58,8 +58,8 @@ class UnarySettler:
                 leases=[lease],
                 delay_ms=settlement.delay_ms,
                 reject=settlement.reject,
-                reason=settlement.reason,
-                skip_delivery_count=settlement.skip_delivery_count,
+                error=settlement.error,
+                skip_attempt_count=settlement.skip_attempt_count,
                 abandoned=settlement.abandoned,
             )
             answer = await self._cluster.call(NACK, nack, Idempotency.IDEMPOTENT)
