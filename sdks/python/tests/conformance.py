@@ -187,7 +187,7 @@ def main() -> None:
         try:
             output = {"answer": runner.do(operation)}
         except Exception as error:
-            output = {"error": type(error).__name__, "text": str(error)}
+            output = {"error": type(error).__name__, "reason": getattr(error, "reason", ""), "text": str(error)}
         with writing:
             print(json.dumps({"number": number, **output}), flush=True)
 

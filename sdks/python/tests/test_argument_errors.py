@@ -7,7 +7,8 @@ import grpc
 import pytest
 
 import dwell
-from dwell.errors import from_status
+from dwell.v1 import errors_pb2, messages_pb2
+from dwell.wire.status import from_failure, from_status
 
 _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
     (lambda queue: queue.publish(b"", delay=-5), "`delay` must not be negative (got -5s)"),
@@ -46,15 +47,33 @@ def test_durations_at_the_limit_are_accepted(queue: dwell.Queue) -> None:
 
 @pytest.mark.parametrize(
     ("field", "expected"),
-    [("messages[3].timing.due_at_ms", "due_at"), ("attach.credit", "prefetch"), ("some.other", "some.other")],
+    [
+        ("messages[3].timing.due_at_ms", "due_at"),
+        ("attach.credit", "prefetch"),
+        ("settings.backoff.cap_ms", "backoff.cap"),
+    ],
 )
-def test_known_field_paths_are_replaced_with_parameter_names(field: str, expected: str) -> None:
-    error = from_status(grpc.StatusCode.INVALID_ARGUMENT.value[0], f"`{field}` is invalid")
-    assert str(error) == f"`{expected}` is invalid"
+def test_field_paths_are_replaced_with_parameter_names(field: str, expected: str) -> None:
+    failure = messages_pb2.Failure(reason=errors_pb2.ERROR_REASON_INVALID_FIELD)
+    failure.field_violations.add(field=field, description="is invalid")
+    error = from_failure(failure)
+    assert (error.reason, str(error)) == ("INVALID_FIELD", f"`{expected}` is invalid")
 
 
 def test_unknown_call_names_the_remedy() -> None:
-    assert "upgrade all nodes" in str(from_status(grpc.StatusCode.UNIMPLEMENTED.value[0], ""))
+    assert "upgrade all nodes" in str(from_status(grpc.aio.AioRpcError(grpc.StatusCode.UNIMPLEMENTED, (), ())))
+
+
+@pytest.mark.parametrize("name", ["RST_STREAM", "message larger than max"])
+def test_text_of_an_error_does_not_affect_its_type(client: dwell.Client, name: str) -> None:
+    with pytest.raises(dwell.NotFound) as error:
+        client.queue(name).describe()
+    assert (error.value.reason, error.value.metadata["queue"]) == ("QUEUE_NOT_FOUND", name)
+
+
+def test_oversized_request_is_not_retried(queue: dwell.Queue) -> None:
+    with pytest.raises(dwell.InvalidArgument):
+        queue.publish(bytes(65 * 1024 * 1024))
 
 
 def test_server_error_names_parameter(queue: dwell.Queue) -> None:

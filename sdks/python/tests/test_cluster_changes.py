@@ -7,6 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
+from google.rpc.error_details_pb2 import ErrorInfo
+from google.rpc.status_pb2 import Status
 
 import dwell
 from dwell.v1.messages_pb2 import PUBLISH_OUTCOME_STORED, PublishRequest, PublishResponse, PublishResult
@@ -40,7 +42,10 @@ class FakeNode:
             self.loses_next_response = False
             context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed during the call")
         if any(message.HasField("on_conflict") for message in request.messages):
-            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "node 3 supports format 17; upgrade it first")
+            status = Status()
+            status.details.add().Pack(ErrorInfo(domain="dwell", reason="UPGRADE_REQUIRED"))
+            context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
+            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "")
         self.stored += [message.message.body for message in request.messages]
         context.send_initial_metadata((("dwell-leader", self.leader), ("dwell-cluster", self.cluster_id)))
         result = PublishResult(outcome=PUBLISH_OUTCOME_STORED)

@@ -17,11 +17,10 @@ os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
 _MESSAGE_BYTES_MAX = 64 * 1024 * 1024
-"""The maximum gRPC message size. Bodies can exceed grpcio's default of 4 MiB."""
+"""The maximum size of a response. Bodies can exceed grpcio's default of 4 MiB. The server limits requests."""
 
 _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", _MESSAGE_BYTES_MAX),
-    ("grpc.max_send_message_length", _MESSAGE_BYTES_MAX),
     # A frozen or partitioned node does not close its connections. On a slow link, the acknowledgement of a ping is
     # stuck behind large messages, so no ping may be sent while the connection works. Any incoming byte postpones a
     # keepalive ping, and nodes send something every second. Bandwidth probes are pings too, so use a fixed window.

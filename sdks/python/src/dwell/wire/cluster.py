@@ -14,17 +14,7 @@ from typing import Generic
 import grpc
 import grpc.aio
 
-from dwell.errors import (
-    RESOURCE_EXHAUSTED,
-    FailedPrecondition,
-    NotFound,
-    OutcomeUnknown,
-    Unavailable,
-    from_status,
-    is_too_large,
-    is_transient,
-    status_code,
-)
+from dwell.errors import FailedPrecondition, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
 from dwell.options import Options
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
@@ -43,6 +33,7 @@ from dwell.wire.methods import (
     Response,
 )
 from dwell.wire.pool import ConnectionPool
+from dwell.wire.status import from_status
 
 _log = logging.getLogger("dwell")
 
@@ -57,8 +48,6 @@ _RECONNECT_AFTER_S = 1.0
 
 A new connection through a load balancer may reach another node. The limit avoids a handshake for every retry.
 """
-_UPGRADE_REQUIRED = "upgrade it first"
-"""The text that identifies the error for a feature that some node does not support yet."""
 _BACKOFF_INITIAL_S, _BACKOFF_MULTIPLIER, _BACKOFF_MAX_S = 0.01, 1.25, 0.1
 _RETRY_AFTER_MAX_S = 5.0
 _WARN_AFTER_S, _WARN_INTERVAL_S = 1.0, 10.0
@@ -171,7 +160,7 @@ class Cluster:
                     raise OutcomeUnknown("the client was closed before the response arrived") from None
                 raise
             except FailedPrecondition as error:
-                if repeated and method.path == PUBLISH.path and _UPGRADE_REQUIRED in str(error):
+                if repeated and method.path == PUBLISH.path and error.reason == "UPGRADE_REQUIRED":
                     # An older leader ignores the feature and stores the batch, which must then not be resent in parts.
                     raise OutcomeUnknown(f"{error}; an earlier attempt may have succeeded") from None
                 raise
@@ -212,10 +201,10 @@ class Cluster:
 
     def failed(self, connection: Connection, error: grpc.aio.AioRpcError, *, wait_for_capacity: bool) -> Exception:
         """Converts a retryable gRPC error to a `Failure`, and any other gRPC error to the exception to raise."""
-        code, text = status_code(error), error.details() or ""
-        exhausted = code == RESOURCE_EXHAUSTED and wait_for_capacity and not is_too_large(text)
-        if not exhausted and not is_transient(code, text):
-            return from_status(code, text)
+        cause = from_status(error)
+        exhausted = isinstance(cause, ResourceExhausted) and wait_for_capacity
+        if not exhausted and not isinstance(cause, Unavailable):
+            return cause
         self.directory.failed(connection.address)
         metadata = error.trailing_metadata() or ()
         self.observe(metadata)
@@ -223,8 +212,11 @@ class Cluster:
         # A retry hint comes from a node, so it shows that the connection works.
         if not exhausted and (not hint_s or time.monotonic() - connection.opened_at >= _RECONNECT_AFTER_S):
             self.connections.retire(connection)
-        sent = not exhausted and "failed to connect" not in text
-        return Failure(describe(connection.address, error), sent=sent, hint_s=hint_s, exhausted=exhausted)
+        # grpcio reveals only in its own text that it never sent a request.
+        sent = not exhausted and (bool(cause.reason) or "failed to connect" not in str(cause))
+        return Failure(
+            describe(connection.address, error), sent=sent, hint_s=hint_s, exhausted=cause if exhausted else None
+        )
 
     def observe(self, metadata: object) -> None:
         """Updates the known cluster ID and leader from response metadata. Thread-safe."""

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from dwell.errors import is_transient, status_code
+from dwell.errors import Unavailable
 from dwell.options import DEFAULT_NAMESPACE, Options
 from dwell.relay.channel import RelayedChannel
 from dwell.v1.cluster_pb2 import GetClusterStatusRequest
@@ -17,6 +17,7 @@ from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
 from dwell.wire.channels import can_open, open_channel
 from dwell.wire.directory import NodeDirectory
 from dwell.wire.methods import CLUSTER_STATUS, PUBLISH, Method, Request, Response
+from dwell.wire.status import from_status
 
 _PROBE_TIMEOUT_S = 15.0
 """The timeout for a channel's first call. It allows for slow name resolution, and does not delay other addresses."""
@@ -137,7 +138,7 @@ class Connection:
 
 
 def _is_unreachable(outcome: Any) -> bool:
-    return is_transient(status_code(outcome), outcome.details() or "")
+    return isinstance(from_status(outcome), Unavailable)
 
 
 def _bound(kind: Any, method: Method[Request, Response]) -> Any:

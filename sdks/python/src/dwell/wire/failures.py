@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import grpc.aio
 
-from dwell.errors import DwellError, OutcomeUnknown, ResourceExhausted, Unavailable
+from dwell.errors import DwellError, OutcomeUnknown, Unavailable
 
 
 class Failure(Exception):
     """Raised when an attempt fails with a retryable error."""
 
-    def __init__(self, reason: str, *, sent: bool, hint_s: float = 0.0, exhausted: bool = False) -> None:
+    def __init__(self, reason: str, *, sent: bool, hint_s: float = 0.0, exhausted: DwellError | None = None) -> None:
         super().__init__(reason)
         self.sent = sent
         """True if the request may have taken effect."""
         self.hint_s = hint_s
         """The retry delay requested by the server."""
         self.exhausted = exhausted
-        """True if the cluster reached a resource limit."""
+        """The server's error, if the cluster reached a resource limit."""
 
 
 def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
     """Returns the error for a call that has reached its deadline."""
     if failure.exhausted and not sent:
-        return ResourceExhausted(str(failure))
+        return failure.exhausted
     if sent:
         return OutcomeUnknown(f"no response within {tried_s:.1f} s; the call may have taken effect: {failure}")
     return Unavailable(f"no node could serve the call within {tried_s:.1f} s: {failure}")

@@ -7,9 +7,10 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from dwell.errors import RESOURCE_EXHAUSTED, OutcomeUnknown, from_failure, is_transient
+from dwell.errors import OutcomeUnknown, ResourceExhausted, Unavailable
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.settlement import Completion, Lease, Settlement, ignore_result, lease_lost
+from dwell.wire.status import from_failure
 
 _LEASES_MAX = 10_000
 """The API's limit on leases per request."""
@@ -83,7 +84,7 @@ class PendingSettlements:
         batch = self._sent.get(answer.request_id, [])
         if answer.HasField("refused"):
             refused = answer.refused
-            if is_transient(refused.code, refused.message) or refused.code == RESOURCE_EXHAUSTED:
+            if isinstance(from_failure(refused), Unavailable | ResourceExhausted):
                 return refused.message
             for one in batch:
                 self._finish(one, from_failure(refused))

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from dwell.errors import (
     DwellError,
-    InvalidArgument,
     NotFound,
     OutcomeUnknown,
     PermissionDenied,
@@ -27,8 +26,6 @@ _BATCH_MESSAGES_MAX = 1000
 """The API's limit on messages per request."""
 _BATCH_BYTES_MAX = 1024 * 1024
 """The maximum batch size. A larger message is sent in a request of its own."""
-_BATCH_TOO_LARGE = "publish fewer at a time"
-"""The substring that identifies the server's error for a batch that is too expensive to process."""
 _BATCH_LIMIT_TTL_S = 60 * 60
 """How long the batch size limit stays reduced after the server rejects a batch as too expensive.
 
@@ -139,7 +136,7 @@ class Publisher:
                 # The batch was rejected because it is too large or contains an invalid message, so retry each half
                 # separately.
                 middle = len(batch) // 2
-                if isinstance(error, InvalidArgument) and _BATCH_TOO_LARGE in str(error):
+                if error.reason == "BATCH_TOO_LARGE":
                     self._lower_batch_limit(messages[0].exchange, middle)
                 await self._store(batch[:middle])
                 await self._store(batch[middle:])

@@ -16,14 +16,12 @@ import grpc.aio
 
 from dwell.enums import word
 from dwell.errors import (
-    ABORTED,
     Displaced,
     FailedPrecondition,
     LeaseLost,
     NotFound,
     OutcomeUnknown,
     Unavailable,
-    status_code,
 )
 from dwell.forks import leak
 from dwell.v1 import message_pb2, messages_pb2
@@ -374,7 +372,7 @@ class Subscription:
             call.cancel()
 
     def _broken(self, connection: Connection, error: grpc.aio.AioRpcError) -> Exception:
-        if status_code(error) == ABORTED:
+        if error.code() == grpc.StatusCode.ABORTED:
             if time.monotonic() < self._stray_until:
                 return Failure("the consumer was displaced by its own delayed attach request", sent=True)
             return Displaced(error.details() or "")
