@@ -22,8 +22,6 @@ from dwell.wire.settlement import ACK, REQUEUE, Completion, Lease, Settlement
 
 _log = logging.getLogger("dwell")
 
-_BACKOFF_INITIAL_MS, _BACKOFF_MAX_MS = 1000, 60_000
-"""The minimum and maximum retry delay for queues without a backoff setting. The delay prevents tight retry loops."""
 _REASON_BYTES_MAX = 255
 
 
@@ -158,7 +156,7 @@ class Message(Received):
         if self.settled:
             return
         self.settled = True
-        settlement = ACK if error is None else _settlement_for(error, self.attempt, backoff)
+        settlement = ACK if error is None else _settlement_for(error, backoff)
         self._settler.settle(self._leased.lease, settlement, self._on_auto_settled)
 
     def _on_auto_settled(self, error: Exception | None) -> None:
@@ -187,7 +185,7 @@ class Message(Received):
         return isinstance(error, Disposition)
 
 
-def _settlement_for(error: BaseException, attempt: int, backoff: bool) -> Settlement:
+def _settlement_for(error: BaseException, backoff: bool) -> Settlement:
     match error:
         case Reject():
             return Settlement(reject=True, error=_truncate(error.error))
@@ -195,20 +193,13 @@ def _settlement_for(error: BaseException, attempt: int, backoff: bool) -> Settle
             return Settlement(delay_ms=error.delay_ms, skip_attempt_count=True)
         case Retry():
             reason = _truncate(error.error) or _describe(error.__cause__ or error.__context__ or error)
-            if error.delay_ms is None:
-                return _with_backoff(attempt, reason)
-            return Settlement(delay_ms=error.delay_ms, error=reason)
+            return Settlement(delay_ms=error.delay_ms, default_backoff=error.delay_ms is None, error=reason)
         case Exception():
-            return _with_backoff(attempt, _describe(error)) if backoff else Settlement(error=_describe(error))
+            return Settlement(default_backoff=backoff, error=_describe(error))
         case _:
             # The program is exiting or the task was cancelled. Neither case should count as a failed delivery attempt.
             # Work that the handler passed to a thread may still be running.
             return REQUEUE._replace(abandoned=1)
-
-
-def _with_backoff(attempt: int, reason: str) -> Settlement:
-    delay_ms = min(_BACKOFF_INITIAL_MS * 2 ** min(attempt - 1, 16), _BACKOFF_MAX_MS)
-    return Settlement(delay_ms=delay_ms, delay_is_fallback=True, error=reason)
 
 
 def _describe(error: BaseException) -> str:

@@ -44,16 +44,6 @@ class PendingSettlements:
         """Queues an ack, nack or reject for the next batch."""
         self._waiting.append(one)
 
-    @property
-    def has_fallback_delays(self) -> bool:
-        """True if `resolve_delays` must be called before `requests`."""
-        return any(one.settlement.delay_is_fallback for one in self._waiting)
-
-    def resolve_delays(self, has_backoff: bool) -> None:
-        """Applies `Settlement.resolve` to the queued nacks."""
-        for one in self._waiting:
-            one.settlement = one.settlement.resolve(has_backoff)
-
     def time_out(self, timeout_s: float) -> None:
         """Releases the callers that have waited for `timeout_s`. Their requests are still sent after a reconnect."""
         queued_before = time.monotonic() - timeout_s
@@ -137,14 +127,7 @@ def _request(request_id: int, settlement: Settlement, leases: list[Lease]) -> me
     if settlement.ack:
         request = messages_pb2.ConsumeRequest(ack=messages_pb2.SettleAck(request_id=request_id))
     else:
-        nack = messages_pb2.SettleNack(
-            request_id=request_id,
-            delay_ms=settlement.delay_ms,
-            reject=settlement.reject,
-            error=settlement.error,
-            skip_attempt_count=settlement.skip_attempt_count,
-            abandoned=settlement.abandoned,
-        )
+        nack = messages_pb2.SettleNack(request_id=request_id, **settlement.nack_fields())
         request = messages_pb2.ConsumeRequest(nack=nack)
     add = (request.ack if settlement.ack else request.nack).leases.add
     for sequence, token in leases:

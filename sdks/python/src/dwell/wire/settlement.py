@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from dwell.errors import DwellError, LeaseLost, OutcomeUnknown
 from dwell.v1 import message_pb2
@@ -29,14 +29,12 @@ class Settlement(NamedTuple):
     skip_attempt_count: bool = False
     abandoned: int = 0
     """1 if the application may still be processing the message."""
-    delay_is_fallback: bool = False
-    """True if `delay_ms` applies only to a queue that has no backoff."""
+    default_backoff: bool = False
+    """True if the server should choose a delay when neither `delay_ms` nor the queue has one."""
 
-    def resolve(self, has_backoff: bool) -> Settlement:
-        """Returns the settlement to send to a queue with or without a backoff."""
-        if not self.delay_is_fallback:
-            return self
-        return self._replace(delay_ms=None if has_backoff else self.delay_ms, delay_is_fallback=False)
+    def nack_fields(self) -> dict[str, Any]:
+        """Returns the fields for a `SettleNack` or `NackRequest`."""
+        return {name: value for name, value in self._asdict().items() if name != "ack"}
 
 
 ACK = Settlement(ack=True)

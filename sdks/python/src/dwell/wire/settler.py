@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from dwell.errors import DwellError
-from dwell.v1 import message_pb2, messages_pb2, queues_pb2
+from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.cluster import Cluster, Idempotency
-from dwell.wire.methods import ACK, DESCRIBE_QUEUE, NACK
+from dwell.wire.methods import ACK, NACK
 from dwell.wire.settlement import Completion, Lease, Settlement, lease_lost
 
 
@@ -46,35 +45,12 @@ class UnarySettler:
         """Does nothing, because the message is redelivered when its lease expires."""
 
     async def _settle(self, lease: message_pb2.Lease, settlement: Settlement) -> None:
-        if settlement.delay_is_fallback:
-            settlement = settlement.resolve(await has_backoff(self._cluster, self._queue))
         answer: Any
         if settlement.ack:
             ack = messages_pb2.AckRequest(queue=self._queue, leases=[lease])
             answer = await self._cluster.call(ACK, ack, Idempotency.IDEMPOTENT)
         else:
-            nack = messages_pb2.NackRequest(
-                queue=self._queue,
-                leases=[lease],
-                delay_ms=settlement.delay_ms,
-                reject=settlement.reject,
-                error=settlement.error,
-                skip_attempt_count=settlement.skip_attempt_count,
-                abandoned=settlement.abandoned,
-            )
+            nack = messages_pb2.NackRequest(queue=self._queue, leases=[lease], **settlement.nack_fields())
             answer = await self._cluster.call(NACK, nack, Idempotency.IDEMPOTENT)
         if answer.response.lost:
             raise lease_lost(lease.sequence, answer.repeated)
-
-
-async def has_backoff(cluster: Cluster, queue: str) -> bool:
-    """Returns whether the queue has a backoff, or may have one because its settings cannot be read.
-
-    A fallback delay would override a longer backoff. The result is not cached, because the setting can change while a
-    worker runs.
-    """
-    try:
-        result = await cluster.call(DESCRIBE_QUEUE, queues_pb2.DescribeQueueRequest(queue=queue), Idempotency.READ_ONLY)
-    except DwellError:
-        return True
-    return result.response.queue.settings.HasField("backoff")

@@ -34,7 +34,6 @@ from dwell.wire.leased import LeasedDelivery
 from dwell.wire.methods import CONSUME
 from dwell.wire.pending_settlements import PendingSettlement, PendingSettlements
 from dwell.wire.settlement import REQUEUE, Completion, Lease, Settlement, ignore_result
-from dwell.wire.settler import has_backoff
 from dwell.wire.watchdog import Reconnects, Watchdog
 
 _log = logging.getLogger("dwell")
@@ -400,8 +399,6 @@ class Subscription:
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             while True:
                 self._to_send.clear()
-                if self._pending_settlements.has_fallback_delays:
-                    self._pending_settlements.resolve_delays(await has_backoff(self._cluster, self.queue))
                 flow = self._flow.requests(self.buffer.shortfall, stopping=self.buffer.closed)
                 settlements = self._pending_settlements.requests()
                 if settlements:
