@@ -29,6 +29,11 @@ def test_queue_arguments_set_limits_and_a_header_sets_the_group(client: dwell.Cl
     assert [message.group for message in client.queue("arguments").browse()] == ["7"]
 
 
+def test_any_setting_is_a_queue_argument() -> None:
+    arguments = {"x-dwell-messages-max": 5, "x-dwell-work-timeout": 1500, "x-dwell-idle-ttl": "1h"}
+    assert settings(arguments, auto_delete=False) == {"messages_max": 5, "work_timeout": 1.5, "idle_ttl": "1h"}
+
+
 @pytest.mark.parametrize(
     ("argument", "value"),
     [

@@ -14,17 +14,12 @@ _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
     (lambda queue: queue.publish(b"", delay=-5), "`delay` must not be negative (got -5s)"),
     (lambda queue: queue.publish(b"", delay="-5s"), "`delay` must not be negative (got -5s)"),
     (lambda queue: queue.publish(b"", delay=timedelta(seconds=-5)), "`delay` must not be negative (got -5s)"),
-    (lambda queue: queue.publish(b"", delay="3650d 1ms"), "`delay` must be at most 10 years (got 3650d 1ms)"),
     (lambda queue: queue.publish(b"", delay=float("nan")), "`delay` must be finite (got nan)"),
     (lambda queue: queue.publish(b"", delay=float("inf")), "`delay` must be finite (got inf)"),
-    (lambda queue: queue.publish(b"", ttl=0), "`ttl` must be at least 1ms (got 0s)"),
     (lambda queue: queue.reschedule(id="a", delay=4e9), "`delay` must be at most 10 years (got 4000000000s)"),
     (lambda queue: queue.call(b"", timeout=0), "`timeout` must be at least 1ms (got 0s)"),
     (lambda queue: queue.receive(wait="2m"), "`wait` must be at most 60 seconds (got 2m)"),
     (lambda queue: queue.consume(session_timeout="2d"), "`session_timeout` must be at most 24 hours (got 2d)"),
-    (lambda queue: queue.update(lease_timeout="99ms"), "`lease_timeout` must be at least 100ms (got 99ms)"),
-    (lambda queue: queue.update(dedupe_window="8d"), "`dedupe_window` must be at most 7 days (got 8d)"),
-    (lambda queue: queue.update(backoff=dwell.linear(0)), "`first` must be at least 1ms (got 0s)"),
     (lambda _: dwell.every(0), "`interval` must be at least 100ms (got 0s)"),
     (lambda _: dwell.Retry(after=-1.5), "`after` must not be negative (got -1.5s)"),
 ]
@@ -81,3 +76,7 @@ def test_server_error_names_parameter(queue: dwell.Queue) -> None:
         queue.publish(b"", due_at=datetime(2999, 1, 1, tzinfo=timezone.utc))
     with pytest.raises(dwell.InvalidArgument, match=r"^`priority` "):
         queue.publish(b"", priority=256)
+    with pytest.raises(dwell.InvalidArgument, match=r"^`delay` "):
+        queue.publish(b"", delay="3650d 1ms")
+    with pytest.raises(dwell.InvalidArgument, match=r"^`ttl` "):
+        queue.publish(b"", ttl=0)

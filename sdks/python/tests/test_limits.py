@@ -160,10 +160,15 @@ def test_limits_are_declared(client: dwell.Client) -> None:
         ("group_rate_limit", dwell.RateLimit(1, burst=-1)),
         ("concurrency_max", -1),
         ("attempts_max", -1),
+        ("attempts_max", True),
+        ("lease_timeout", "99ms"),
+        ("dedupe_window", "8d"),
+        ("overflow", "spill"),
+        ("backoff", dwell.linear(0)),
         ("history", "7d"),
         ("history", dwell.HistorySettings(bytes_max=1)),
     ],
 )
 def test_invalid_setting_is_named(queue: dwell.Queue, name: str, value: Any) -> None:
-    with pytest.raises(dwell.InvalidArgument, match=f"^`{name}"):
+    with pytest.raises(dwell.InvalidArgument, match=f"^`{name}[.`]"):
         queue.update(**{name: value})

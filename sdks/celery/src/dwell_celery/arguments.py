@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 from collections.abc import Callable, Mapping
 from typing import Any, cast
 
 import dwell
-from dwell.outgoing import require_integer
-from dwell.rate_limits import rate_limit_to_proto
+from dwell.rate_limits import parse_rate_limit
+from dwell.settings import FIELDS, setting_to_proto
 
 _log = logging.getLogger("dwell")
 
 
-def _seconds(milliseconds: int) -> float:
+def _seconds(milliseconds: float) -> float:
     return milliseconds / 1000
 
 
@@ -40,57 +41,53 @@ _IGNORED = {
 }
 _COMBINED = {"x-dead-letter-exchange", "x-dead-letter-routing-key", "x-overflow"}
 
-_CONCURRENCY_LIMITS = {"x-dwell-concurrency": "concurrency_max", "x-dwell-group-concurrency": "group_concurrency_max"}
-_RATE_LIMITS = {"x-dwell-rate-limit": "rate_limit", "x-dwell-group-rate-limit": "group_rate_limit"}
-_BURSTS = {"x-dwell-rate-limit": "x-dwell-rate-burst", "x-dwell-group-rate-limit": "x-dwell-group-rate-burst"}
-_ROUND_ROBIN = "x-dwell-round-robin"
-_LIMITS = {*_CONCURRENCY_LIMITS, *_RATE_LIMITS, *_BURSTS.values(), _ROUND_ROBIN}
-_LIMIT_MAX = 1_000_000
+_PREFIX = "x-dwell-"
 
 
 def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> dwell.QueueSettings:
     """Converts queue arguments to settings. Logs a warning for each unsupported argument.
 
-    Raises `dwell.InvalidArgument` if a limit is invalid.
+    Raises `dwell.InvalidArgument` if an `x-dwell-*` argument has the wrong type.
     """
-    found = _limits(arguments)
+    found: dict[str, Any] = {}
     for argument, value in arguments.items():
         if argument in _SETTINGS:
             setting, convert = _SETTINGS[argument]
             found[setting] = convert(value)
-        elif argument not in _IGNORED | _COMBINED | _LIMITS:
+        elif setting := _extension(argument):
+            found[setting] = _extension_value(setting, argument, arguments)
+        elif _extension(limit := argument.replace("-burst", "-limit")):
+            if limit not in arguments:
+                raise dwell.InvalidArgument(f"`{argument}` requires `{limit}`")
+        elif argument not in _IGNORED | _COMBINED:
             _log.warning("ignoring queue argument %s, which this transport does not support", argument)
     if auto_delete:
         found["auto_delete"] = True
-    if "idle_ttl" in found:
+    if "x-expires" in arguments:
         found["idle_discards"] = True
     if "x-dead-letter-exchange" in arguments:
         key = arguments.get("x-dead-letter-routing-key")
         found["dead_letter"] = dwell.DeadLetter(arguments["x-dead-letter-exchange"], key)
-    if "messages_max" in found or "bytes_max" in found:
-        found["overflow"] = _overflow(arguments)
+    if arguments.keys() & {"x-max-length", "x-max-length-bytes", "x-overflow"}:
+        found.setdefault("overflow", _overflow(arguments))
     return cast(dwell.QueueSettings, found)
 
 
-def _limits(arguments: Mapping[str, Any]) -> dict[str, Any]:
-    found: dict[str, Any] = {
-        setting: require_integer(argument, arguments[argument], 0, _LIMIT_MAX)
-        for argument, setting in _CONCURRENCY_LIMITS.items()
-        if argument in arguments
-    }
-    for argument, setting in _RATE_LIMITS.items():
-        burst_argument = _BURSTS[argument]
-        if argument in arguments:
-            rate = rate_limit_to_proto(arguments[argument], argument)
-            burst = require_integer(burst_argument, arguments.get(burst_argument, rate.burst), 0, _LIMIT_MAX)
-            found[setting] = dwell.RateLimit(rate.count, f"{rate.interval_ms}ms", burst)
-        elif burst_argument in arguments:
-            raise dwell.InvalidArgument(f"`{burst_argument}` requires `{argument}`")
-    if _ROUND_ROBIN in arguments:
-        if not isinstance(arguments[_ROUND_ROBIN], bool):
-            raise dwell.InvalidArgument(f"`{_ROUND_ROBIN}` must be True or False (got {arguments[_ROUND_ROBIN]!r})")
-        found["round_robin"] = arguments[_ROUND_ROBIN]
-    return found
+def _extension(argument: str) -> str:
+    """Returns the setting that an `x-dwell-*` argument names, or "". The AMQP gateway's names omit a final `-max`."""
+    name = argument.removeprefix(_PREFIX).replace("-", "_")
+    candidates = (name, f"{name}_max") if argument.startswith(_PREFIX) else ()
+    return next((one for one in candidates if one in dwell.QueueSettings.__annotations__), "")
+
+
+def _extension_value(setting: str, argument: str, arguments: Mapping[str, Any]) -> Any:
+    value = arguments[argument]
+    if FIELDS[setting].name.endswith("_ms") and isinstance(value, int | float):
+        value = _seconds(value)
+    elif argument.endswith("-limit") and (burst := argument.replace("-limit", "-burst")) in arguments:
+        value = dataclasses.replace(parse_rate_limit(value, argument), burst=arguments[burst])
+    setting_to_proto(setting, value, argument)
+    return value
 
 
 def _overflow(arguments: Mapping[str, Any]) -> str:

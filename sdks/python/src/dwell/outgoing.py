@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol, TypeAlias, TypedDict
 
 from dwell.enums import number
 from dwell.errors import InvalidArgument
-from dwell.times import POSITIVE, Duration, epoch_milliseconds, milliseconds
+from dwell.times import POSITIVE, SERVER_CHECKED, Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import messages_pb2
 
 Body: TypeAlias = Any
@@ -168,11 +168,11 @@ def outgoing(
     if headers := checked(headers):
         message.headers.update(headers)
     if delay is not None:
-        made.timing.delay_ms = milliseconds(delay, "delay")
+        made.timing.delay_ms = milliseconds(delay, "delay", SERVER_CHECKED)
     if due_at is not None:
         made.timing.due_at_ms = epoch_milliseconds(due_at, "due_at")
     if ttl is not None:
-        made.timing.ttl_ms = milliseconds(ttl, "ttl", POSITIVE)
+        made.timing.ttl_ms = milliseconds(ttl, "ttl", SERVER_CHECKED)
     if expires_at is not None:
         made.timing.expires_at_ms = epoch_milliseconds(expires_at, "expires_at")
     if on_conflict is not None:

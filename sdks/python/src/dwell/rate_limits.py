@@ -6,12 +6,8 @@ import re
 from dataclasses import dataclass
 
 from dwell.errors import InvalidArgument
-from dwell.outgoing import require_integer
-from dwell.times import Duration, Limits, milliseconds
-from dwell.v1 import queues_pb2
+from dwell.times import Duration
 
-_COUNT_MAX = 1_000_000
-_INTERVAL = Limits(31 * 86_400_000, "31 days", min_ms=100)
 _TEXT = re.compile(r"\s*([0-9]{1,20})\s*/\s*(\S.*?)\s*")
 
 
@@ -31,8 +27,8 @@ class RateLimit:
     """The number of messages that can be delivered at once after an idle period, at most 1,000,000."""
 
 
-def rate_limit_to_proto(limit: RateLimit | str, parameter: str) -> queues_pb2.RateLimit:
-    """Converts a rate limit to protobuf form. Raises `InvalidArgument`, naming `parameter`, if it is invalid."""
+def parse_rate_limit(limit: RateLimit | str, parameter: str) -> RateLimit:
+    """Parses `limit` if it is a string. Raises `InvalidArgument`, naming `parameter`, if it is malformed."""
     if isinstance(limit, str) and (parts := _TEXT.fullmatch(limit)):
         count, interval = parts.groups()
         limit = RateLimit(int(count), f"1{interval}" if interval.isalpha() else interval)
@@ -40,8 +36,4 @@ def rate_limit_to_proto(limit: RateLimit | str, parameter: str) -> queues_pb2.Ra
         raise InvalidArgument(
             f"`{parameter}` must be a rate such as '100/s' or '10/5m', or a `dwell.RateLimit` (got {limit!r})"
         )
-    return queues_pb2.RateLimit(
-        count=require_integer(f"{parameter}.count", limit.count, 1, _COUNT_MAX),
-        interval_ms=milliseconds(limit.interval, f"{parameter}.interval", _INTERVAL),
-        burst=require_integer(f"{parameter}.burst", limit.burst, 0, _COUNT_MAX),
-    )
+    return limit

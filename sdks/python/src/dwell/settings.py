@@ -6,14 +6,22 @@ import logging
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal
+
+from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 
 from dwell.enums import number
 from dwell.errors import InvalidArgument
-from dwell.outgoing import Named, name_of, require_integer
-from dwell.rate_limits import RateLimit, rate_limit_to_proto
-from dwell.times import AGING, DELAY, POSITIVE, TIMEOUT, UP_TO_A_WEEK, Duration, from_epoch_milliseconds, milliseconds
+from dwell.outgoing import Named, name_of
+from dwell.rate_limits import RateLimit, parse_rate_limit
+from dwell.times import (
+    SERVER_CHECKED,
+    Duration,
+    from_epoch_milliseconds,
+    milliseconds,
+)
 from dwell.v1 import queues_pb2
+from dwell.v1.scalar_settings import ScalarSettings
 
 _log = logging.getLogger("dwell")
 
@@ -73,11 +81,12 @@ class HistorySettings:
     """If true, messages without an ID are recorded in full. By default, only their errors are."""
 
 
-class QueueSettings(TypedDict, total=False):
-    """The settings of a queue. None selects the default, as does omitting a setting from `declare`."""
+class QueueSettings(ScalarSettings, total=False):
+    """The settings of a queue. None selects the default, as does omitting a setting from `declare`.
 
-    attempts_max: int | None
-    """The maximum number of delivery attempts before a message fails for good. 0 means unlimited."""
+    The scalar settings, such as `attempts_max` and `work_timeout`, are generated from the API and inherited.
+    """
+
     backoff: Backoff | None
     """The delay before a failed message is retried. By default, there is no delay."""
     failed: bool | FailedSettings | None
@@ -90,130 +99,73 @@ class QueueSettings(TypedDict, total=False):
 
     A string names a queue. An exchange handle is equivalent to `DeadLetter(exchange)`.
     """
-    dead_letter_strategy: Literal["at_least_once", "at_most_once"] | None
-    """Whether an unroutable dead letter is retained in this queue until it can be routed (the default) or dropped."""
-    default_delay: Duration | None
-    """The delay for messages published without `delay` or `due_at`."""
-    message_ttl: Duration | None
-    """How long a message can remain in the queue before it expires, measured from when it becomes ready."""
-    messages_max: int | None
-    """The maximum number of messages in any state except failed."""
-    bytes_max: int | None
-    """The maximum total size of bodies and headers, in bytes."""
-    overflow: Literal["reject", "drop_head", "dead_letter_head"] | None
-    """The behavior when the queue is full. By default, new messages are rejected."""
-    priority_max: int | None
-    """The maximum priority. Higher priorities are capped at this value. Immutable."""
-    aging: Duration | None
-    """The waiting time that is worth one priority level."""
-    dedupe_window: Duration | None
-    """How long the queue remembers each `dedupe_id` for duplicate detection. Defaults to 5 minutes."""
-    work_timeout: Duration | None
-    """The processing time limit. A message is redelivered unless it is acked, nacked or rejected within this time.
-
-    By default, there is no limit while the consumer is alive. With a limit, consumers do not prefetch, so the time
-    starts when a handler does.
-    """
-    lease_timeout: Duration | None
-    """How long a message returned by `receive` stays leased before it is redelivered. Defaults to 30 seconds."""
-    single_active_consumer: bool | None
-    """If true, a single consumer receives all messages until that consumer disconnects. Cannot be changed later."""
-    paused: bool | None
-    """If true, the queue delivers no messages."""
-    idle_ttl: Duration | None
-    """The idle timeout. The queue is deleted if it is empty and has been unused for this long."""
-    idle_discards: bool | None
-    """If true, the queue is deleted after `idle_ttl` even if it still contains messages."""
-    auto_delete: bool | None
-    """If true, the queue and its messages are deleted when its last consumer disconnects."""
     rate_limit: str | RateLimit | None
     """The maximum delivery rate across all consumers, such as "100/s" or "10/5m"."""
-    concurrency_max: int | None
-    """The maximum number of messages leased at a time across all consumers, up to 1,000,000. 0 means unlimited."""
     group_rate_limit: str | RateLimit | None
     """The maximum delivery rate for each `group`. A group that is at its limit does not delay other messages."""
-    group_concurrency_max: int | None
-    """The maximum number of messages leased at a time per `group`, up to 1,000,000. The default of 1 keeps order."""
-    round_robin: bool | None
-    """If true, groups take turns, so that a group with a large backlog does not delay the others."""
     history: bool | HistorySettings | None
     """The settings for `Queue.history`, or False to disable it. By default, it covers messages that have an ID."""
 
 
-_DURATION_LIMITS = {
-    "default_delay": DELAY,
-    "message_ttl": DELAY,
-    "aging": AGING,
-    "dedupe_window": UP_TO_A_WEEK,
-    "work_timeout": TIMEOUT,
-    "lease_timeout": TIMEOUT,
-    "idle_ttl": DELAY,
-}
-_RETENTION = DELAY._replace(min_ms=1000, allows_zero=True)
-_HISTORY_BYTES = (4 * 1024, 1024**3)
-_INTEGER_MAX = {"concurrency_max": 1_000_000, "group_concurrency_max": 1_000_000}
-_ENUMS = {"overflow": queues_pb2.Overflow, "dead_letter_strategy": queues_pb2.DeadLetterStrategy}
-_PROTO_FIELD_NAMES = {"attempts_max": "attempts_max", "dead_letter": "dead_letter"}
+FIELDS = {field.name.removesuffix("_ms"): field for field in queues_pb2.QueueSettings.DESCRIPTOR.fields}
+"""The protobuf field of each setting."""
 
 
 def queue_settings(settings: QueueSettings) -> tuple[queues_pb2.QueueSettings, list[str]]:
-    """Returns the protobuf settings and the names of the fields that are set.
+    """Returns the protobuf settings and the names of the fields that are set. The server checks their ranges.
 
-    Raises `TypeError` for an unknown setting, and `InvalidArgument` for an invalid value.
+    Raises `TypeError` for an unknown setting, and `InvalidArgument` for a value of the wrong type.
     """
-    fields: dict[str, Any] = {}
-    for name, value in settings.items():
-        if name not in QueueSettings.__annotations__:
-            raise TypeError(
-                f"unknown queue setting {name!r}; expected one of {', '.join(QueueSettings.__annotations__)}"
-            )
-        field = f"{name}_ms" if name in _DURATION_LIMITS else _PROTO_FIELD_NAMES.get(name, name)
-        try:
-            fields[field] = None if value is None else _value(name, value)
-            # Check each field separately, because protobuf's errors do not name it.
-            queues_pb2.QueueSettings(**{field: fields[field]})
-        except InvalidArgument:
-            raise
-        except (TypeError, ValueError) as error:
-            raise InvalidArgument(f"`{name}` cannot be {value!r}; see `dwell.QueueSettings`") from error
+    known = QueueSettings.__annotations__
+    if unknown := settings.keys() - known:
+        raise TypeError(f"unknown queue setting {min(unknown)!r}; expected one of {', '.join(known)}")
+    fields = {FIELDS[name].name: setting_to_proto(name, value, name) for name, value in settings.items()}
     return queues_pb2.QueueSettings(**fields), list(fields)
 
 
-def _value(name: str, value: Any) -> Any:
-    if name in _DURATION_LIMITS:
-        return milliseconds(value, name, _DURATION_LIMITS[name])
-    if name in _INTEGER_MAX:
-        return require_integer(name, value, 0, _INTEGER_MAX[name])
-    if name in ("rate_limit", "group_rate_limit"):
-        return rate_limit_to_proto(value, name)
-    match value:
-        case bool() if name == "failed":
-            return queues_pb2.FailedSettings(discard=not value)
-        case FailedSettings():
-            retention_ms = milliseconds(value.retention, "failed.retention", _RETENTION)
-            return queues_pb2.FailedSettings(retention_ms=retention_ms, bytes_max=value.bytes_max)
-        case bool() if name == "history":
-            return None if value else queues_pb2.HistorySettings(disabled=True)
-        case HistorySettings():
-            return queues_pb2.HistorySettings(
-                retention_ms=milliseconds(value.retention, "history.retention", _RETENTION),
-                bytes_max=value.bytes_max and require_integer("history.bytes_max", value.bytes_max, *_HISTORY_BYTES),
-                all_messages=value.all_messages,
-            )
-        case Backoff():
-            return queues_pb2.Backoff(
-                kind=number(queues_pb2.BackoffKind, value.kind, "kind"),  # type: ignore[arg-type]
-                base_ms=milliseconds(value.base, "base", POSITIVE),
-                cap_ms=milliseconds(value.cap, "cap"),
-                jitter_percent=value.jitter_percent,
-            )
-        case DeadLetter():
+def setting_to_proto(name: str, value: object, parameter: str) -> Any:
+    """Returns the protobuf value of a setting. Raises `InvalidArgument`, naming `parameter`, if there is none."""
+    try:
+        converted = None if value is None else _convert(FIELDS[name], value, parameter)
+        # Check each field separately, because protobuf's errors do not name it.
+        fields: dict[str, Any] = {FIELDS[name].name: converted}
+        queues_pb2.QueueSettings(**fields)
+    except InvalidArgument:
+        raise
+    except (TypeError, ValueError) as error:
+        raise InvalidArgument(f"`{parameter}` cannot be {value!r}; see `dwell.QueueSettings`") from error
+    return converted
+
+
+def _convert(field: Any, value: Any, parameter: str) -> Any:
+    if field.name.endswith("_ms"):
+        return milliseconds(value, parameter, SERVER_CHECKED)
+    if field.enum_type:
+        return number(EnumTypeWrapper(field.enum_type), value, parameter)
+    if not field.message_type:
+        if isinstance(value, bool) != (field.type == field.TYPE_BOOL):
+            raise TypeError("booleans and integers are not interchangeable")
+        return value
+    match field.message_type.name, value:
+        case "FailedSettings", bool():
+            return {"discard": not value}
+        case "HistorySettings", bool():
+            return None if value else {"disabled": True}
+        case "DeadLetter", DeadLetter():
             return queues_pb2.DeadLetter(exchange=name_of(value.exchange), routing_key=value.routing_key)
-    if name == "dead_letter":
-        if getattr(value, "binding_field", None) == "to_exchange":
-            return queues_pb2.DeadLetter(exchange=name_of(value))
-        return queues_pb2.DeadLetter(routing_key=name_of(value))
-    return number(_ENUMS[name], value, name) if name in _ENUMS else value
+        case "DeadLetter", _:
+            is_exchange = getattr(value, "binding_field", None) == "to_exchange"
+            return {"exchange" if is_exchange else "routing_key": name_of(value)}
+        case "RateLimit", _:
+            value = parse_rate_limit(value, parameter)
+    # Each remaining class has the name and the fields of its protobuf message.
+    if type(value).__name__ != field.message_type.name:
+        raise TypeError(f"expected {field.message_type.name}")
+    return {
+        part.name: _convert(part, getattr(value, name), f"{parameter}.{name}")
+        for part in field.message_type.fields
+        if hasattr(value, name := part.name.removesuffix("_ms"))
+    }
 
 
 @dataclass(frozen=True, slots=True)

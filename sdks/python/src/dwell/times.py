@@ -30,11 +30,11 @@ class Limits(NamedTuple):
 
 
 UNLIMITED = Limits(math.inf, "")
+SERVER_CHECKED = Limits(2**63 - 1, "2^63 - 1 ms")
+"""The range of a protobuf field, for values whose limits the server reports under the parameter's name."""
 DELAY = Limits(3650 * _DAY_MS, "10 years")
 POSITIVE = DELAY._replace(min_ms=1)
 INTERVAL = DELAY._replace(min_ms=100)
-AGING = INTERVAL._replace(allows_zero=True)
-UP_TO_A_WEEK = Limits(7 * _DAY_MS, "7 days")
 UP_TO_A_DAY = Limits(_DAY_MS, "24 hours")
 TIMEOUT = UP_TO_A_DAY._replace(min_ms=100, allows_zero=True)
 WAIT = Limits(60_000, "60 seconds")
