@@ -29,6 +29,27 @@ def test_queue_arguments_set_limits_and_a_header_sets_the_group(client: dwell.Cl
     assert [message.group for message in client.queue("arguments").browse()] == ["7"]
 
 
+def test_new_version_changes_a_limit_and_a_conflict_names_the_argument(client: dwell.Client) -> None:
+    with add.app.connection_for_write() as connection:
+
+        def declare(version: int, limit: int) -> None:
+            arguments = {"x-dwell-version": version, "x-dwell-concurrency": limit}
+            Queue("versioned", queue_arguments=arguments).declare(channel=connection.default_channel)
+
+        declare(0, 3)
+        with pytest.raises(dwell.AlreadyExists, match=r"`x-dwell-concurrency` 3, .* 5; .*`x-dwell-version` set to 1"):
+            declare(0, 5)
+        declare(1, 5)
+        declare(0, 3)
+    assert client.queue("versioned").describe().settings.concurrency_max == 5
+
+
+def test_queue_declared_in_advance_keeps_its_settings(client: dwell.Client) -> None:
+    queue = client.queue("in-advance").declare(priority_max=3)
+    add.apply_async((1, 2), queue=queue.name)
+    assert queue.describe().ready == 1
+
+
 def test_any_setting_is_a_queue_argument() -> None:
     arguments = {"x-dwell-messages-max": 5, "x-dwell-work-timeout": 1500, "x-dwell-idle-ttl": "1h"}
     assert settings(arguments, auto_delete=False) == {"messages_max": 5, "work_timeout": 1.5, "idle_ttl": "1h"}

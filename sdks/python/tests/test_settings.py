@@ -1,6 +1,19 @@
+import pytest
+
 import dwell
 from dwell.settings import FIELDS
 
 
 def test_every_setting_of_the_api_is_an_option() -> None:
     assert set(dwell.QueueSettings.__annotations__) == FIELDS.keys() - {"amqp"}
+
+
+def test_conflict_names_the_option_both_values_and_the_remedy(queue: dwell.Queue) -> None:
+    queue.declare(version=1, work_timeout="3s")
+    with pytest.raises(dwell.AlreadyExists, match=r"`work_timeout` 3s, .* 5s; .*`version` set to 2$"):
+        queue.declare(version=1, work_timeout="5s")
+    queue.declare(version=2, work_timeout="5s")
+    info = queue.declare(version=1, work_timeout="3s").describe()
+    assert (info.version, info.settings.work_timeout_ms) == (2, 5000)
+    with pytest.raises(dwell.FailedPrecondition, match=r"^`priority_max` .* a new queue$"):
+        queue.declare(version=3, priority_max=3)

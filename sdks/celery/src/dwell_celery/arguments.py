@@ -10,6 +10,7 @@ from typing import Any, cast
 import dwell
 from dwell.rate_limits import parse_rate_limit
 from dwell.settings import FIELDS, setting_to_proto
+from dwell.wire.status import parameter_name
 
 _log = logging.getLogger("dwell")
 
@@ -31,6 +32,7 @@ _SETTINGS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "x-delivery-limit": ("attempts_max", _attempts),
     "x-dead-letter-strategy": ("dead_letter_strategy", lambda strategy: strategy.replace("-", "_")),
     "x-single-active-consumer": ("single_active_consumer", bool),
+    "x-dwell-version": ("version", int),
 }
 _IGNORED = {
     "x-queue-type",
@@ -39,12 +41,22 @@ _IGNORED = {
     "x-queue-leader-locator",
     "x-quorum-initial-group-size",
 }
-_COMBINED = {"x-dead-letter-exchange", "x-dead-letter-routing-key", "x-overflow"}
+_COMBINED = {
+    "x-dead-letter-exchange": "dead_letter",
+    "x-dead-letter-routing-key": "dead_letter",
+    "x-overflow": "overflow",
+}
 
 _PREFIX = "x-dwell-"
 
 
-def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> dwell.QueueSettings:
+class Declaration(dwell.QueueSettings, total=False):
+    """The arguments of `dwell.Queue.declare`."""
+
+    version: int
+
+
+def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> Declaration:
     """Converts queue arguments to settings. Logs a warning for each unsupported argument.
 
     Raises `dwell.InvalidArgument` if an `x-dwell-*` argument has the wrong type.
@@ -59,7 +71,7 @@ def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> dwell.QueueS
         elif _extension(limit := argument.replace("-burst", "-limit")):
             if limit not in arguments:
                 raise dwell.InvalidArgument(f"`{argument}` requires `{limit}`")
-        elif argument not in _IGNORED | _COMBINED:
+        elif argument not in _IGNORED | _COMBINED.keys():
             _log.warning("ignoring queue argument %s, which this transport does not support", argument)
     if auto_delete:
         found["auto_delete"] = True
@@ -70,7 +82,15 @@ def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> dwell.QueueS
         found["dead_letter"] = dwell.DeadLetter(arguments["x-dead-letter-exchange"], key)
     if arguments.keys() & {"x-max-length", "x-max-length-bytes", "x-overflow"}:
         found.setdefault("overflow", _overflow(arguments))
-    return cast(dwell.QueueSettings, found)
+    return cast(Declaration, found)
+
+
+def argument_name(arguments: Mapping[str, Any], path: str) -> str:
+    """Returns the queue argument for a protobuf field path, as it is spelled in `arguments` if it occurs there."""
+    setting, _, part = parameter_name(path).partition(".")
+    given = {_SETTINGS[one][0] if one in _SETTINGS else _COMBINED.get(one) or _extension(one): one for one in arguments}
+    argument = given.get(setting, _PREFIX + setting.replace("_", "-"))
+    return argument.replace("-limit", "-burst") if part == "burst" else argument
 
 
 def _extension(argument: str) -> str:

@@ -14,6 +14,7 @@ from dwell import aio
 from dwell.blocking.loop import LOOP
 from dwell_celery import revocation_log
 from dwell_celery.address import Address
+from dwell_celery.arguments import Declaration
 from dwell_celery.envelope import Delivery, OutgoingMessage, ScheduleSpec, delivery, options
 from dwell_celery.recall import RecalledTask, Selection, recall_tasks
 
@@ -48,7 +49,7 @@ class Broker:
         self._numbers = itertools.count(1)
         self._consumers: dict[int, dwell.Consumer] = {}
         # For each queue, the settings it was last declared with and the monotonic time of that declaration.
-        self._declared: dict[str, tuple[dwell.QueueSettings, float]] = {}
+        self._declared: dict[str, tuple[Declaration, float]] = {}
         # Maps each unsettled delivery tag to its consumer number and message. The number is 0 for messages from
         # `fetch`.
         self._held: dict[int, tuple[int, dwell.Message]] = {}
@@ -73,7 +74,7 @@ class Broker:
 
     # Queues and exchanges
 
-    def declare_queue(self, name: str, settings: dwell.QueueSettings, timeout_s: float | None) -> None:
+    def declare_queue(self, name: str, settings: Declaration, timeout_s: float | None) -> None:
         """Declares a queue. If `settings` is empty, an existing queue is accepted with its current settings."""
         now = time.monotonic()
         declared, declared_at = self._declared.get(name, (None, 0.0))
@@ -81,8 +82,8 @@ class Broker:
             return
         try:
             self._within(timeout_s).queue(name).declare(**settings)
-        except dwell.AlreadyExists:
-            if settings:
+        except dwell.DwellError as error:
+            if settings or error.reason not in ("QUEUE_CONFLICT", "SETTING_IMMUTABLE"):
                 raise
         self._declared[name] = (settings, now)
 

@@ -13,6 +13,7 @@ from kombu.transport import base
 
 import dwell
 from dwell.blocking.loop import LOOP
+from dwell.wire.status import reword
 from dwell_celery import arguments as queue_arguments
 from dwell_celery import revocation_log
 from dwell_celery.dispatcher import Dispatcher, Feed
@@ -73,7 +74,11 @@ class Channel(base.StdChannel):
         name = queue or f"celery-{uuid.uuid4()}"
         settings = queue_arguments.settings(arguments or {}, auto_delete=auto_delete)
         with publish_timeout() as timeout_s:
-            self._broker.declare_queue(name, settings, timeout_s)
+            try:
+                self._broker.declare_queue(name, settings, timeout_s)
+            except dwell.DwellError as error:
+                reword(error, lambda path: queue_arguments.argument_name(arguments or {}, path))
+                raise
         return queue_declare_ok_t(name, 0, 0)
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> int:

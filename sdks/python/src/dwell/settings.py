@@ -202,6 +202,8 @@ class QueueInfo:
     """The size of the queue's message history."""
     has_suspect: bool = False
     """True if a message that may have crashed a consumer waits for an idle consumer."""
+    version: int = 0
+    """The highest version with which the queue has been declared."""
 
 
 def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
@@ -224,6 +226,7 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         deliverable=queue.deliverable,
         history_bytes=queue.history_bytes,
         has_suspect=queue.has_suspect,
+        version=queue.version,
     )
 
 

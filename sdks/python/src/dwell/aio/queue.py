@@ -15,7 +15,7 @@ from dwell.aio.message import Message
 from dwell.errors import InvalidArgument
 from dwell.history import History, history_from_proto
 from dwell.outcomes import Mutation, Progress, Published, mutation, progress, published
-from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing
+from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing, require_integer
 from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, target
 from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
@@ -59,13 +59,18 @@ class Queue:
 
     # Queue management
 
-    async def declare(self, **settings: Unpack[QueueSettings]) -> Self:
+    async def declare(self, *, version: int = 0, **settings: Unpack[QueueSettings]) -> Self:
         """Creates the queue if it does not exist. See `QueueSettings` for the options.
 
-        Raises `AlreadyExists` if the queue exists with different settings.
+        To change the settings, raise `version`. A higher version than the queue's applies the settings that differ from
+        the previous declaration. A lower one changes nothing, so old and new releases of a service can run together.
+
+        Raises `AlreadyExists` if the queue has the same version and different settings, and `FailedPrecondition` if an
+        immutable setting differs.
         """
         fields, _ = queue_settings(settings)
-        request = queues_pb2.DeclareQueueRequest(queue=self.name, settings=fields)
+        require_integer("version", version, 0, 2**32 - 1)
+        request = queues_pb2.DeclareQueueRequest(queue=self.name, settings=fields, version=version)
         response = (
             await self._session.cluster.call(methods.DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response

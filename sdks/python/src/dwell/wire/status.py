@@ -73,8 +73,16 @@ def _error(
 
 def reword(error: errors.DwellError, name: Callable[[str], str]) -> None:
     """Rewrites the text of an error about fields. `name` returns the caller's name for a protobuf field path."""
-    if error.field_violations:
-        error.args = ("; ".join(f"`{name(path)}` {problem}" for path, problem in error.field_violations.items()),)
+    match error.reason, error.metadata:
+        case "QUEUE_CONFLICT", {"queue": queue, "field": field, "current": old, "requested": new, "version": version}:
+            error.args = (
+                f"queue `{queue}` has `{name(field)}` {old}, but this declaration has {new}; "
+                f"to change it, declare the queue with `{name('version')}` set to {int(version) + 1}",
+            )
+        case "SETTING_IMMUTABLE", {"field": field}:
+            error.args = (f"`{name(field)}` cannot be changed after a queue is created; use a new queue",)
+        case _ if error.field_violations:
+            error.args = ("; ".join(f"`{name(path)}` {problem}" for path, problem in error.field_violations.items()),)
 
 
 def parameter_name(path: str) -> str:
