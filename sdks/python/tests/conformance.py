@@ -76,7 +76,7 @@ class Runner:
         return _as_json(transaction.published)
 
     def _run(self, client: dwell.Client, *, worker: str, queue: str, verdicts: dict[str, Any] | None = None) -> None:
-        @dwell.aio.worker(queue)
+        @dwell.aio.worker(queue, name=worker)
         async def work(message: dwell.aio.Message) -> None:
             match (verdicts or {}).get(message.text()):
                 case {"until_requeued": many}:
@@ -142,7 +142,7 @@ def _as_json(result: Any) -> Any:
             }
         case dwell.History():
             events = [
-                {"kind": event.kind, "attempt": event.attempt, "error": event.error, "disposition": event.disposition}
+                {name: getattr(event, name) for name in ("kind", "attempt", "error", "worker", "disposition")}
                 for event in result.events
             ]
             return {"events": events, "enabled": result.enabled, "complete": result.complete}
@@ -155,7 +155,8 @@ def _as_json(result: Any) -> Any:
                 "body": _body(result.body),
                 "due_at": round(result.due_at.timestamp() * 1000),
                 "deaths": [
-                    {"queue": death.queue, "reason": death.reason, "error": death.error} for death in result.deaths
+                    {"queue": death.queue, "reason": death.reason, "error": death.error, "worker": death.worker}
+                    for death in result.deaths
                 ],
                 **{name: getattr(result, name) for name in names + more},
             }

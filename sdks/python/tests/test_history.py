@@ -1,3 +1,6 @@
+import os
+import socket
+
 from background import receive
 
 import dwell
@@ -10,7 +13,7 @@ def test_history_lists_attempts_and_the_ending(queue: dwell.Queue) -> None:
     receive(queue).ack()
     history = queue.history(id="order")
     assert [event.kind for event in history.events] == ["published", "delivered", "failed", "delivered", "acknowledged"]
-    assert "failed, attempt 1: smtp 550" in str(history)
+    assert f"failed, attempt 1, worker {socket.gethostname()}:{os.getpid()}: smtp 550" in str(history)
     assert queue.history(order).events == history.events
 
 

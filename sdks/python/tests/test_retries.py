@@ -47,23 +47,26 @@ def test_snooze_uses_no_attempt(dwell_test_server: TestServer, queue: dwell.Queu
         (KeyError("to"), "KeyError: 'to'"),
         (TimeoutError(), "TimeoutError"),
         (OSError("a\nb"), "OSError: a\nb"),
-        (ValueError("é" * 200), "ValueError: " + "é" * 121),
+        (ValueError("€" * 5000), "ValueError: " + "€" * 337),
         (dwell.Retry(error="busy"), "busy"),
     ],
     ids=["text", "empty", "multiline", "long", "retry"],
 )
 def test_dead_letter_names_the_exception(
-    client: dwell.Client, queue: dwell.Queue, error: Exception, expected: str
+    client: dwell.Client, queue: dwell.Queue, error: Exception, expected: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     dead = client.queue(f"{queue.name}-dead").declare()
     queue.update(attempts_max=1, dead_letter=dead)
-    queue.publish(b"")
+    queue.publish(b"", id="mail-7")
 
-    @dwell.worker(queue)
+    @dwell.worker(queue, name="sender")
     def fail(message: dwell.Message) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
         raise error
 
     dwell.run(fail, client=client)
     with dead.consume() as letters, next(letters) as letter:
-        assert letter.deaths[0].error == expected
+        death = letter.deaths[0]
+    assert (death.error, death.worker) == (expected, "sender")
+    assert ", in fail\n" in death.stack_trace
+    assert isinstance(error, dwell.Retry) or "(ID 'mail-7')" in caplog.text

@@ -32,6 +32,10 @@ class HistoryEvent:
     """The due time that was set by a publish, a reschedule or a delayed retry."""
     error: str
     """The error that the consumer reported, or empty if there is none."""
+    stack_trace: str
+    """The stack trace of `error`, or empty if there is none."""
+    worker: str
+    """The name of the worker that reported the failure, or empty if there is none."""
     disposition: str | None
     """What became of the message: "dead_lettered", "lost" (it reached no queue), "retained" or "failed".
 
@@ -42,8 +46,9 @@ class HistoryEvent:
         attempt = f", attempt {self.attempt}" if self.attempt else ""
         due = f", due {_format(self.due_at)}" if self.due_at else ""
         disposition = f", {_DISPOSITIONS.get(self.disposition, self.disposition)}" if self.disposition else ""
+        worker = f", worker {self.worker}" if self.worker else ""
         error = f": {self.error}" if self.error else ""
-        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{due}{disposition}{error}"
+        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{worker}{due}{disposition}{error}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +89,8 @@ def history_from_proto(response: inventory_pb2.GetHistoryResponse) -> History:
             attempt=event.attempt,
             due_at=optional_time(event.due_at_ms),
             error=event.error,
+            stack_trace=event.stack_trace,
+            worker=event.worker,
             disposition=word(inventory_pb2.Disposition, event.disposition) if event.disposition else None,
         )
         for event in response.events

@@ -37,6 +37,10 @@ class Death:
     """One of "expired", "rejected", "exhausted" or "overflow"."""
     error: str
     """The error of the rejection or of the last attempt."""
+    stack_trace: str
+    """The stack trace of `error`, or empty if there is none."""
+    worker: str
+    """The name of the worker that reported the failure, or empty if there is none."""
     count: int
     first_at: datetime
     last_at: datetime
@@ -228,6 +232,8 @@ def _death(death: message_pb2.Death) -> Death:
         queue=death.queue,
         reason=word(message_pb2.DeathReason, death.reason),
         error=death.error,
+        stack_trace=death.stack_trace,
+        worker=death.worker,
         count=death.count,
         first_at=from_epoch_milliseconds(death.first_at_ms),
         last_at=from_epoch_milliseconds(death.last_at_ms),

@@ -16,13 +16,12 @@ from dwell.outgoing import Body, MessageOptions, outgoing
 from dwell.received import Received
 from dwell.times import POSITIVE, Duration, milliseconds, seconds
 from dwell.v1 import message_pb2
+from dwell.wire.failure_report import with_report
 from dwell.wire.leased import LeasedDelivery
 from dwell.wire.session import Session
 from dwell.wire.settlement import ACK, REQUEUE, Completion, Lease, Settlement
 
 _log = logging.getLogger("dwell")
-
-_REASON_BYTES_MAX = 255
 
 
 class Settler(Protocol):
@@ -45,13 +44,14 @@ class Message(Received):
     The ack or nack is sent in the background. Closing the consumer or client waits for that request to complete.
     """
 
-    __slots__ = ("_leased", "_session", "_settler", "settled")
+    __slots__ = ("_leased", "_session", "_settler", "_worker", "settled")
 
     def __init__(self, session: Session, leased: LeasedDelivery, settler: Settler) -> None:
         super().__init__(leased.delivery)
         self._leased = leased
         self._session = session
         self._settler = settler
+        self._worker = ""
         self.settled = False
         """True once this client has acknowledged, requeued or rejected the message."""
 
@@ -83,13 +83,16 @@ class Message(Received):
         """
         await self._settle(ACK)
 
-    async def nack(self, *, delay: Duration | None = None, error: str = "") -> None:
+    async def nack(self, *, delay: Duration | None = None, error: str | BaseException = "") -> None:
         """Requeues the message, to be retried after `delay`. If `delay` is omitted, the queue's backoff applies.
 
-        `error` is truncated to 255 bytes and recorded in the message's history. Raises the same errors as `ack`.
+        The message's history records `error` and the worker's name. An exception is recorded with its causes, up to
+        1,024 bytes in total, and its stack trace, up to 8,192 bytes.
+
+        Raises the same errors as `ack`.
         """
         delay_ms = None if delay is None else milliseconds(delay, "delay")
-        await self._settle(Settlement(delay_ms=delay_ms, error=_truncate(error)))
+        await self._settle(with_report(Settlement(delay_ms=delay_ms), error, self._worker))
 
     async def snooze(self, after: Duration) -> None:
         """Requeues the message, to be delivered again `after` a delay (1 ms to 10 years), without using an attempt.
@@ -98,12 +101,12 @@ class Message(Received):
         """
         await self._settle(Settlement(delay_ms=milliseconds(after, "after", POSITIVE), skip_attempt_count=True))
 
-    async def reject(self, error: str = "") -> None:
-        """Fails the message for good; see `QueueSettings.failed`. `error` is truncated to 255 bytes.
+    async def reject(self, error: str | BaseException = "") -> None:
+        """Fails the message for good; see `QueueSettings.failed`. `error` is recorded as by `nack`.
 
         Raises the same errors as `ack`.
         """
-        await self._settle(Settlement(reject=True, error=_truncate(error)))
+        await self._settle(with_report(Settlement(reject=True), error, self._worker))
 
     async def requeue(self) -> None:
         """Requeues the message immediately at its original position, without counting a delivery attempt.
@@ -156,20 +159,20 @@ class Message(Received):
         if self.settled:
             return
         self.settled = True
-        settlement = ACK if error is None else _settlement_for(error, backoff)
+        settlement = ACK if error is None else _settlement_for(error, self._worker, backoff)
         self._settler.settle(self._leased.lease, settlement, self._on_auto_settled)
 
     def _on_auto_settled(self, error: Exception | None) -> None:
         if self.cancel_reason in ("recalled", "rescheduled", "expired"):
-            _log.info("message %d in queue %s was %s during processing", self.sequence, self.queue, self.cancel_reason)
+            _log.info("%s was %s during processing", log_name(self), self.cancel_reason)
         elif self.cancel_reason == "timed_out":
-            _log.warning("message %d in queue %s exceeded the queue's `work_timeout`", self.sequence, self.queue)
+            _log.warning("%s exceeded the queue's `work_timeout`", log_name(self))
         # Do not warn about redelivery after `NotFound`, because the message was deleted along with its queue.
         elif error and not isinstance(error, NotFound):
             # Log an unknown outcome at a lower level, because it usually means that the request succeeded just before a
             # failover.
             level = logging.INFO if isinstance(error, OutcomeUnknown) else logging.WARNING
-            _log.log(level, "message %d in queue %s may be redelivered: %s", self.sequence, self.queue, error)
+            _log.log(level, "%s may be redelivered: %s", log_name(self), error)
 
     def __del__(self) -> None:
         if not self.settled:
@@ -185,31 +188,24 @@ class Message(Received):
         return isinstance(error, Disposition)
 
 
-def _settlement_for(error: BaseException, backoff: bool) -> Settlement:
+def log_name(message: Received) -> str:
+    """Returns the words that identify a message in a log line."""
+    with_id = f" (ID {message.id!r})" if message.id else ""
+    return f"message {message.sequence}{with_id} in queue {message.queue}"
+
+
+def _settlement_for(error: BaseException, worker: str, backoff: bool) -> Settlement:
     match error:
         case Reject():
-            return Settlement(reject=True, error=_truncate(error.error))
+            return with_report(Settlement(reject=True), error, worker)
         case Snooze():
             return Settlement(delay_ms=error.delay_ms, skip_attempt_count=True)
         case Retry():
-            reason = _truncate(error.error) or _describe(error.__cause__ or error.__context__ or error)
-            return Settlement(delay_ms=error.delay_ms, default_backoff=error.delay_ms is None, error=reason)
+            settlement = Settlement(delay_ms=error.delay_ms, default_backoff=error.delay_ms is None)
+            return with_report(settlement, error, worker)
         case Exception():
-            return Settlement(default_backoff=backoff, error=_describe(error))
+            return with_report(Settlement(default_backoff=backoff), error, worker)
         case _:
             # The program is exiting or the task was cancelled. Neither case should count as a failed delivery attempt.
             # Work that the handler passed to a thread may still be running.
             return REQUEUE._replace(abandoned=1)
-
-
-def _describe(error: BaseException) -> str:
-    try:
-        text = str(error)
-    except Exception:  # A faulty `__str__` must not leave the message leased.
-        text = ""
-    return _truncate(f"{type(error).__name__}: {text}" if text else type(error).__name__)
-
-
-def _truncate(reason: object) -> str:
-    # File names in error messages can contain lone surrogates, which are not valid UTF-8.
-    return str(reason).encode(errors="backslashreplace")[:_REASON_BYTES_MAX].decode(errors="ignore")

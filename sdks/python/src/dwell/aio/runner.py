@@ -13,7 +13,7 @@ from types import FrameType
 
 from dwell.aio.client import Client, connect
 from dwell.aio.consumer import Consumer
-from dwell.aio.message import Message
+from dwell.aio.message import Message, log_name
 from dwell.aio.worker import Handler, HandlerNotRun, Worker, check_result, check_workers
 from dwell.dispositions import Disposition
 from dwell.tracing import continue_trace
@@ -138,6 +138,7 @@ async def _work(client: Client, worker: Worker[Handler], stop: asyncio.Event) ->
             message = await consumer.next()
             if message is None:
                 break
+            message._worker = worker.name
             task = asyncio.create_task(_handle(worker.handler, message, stop))
             running.add(task)
             task.add_done_callback(on_handler_done)
@@ -173,9 +174,7 @@ async def _handle(handler: Handler, message: Message, stop: asyncio.Event) -> No
         message.auto_settle(asyncio.CancelledError())
         raise
     except Exception as error:
-        _log.exception(
-            "handler failed for message %d in queue %s (attempt %d)", message.sequence, message.queue, message.attempt
-        )
+        _log.exception("handler failed for %s (attempt %d)", log_name(message), message.attempt)
         message.auto_settle(error, backoff=True)
     except BaseException as error:
         message.auto_settle(error)

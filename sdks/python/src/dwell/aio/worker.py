@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 from dwell.aio.message import Message
 from dwell.errors import InvalidArgument
-from dwell.outgoing import Named, name_of
+from dwell.outgoing import Named, name_of, require_text
 
 Handler = Callable[[Message], Awaitable[object]]
 HandlerType = TypeVar("HandlerType", bound=Callable[..., object])
@@ -18,7 +18,13 @@ class Worker(Generic[HandlerType]):
     """A message handler bound to a queue. Created by the `worker` decorator."""
 
     def __init__(
-        self, handler: HandlerType, queue: str, prefetch: int, concurrency: int, always_prefetch: bool = False
+        self,
+        handler: HandlerType,
+        queue: str,
+        prefetch: int,
+        concurrency: int,
+        always_prefetch: bool = False,
+        name: str = "",
     ) -> None:
         if concurrency < 1 or prefetch < concurrency:
             raise InvalidArgument(
@@ -30,6 +36,7 @@ class Worker(Generic[HandlerType]):
         self.prefetch = prefetch
         self.concurrency = concurrency
         self.always_prefetch = always_prefetch
+        self.name = require_text("name", name)
         self.__doc__ = handler.__doc__
 
     def __call__(self, message: object) -> object:
@@ -38,7 +45,12 @@ class Worker(Generic[HandlerType]):
 
 
 def worker(
-    queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None, always_prefetch: bool = False
+    queue: str | Named,
+    *,
+    concurrency: int = 1,
+    prefetch: int | None = None,
+    always_prefetch: bool = False,
+    name: str = "",
 ) -> Callable[[Handler], Worker[Handler]]:
     """Turns a coroutine function into a worker that handles up to `concurrency` messages at a time.
 
@@ -47,11 +59,15 @@ def worker(
     `Reject(error)` to fail it for good, `Retry(after)` to choose the delay, or `Snooze(after)` to postpone it
     without using an attempt. A long-running handler should check `message.cancelled`.
 
+    A failure is recorded with its causes, its stack trace and the worker's `name` (default: `host:pid`).
+
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
     a delivery attempt. Unless `always_prefetch` is set, the worker does not prefetch from a queue that has a
     `work_timeout`, a rate limit or a concurrency limit; see `Queue.consume`.
     """
-    return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch)
+    return lambda handler: Worker(
+        handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch, name
+    )
 
 
 def check_workers(workers: tuple[object, ...]) -> None:

@@ -23,7 +23,12 @@ Handler = Callable[[Message], object]
 
 
 def worker(
-    queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None, always_prefetch: bool = False
+    queue: str | Named,
+    *,
+    concurrency: int = 1,
+    prefetch: int | None = None,
+    always_prefetch: bool = False,
+    name: str = "",
 ) -> Callable[[Handler], Worker[Handler]]:
     """Turns a function into a worker that handles a queue's messages in `concurrency` threads.
 
@@ -32,11 +37,15 @@ def worker(
     `Reject(error)` to fail it for good, `Retry(after)` to choose the delay, or `Snooze(after)` to postpone it
     without using an attempt. A long-running handler should check `message.cancelled`.
 
+    A failure is recorded with its causes, its stack trace and the worker's `name` (default: `host:pid`).
+
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
     a delivery attempt. Unless `always_prefetch` is set, the worker does not prefetch from a queue that has a
     `work_timeout`, a rate limit or a concurrency limit; see `Queue.consume`.
     """
-    return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch)
+    return lambda handler: Worker(
+        handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch, name
+    )
 
 
 def run(*workers: Worker[Handler], client: Client | None = None) -> None:
@@ -82,4 +91,4 @@ def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[
         context = contextvars.copy_context()
         await asyncio.get_running_loop().run_in_executor(threads, context.run, call, Message(message))
 
-    return Worker(handle, worker.queue, worker.prefetch, worker.concurrency, worker.always_prefetch)
+    return Worker(handle, worker.queue, worker.prefetch, worker.concurrency, worker.always_prefetch, worker.name)

@@ -26,6 +26,8 @@ class Settlement(NamedTuple):
     """The delay before redelivery, or None to use the queue's backoff."""
     reject: bool = False
     error: str = ""
+    stack_trace: str = ""
+    worker: str = ""
     skip_attempt_count: bool = False
     abandoned: int = 0
     """1 if the application may still be processing the message."""
