@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 import dwell
-from dwell.v1 import errors_pb2, messages_pb2
+from dwell.v1 import errors_pb2
 from dwell.wire.status import from_failure, from_status
 
 _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
@@ -49,7 +49,7 @@ def test_durations_at_the_limit_are_accepted(queue: dwell.Queue) -> None:
     ],
 )
 def test_field_paths_are_replaced_with_parameter_names(field: str, expected: str) -> None:
-    failure = messages_pb2.Failure(reason=errors_pb2.ERROR_REASON_INVALID_FIELD)
+    failure = errors_pb2.Failure(reason=errors_pb2.ERROR_REASON_INVALID_FIELD)
     failure.field_violations.add(field=field, description="is invalid")
     error = from_failure(failure)
     assert (error.reason, str(error)) == ("INVALID_FIELD", f"`{expected}` is invalid")

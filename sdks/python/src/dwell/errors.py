@@ -69,6 +69,8 @@ class LeaseLost(DwellError):
 class Displaced(DwellError):
     """The consumer was replaced by another consumer with the same ID."""
 
+    reason = "CONSUMER_DISPLACED"
+
 
 class Unavailable(DwellError):
     """No node could serve the request before the timeout. The request had no effect."""

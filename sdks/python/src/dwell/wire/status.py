@@ -9,7 +9,7 @@ from google.rpc import code_pb2, error_details_pb2, status_pb2
 
 from dwell import errors
 from dwell.enums import word
-from dwell.v1 import errors_pb2, messages_pb2
+from dwell.v1 import errors_pb2
 
 _BY_CODE: dict[int, type[errors.DwellError]] = {
     code_pb2.NOT_FOUND: errors.NotFound,
@@ -55,7 +55,7 @@ def from_status(status: grpc.RpcError) -> errors.DwellError:
     return _error(code, text, info.reason, dict(info.metadata), violations)
 
 
-def from_failure(failure: messages_pb2.Failure) -> errors.DwellError:
+def from_failure(failure: errors_pb2.Failure) -> errors.DwellError:
     """Converts a failure reported within an open stream to an exception. See `from_status`."""
     reason = word(errors_pb2.ErrorReason, failure.reason).upper()
     violations = {one.field: one.description for one in failure.field_violations}
