@@ -265,7 +265,7 @@ def test_invalid_worker_is_rejected_before_consuming(queue: dwell.Queue, client:
         dwell.worker(queue, concurrency=4, prefetch=1)(lambda message: None)
 
 
-def test_invalid_disposition_fails_and_exception_is_accepted_as_reason(client: dwell.Client) -> None:
+def test_invalid_disposition_fails_and_exception_is_accepted_as_error(client: dwell.Client) -> None:
     dead = client.queue("verdicts-dead").declare()
     queue = client.queue("verdicts").declare(dead_letter=dead, backoff=dwell.fixed("10ms"))
     queue.publish(b"")
@@ -283,7 +283,7 @@ def test_invalid_disposition_fails_and_exception_is_accepted_as_reason(client: d
                 raise dwell.Reject(ValueError("no order in it"))
 
     run_until(handle, client, done)
-    assert [letter.deaths[0].error for letter in dead.browse()] == ["no order in it"]
+    assert [letter.deaths[0].error for letter in dead.browse()] == ["ValueError: no order in it"]
 
 
 def test_worker_without_server_stops_on_signal(queue: dwell.Queue) -> None:
