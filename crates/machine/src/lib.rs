@@ -57,8 +57,8 @@ pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
     AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
-    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord,
-    Totals, UserRecord,
+    FiringProblem, FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MovedSchedule, MutationOutcome,
+    NamespaceRecord, Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};

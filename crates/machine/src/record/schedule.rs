@@ -1,6 +1,6 @@
 //! The stored records for schedules and their firings.
 
-use prost::Message;
+use prost::{Enumeration, Message};
 
 use crate::command::ScheduleDefinition;
 
@@ -100,39 +100,65 @@ pub struct FiringRecord {
     /// The message's sequence number in each queue that stored it.
     #[prost(uint64, repeated, tag = "3")]
     pub sequences: Vec<u64>,
-    /// The reason why this firing failed to store its message, or empty if there was no error. It is replicated, so
-    /// rewording a refusal that a firing can meet changes the format.
-    #[prost(string, tag = "4")]
-    pub problem: String,
     /// Whether this firing was skipped. Consecutive missed firings share a single record.
     #[prost(bool, tag = "5")]
     pub skipped: bool,
+    /// The reason why the message was not stored.
+    #[prost(enumeration = "FiringProblem", tag = "6")]
+    pub problem: i32,
+    /// The queue, exchange or user that `problem` refers to, if any.
+    #[prost(string, tag = "7")]
+    pub subject: String,
 }
 
 impl FiringRecord {
     /// Returns the outcome of the firing.
     pub fn outcome(&self) -> FiringOutcome {
-        let goes_nowhere = |problem: &str| {
-            problem == UNROUTABLE || problem.ends_with(" does not exist") || problem.starts_with("no queue is bound ")
-        };
-        match self.problem.as_str() {
-            OVERLAPPED => FiringOutcome::Overlapped,
+        use FiringProblem as Problem;
+        match self.problem() {
+            Problem::Overlapped => FiringOutcome::Overlapped,
             _ if self.skipped => FiringOutcome::Skipped,
-            "" if self.sequences.is_empty() => FiringOutcome::Duplicate,
-            "" => FiringOutcome::Stored,
-            problem if goes_nowhere(problem) => FiringOutcome::Unroutable,
+            Problem::None if self.sequences.is_empty() => FiringOutcome::Duplicate,
+            Problem::None => FiringOutcome::Stored,
+            Problem::Unroutable | Problem::QueueNotFound | Problem::ExchangeNotFound => FiringOutcome::Unroutable,
             _ => FiringOutcome::Rejected,
+        }
+    }
+
+    /// Describes the problem for people. Returns an empty string if there was none.
+    pub fn explanation(&self) -> String {
+        let name = &self.subject;
+        match self.problem() {
+            FiringProblem::None => String::new(),
+            FiringProblem::Unroutable => "unroutable".to_owned(),
+            FiringProblem::QueueNotFound => format!("queue `{name}` does not exist"),
+            FiringProblem::ExchangeNotFound => format!("exchange `{name}` does not exist"),
+            FiringProblem::ExchangeInternal => format!("exchange `{name}` is internal"),
+            FiringProblem::QueueFull => format!("queue `{name}` is full"),
+            FiringProblem::RecallDenied => format!("the schedule may not replace messages in queue `{name}`"),
+            FiringProblem::RoutingLimit => "the message exceeds a routing limit; use fewer bindings".to_owned(),
+            FiringProblem::OwnerRemoved => format!("user `{name}` does not exist"),
+            FiringProblem::Overlapped => "the previous run is unfinished".to_owned(),
         }
     }
 }
 
-/// The value of the `problem` field when a schedule's message matched no queue. This text is persisted and must never
-/// change.
-pub(crate) const UNROUTABLE: &str = "unroutable";
-
-/// The value of the `problem` field when the overlap policy skipped a firing. This text is persisted and must never
-/// change.
-pub(crate) const OVERLAPPED: &str = "the previous run is unfinished";
+/// The reason why a firing stored no message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]
+#[repr(i32)]
+#[allow(missing_docs, reason = "`FiringRecord::explanation` documents the variants")]
+pub enum FiringProblem {
+    None = 0,
+    Unroutable = 1,
+    QueueNotFound = 2,
+    ExchangeNotFound = 3,
+    ExchangeInternal = 4,
+    QueueFull = 5,
+    RecallDenied = 6,
+    RoutingLimit = 7,
+    OwnerRemoved = 8,
+    Overlapped = 9,
+}
 
 /// The outcome of a schedule's firing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

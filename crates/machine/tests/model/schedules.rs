@@ -1,14 +1,12 @@
 //! The reference model's implementation of schedules. Cron patterns and calendar intervals are tested separately.
 
 use dwell_machine::{
-    ControlSchedule, DeclareSchedule, DeleteSchedule, FiringOutcome, FiringRecord, Pattern, PublishResult, Refusal,
-    Reply, ScheduleControl, ScheduleDefinition,
+    ControlSchedule, DeclareSchedule, DeleteSchedule, FiringOutcome, FiringProblem, FiringRecord, Pattern,
+    PublishResult, Refusal, Reply, ScheduleControl, ScheduleDefinition,
     limits::{FIRINGS_MAX, SCHEDULE_KEPT_MS},
 };
 
 use crate::model::reference::{Reference, Schedule};
-
-const OVERLAPPED: &str = "the previous run is unfinished";
 
 impl Reference {
     pub fn declare_schedule(&mut self, declare: &DeclareSchedule) -> Result<Reply, Refusal> {
@@ -145,8 +143,8 @@ impl Reference {
             unfinished.any(|(own, it)| own == sequence || (!id.is_empty() && it.record.content.message_id == *id))
         });
         if schedule.definition.skip_overlapping && is_running {
-            let (fired_ms, problem) = (self.now_ms, OVERLAPPED.to_owned());
-            self.remember(name, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, skipped: true });
+            let (fired_ms, problem) = (self.now_ms, FiringProblem::Overlapped.into());
+            self.remember(name, FiringRecord { due_ms, fired_ms, problem, skipped: true, ..Default::default() });
         } else {
             schedule.counted += 1;
             schedule.last_run.clear();
@@ -179,30 +177,36 @@ impl Reference {
         if let Ok(result) = &published {
             self.extend_run(name, result);
         }
-        let (sequences, problem) = match published {
-            Ok(PublishResult::Stored { sequence }) => (vec![sequence], String::new()),
+        let (sequences, problem, subject) = match published {
+            Ok(PublishResult::Stored { sequence }) => (vec![sequence], FiringProblem::None, String::new()),
             Ok(PublishResult::Routed(copies)) => {
                 let stored = copies.iter().filter(|copy| copy.first.is_none());
-                (stored.map(|copy| copy.sequence).collect(), String::new())
+                (stored.map(|copy| copy.sequence).collect(), FiringProblem::None, String::new())
             }
-            Ok(PublishResult::Unroutable) => (Vec::new(), "unroutable".into()),
-            Ok(PublishResult::Rejected { queue }) => (Vec::new(), format!("queue `{queue}` is full")),
-            Err(refusal) => (Vec::new(), refusal.to_string()),
+            Ok(PublishResult::Unroutable) | Err(Refusal::Unroutable { .. }) => {
+                (Vec::new(), FiringProblem::Unroutable, String::new())
+            }
+            Ok(PublishResult::Rejected { queue }) | Err(Refusal::QueueFull { queue }) => {
+                (Vec::new(), FiringProblem::QueueFull, queue)
+            }
+            Err(Refusal::QueueNotFound { queue }) => (Vec::new(), FiringProblem::QueueNotFound, queue),
+            Err(Refusal::ExchangeNotFound { exchange }) => (Vec::new(), FiringProblem::ExchangeNotFound, exchange),
+            Err(Refusal::ExchangeIsInternal { exchange }) => (Vec::new(), FiringProblem::ExchangeInternal, exchange),
+            Err(refusal) => panic!("unexpected refusal of a firing: {refusal}"),
         };
-        let firing = FiringRecord { due_ms, fired_ms: self.now_ms, sequences, problem, skipped: false };
+        let firing =
+            FiringRecord { due_ms, fired_ms: self.now_ms, sequences, problem: problem.into(), subject, skipped: false };
         self.remember(name, firing.clone());
         firing
     }
 
     fn remember(&mut self, name: &str, firing: FiringRecord) {
-        let outcome = match (firing.skipped, firing.problem.as_str(), firing.sequences.is_empty()) {
-            (true, OVERLAPPED, _) => FiringOutcome::Overlapped,
+        let outcome = match (firing.skipped, firing.problem(), firing.sequences.is_empty()) {
+            (true, FiringProblem::Overlapped, _) => FiringOutcome::Overlapped,
             (true, ..) => FiringOutcome::Skipped,
-            (_, "", false) => FiringOutcome::Stored,
-            (_, "", true) => FiringOutcome::Duplicate,
-            (_, problem, _) if problem.ends_with("is full") || problem.contains("is internal") => {
-                FiringOutcome::Rejected
-            }
+            (_, FiringProblem::None, false) => FiringOutcome::Stored,
+            (_, FiringProblem::None, true) => FiringOutcome::Duplicate,
+            (_, FiringProblem::QueueFull | FiringProblem::ExchangeInternal, _) => FiringOutcome::Rejected,
             _ => FiringOutcome::Unroutable,
         };
         self.fired.push(outcome);

@@ -327,8 +327,8 @@ fn published(results: &[PublishResult], duplicate: bool) -> String {
 }
 
 fn fired(firing: &FiringRecord) -> String {
-    let FiringRecord { due_ms, fired_ms, sequences, problem, skipped } = firing;
-    match (skipped, problem.as_str()) {
+    let FiringRecord { due_ms, fired_ms, sequences, skipped, .. } = firing;
+    match (skipped, firing.explanation().as_str()) {
         (true, _) => format!("due {due_ms}, at {fired_ms} skipped"),
         (false, "") if sequences.is_empty() => format!("due {due_ms}, at {fired_ms}: {}", firing.outcome().name()),
         (false, "") => format!("due {due_ms}, at {fired_ms} stored {}", list(sequences)),

@@ -15,7 +15,7 @@ use crate::apply::step::Step;
 use crate::apply::storage_limits;
 use crate::command::PublishMessage;
 use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_STEP_MAX};
-use crate::record::{FiringRecord, OVERLAPPED, ScheduleRecord, UNROUTABLE};
+use crate::record::{FiringProblem, FiringRecord, ScheduleRecord};
 use crate::reply::{Effect, PublishResult, Refusal, Reply};
 use crate::store::{Store, StoreResult};
 
@@ -96,18 +96,18 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
 
 fn fire_or_skip(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, is_missed: bool) -> StoreResult<()> {
     let owner = &step.schedules[id].row().owner;
-    let problem = if is_missed {
-        String::new()
+    let (problem, subject) = if is_missed {
+        (FiringProblem::None, String::new())
     } else if step.users.is_removed(owner) {
-        Refusal::UserNotFound { user: owner.clone() }.to_string()
+        (FiringProblem::OwnerRemoved, owner.clone())
     } else if overlap::is_running(step, id)? {
-        OVERLAPPED.to_owned()
+        (FiringProblem::Overlapped, String::new())
     } else {
         step.schedules.modify(id).start_run();
         return fire(step, id, due_ms).map(drop);
     };
-    let fired_ms = step.clock.now_ms();
-    report(step, id, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, skipped: true });
+    let (fired_ms, problem) = (step.clock.now_ms(), problem.into());
+    report(step, id, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, subject, skipped: true });
     Ok(())
 }
 
@@ -127,9 +127,11 @@ pub fn fire(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResul
         Ok(Some(PublishResult::Routed(copies))) => {
             firing.sequences.extend(copies.iter().filter(|copy| copy.first.is_none()).map(|copy| copy.sequence));
         }
-        Ok(Some(PublishResult::Rejected { queue })) => firing.problem = Refusal::QueueFull { queue }.to_string(),
-        Ok(Some(PublishResult::Unroutable) | None) => firing.problem = UNROUTABLE.to_owned(),
-        Err(ApplyError::Refused(refusal)) => firing.problem = refusal.to_string(),
+        Ok(Some(PublishResult::Rejected { queue })) => {
+            (firing.problem, firing.subject) = problem_of(Refusal::QueueFull { queue })
+        }
+        Ok(Some(PublishResult::Unroutable) | None) => firing.set_problem(FiringProblem::Unroutable),
+        Err(ApplyError::Refused(refusal)) => (firing.problem, firing.subject) = problem_of(refusal),
         Err(ApplyError::Store(error)) => return Err(error),
     }
     let copies = firing.sequences.len();
@@ -154,34 +156,16 @@ fn firing_message(row: &ScheduleRecord, due_ms: u64) -> PublishMessage {
     message
 }
 
-#[cfg(test)]
-mod tests {
-
-    use super::*;
-    use crate::record::FiringOutcome;
-
-    #[test]
-    fn a_firing_outcome_is_derived_from_its_record() {
-        let with = |sequences: &[u64], problem: &str| FiringRecord {
-            sequences: sequences.to_vec(),
-            problem: problem.to_owned(),
-            ..FiringRecord::default()
-        };
-        let refused = |refusal: Refusal| with(&[], &refusal.to_string());
-        let name = || "q` does not exist".to_owned();
-        for (firing, outcome) in [
-            (with(&[1], ""), FiringOutcome::Stored),
-            (with(&[], ""), FiringOutcome::Duplicate),
-            (with(&[], UNROUTABLE), FiringOutcome::Unroutable),
-            (refused(Refusal::QueueNotFound { queue: name() }), FiringOutcome::Unroutable),
-            (refused(Refusal::ExchangeNotFound { exchange: name() }), FiringOutcome::Unroutable),
-            (refused(Refusal::Unroutable { exchange: name(), routing_key: name() }), FiringOutcome::Unroutable),
-            (refused(Refusal::QueueFull { queue: name() }), FiringOutcome::Rejected),
-            (refused(Refusal::TooManyTargets { limit: 1 }), FiringOutcome::Rejected),
-            (FiringRecord { skipped: true, ..with(&[], "") }, FiringOutcome::Skipped),
-            (FiringRecord { skipped: true, ..with(&[], OVERLAPPED) }, FiringOutcome::Overlapped),
-        ] {
-            assert_eq!(firing.outcome(), outcome, "{firing:?}");
-        }
-    }
+/// Returns the stored form of a refused publish: the problem and its subject.
+fn problem_of(refusal: Refusal) -> (i32, String) {
+    let (problem, subject) = match refusal {
+        Refusal::Unroutable { .. } => (FiringProblem::Unroutable, String::new()),
+        Refusal::QueueNotFound { queue } => (FiringProblem::QueueNotFound, queue),
+        Refusal::ExchangeNotFound { exchange } => (FiringProblem::ExchangeNotFound, exchange),
+        Refusal::ExchangeIsInternal { exchange } => (FiringProblem::ExchangeInternal, exchange),
+        Refusal::QueueFull { queue } => (FiringProblem::QueueFull, queue),
+        Refusal::RecallDenied { queue } => (FiringProblem::RecallDenied, queue),
+        _ => (FiringProblem::RoutingLimit, String::new()),
+    };
+    (problem.into(), subject)
 }

@@ -34,8 +34,8 @@ pub(super) fn firing_to_proto(firing: FiringRecord) -> v1::Firing {
         outcome: outcome.into(),
         due_ms: signed(firing.due_ms),
         fired_ms: signed(firing.fired_ms),
+        problem: firing.explanation(),
         sequences: firing.sequences,
-        problem: firing.problem,
         skipped: firing.skipped,
     }
 }
