@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     println!("cargo:rerun-if-changed={}", root.display());
     let files = [
+        "dwell/v1/errors.proto",
         "dwell/v1/message.proto",
         "dwell/v1/messages.proto",
         "dwell/v1/queues.proto",
@@ -36,6 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".dwell.v1.Message.header_types")
         .btree_map(".dwell.v1.Binding.headers")
         .btree_map(".dwell.v1.Binding.header_types")
+        .btree_map(".dwell.v1.Failure.metadata")
         .btree_map(".dwell.v1.Filter.headers")
         .btree_map(".dwell.v1.User.namespaces")
         .btree_map(".dwell.peer.v1.AnnounceResponse.compaction_pressure")

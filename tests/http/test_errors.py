@@ -19,7 +19,7 @@ PREVIEW = "POST /schedule-preview"
     ("route", "body", "expected"),
     [
         (PUBLISH, {"dealy": "1s"}, "unknown field `dealy`"),
-        (PUBLISH, {"delay": 5}, "delay: must be a string with a unit"),
+        (PUBLISH, {"delay": 5}, "expected a string with a unit"),
         (PUBLISH, {"delay": "9999d"}, "`delay` must be between"),
         (PUBLISH, {"delay": "1s", "due_at": LATE}, "either `delay` or `due_at`"),
         (PUBLISH, {"due_at": "1970-01-01T00:00:00Z"}, "`due_at` must be within 10 years"),
@@ -28,7 +28,7 @@ PREVIEW = "POST /schedule-preview"
         (PUBLISH, {"body": "?", "encoding": "base64"}, "`body` is not valid Base64"),
         (PUBLISH, {"routing_key": "k"}, "`routing_key` applies only to an exchange"),
         (PUBLISH, {"queue": "other"}, "the path names the destination"),
-        (PUBLISH, {"on_conflict": "keep"}, "`id`"),
+        (PUBLISH, {"on_conflict": "keep"}, "message ID"),
         (PUBLISH, {"id": "a", "on_conflict": "keep", "max_wait": "1s"}, "`replace_due_time`"),
         (PUBLISH, {"headers": dict.fromkeys(range(257), "")}, "at most 256"),
         (PUBLISH, [], "must be a JSON object"),
@@ -52,7 +52,7 @@ PREVIEW = "POST /schedule-preview"
         (f"{PREVIEW}?upcoming=1001", {"every": "1h"}, "`upcoming`"),
         ("PUT /schedules/s", {"every": "1h"}, "`message` must be set"),
         ("PUT /schedules/s", {"every": "1h", "message": {"queue": "q", "due_at": LATE}}, "`message.due_at`"),
-        ("GET /queues/q/history", None, "`sequence` or `id`"),
+        ("GET /queues/q/history", None, "`sequence` or a message ID"),
         ("GET /queues/q/forecast?within=9999d", None, "`within[0]`"),
         ("GET /queues/q/messages?header=a=1&header=a=2", None, "two values for `a`"),
         ("GET /queues/q/messages?page_token=!", None, "`page_token`"),
@@ -67,6 +67,21 @@ def test_errors_use_the_names_in_the_request(api, route, body, expected):
     detail = api.fails(400, "invalid_argument", *route.split(), body)
     assert expected in detail
     assert "_ms" not in detail
+
+
+@pytest.mark.parametrize(
+    ("route", "body", "field"),
+    [(PUBLISH, {"delay": "9999d"}, "delay"), (PREVIEW, {"cron": "0 9 * * *", "time_zone": "Berlin"}, "time_zone")],
+)
+def test_an_invalid_field_is_identified(api, route, body, field):
+    problem = api.request(*route.split(), body).json()
+    assert (problem["reason"], problem["field_violations"][0]["field"]) == ("INVALID_FIELD", field)
+
+
+@pytest.mark.parametrize("kind", ["queue", "exchange", "schedule", "namespace"])
+def test_a_missing_resource_is_identified(api, kind):
+    problem = api.request("GET", f"/{kind}s/missing").json()
+    assert (problem["reason"], problem["metadata"]) == (f"{kind.upper()}_NOT_FOUND", {kind: "missing"})
 
 
 @pytest.mark.parametrize("path", ["", "/", "/queue", "/queues/", "/queues/q/unknown"])

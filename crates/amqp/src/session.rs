@@ -473,7 +473,7 @@ impl Session {
             (Credentials::Certificate, Some(certificate)) => {
                 accounts.log_in_by_certificate(certificate, self.from).await
             }
-            (Credentials::Certificate, None) => Err(Error::Unauthenticated("no client certificate".to_owned())),
+            (Credentials::Certificate, None) => Err(Error::Unauthenticated("no client certificate".into())),
         };
         let answer = match account {
             Ok(account) => {

@@ -5,6 +5,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use dwell_proto::v1::ErrorReason;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use prost::Name;
@@ -64,8 +65,10 @@ impl<M: Name + Default + 'static> Payload for M {
     }
 
     async fn from_messages(mut messages: MessageStream<M>) -> Result<M, Status> {
-        let first =
-            messages.message().await?.ok_or_else(|| Status::internal("gRPC stream closed without a message"))?;
+        let first = messages
+            .message()
+            .await?
+            .ok_or_else(|| ErrorReason::Internal.status("gRPC stream closed without a message"))?;
         while messages.message().await?.is_some() {}
         Ok(first)
     }

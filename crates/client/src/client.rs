@@ -359,7 +359,7 @@ impl Client {
             let result = self.core.call_with(Policy::READ, move || read_request(request.clone(), level)).await.result;
             match (result, &self.incomplete_reads) {
                 (Err(Error::Incomplete(reason)), Some(reads)) if level == Some(metadata::CONSISTENCY_STALE) => {
-                    reads.record(reason);
+                    reads.record(reason.message);
                 }
                 (result, _) => return result,
             }

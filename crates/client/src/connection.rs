@@ -1,5 +1,6 @@
 //! Connections to the cluster: node selection, leader discovery and retries.
 
+pub(crate) mod attempt_error;
 pub(crate) mod backoff;
 pub(crate) mod channel;
 pub(crate) mod dialer;

@@ -159,7 +159,7 @@ impl Consumer {
         if credit as usize > credit_max {
             let problem =
                 format!("`credit` must be at most {credit_max} (got {credit}); raise `ConsumeOptions::credit_max`");
-            return Err(Error::InvalidArgument(problem));
+            return Err(Error::InvalidArgument(problem.into()));
         }
         self.state.command(Command::SetCredit(credit)).await.map_err(|_| Error::Closed)
     }
@@ -193,7 +193,7 @@ impl Consumer {
                 Err(_) => Err(self.state.take_end().unwrap_or(Error::Closed)),
             }
         };
-        let timeout = || Error::Timeout { deadline: self.retry_deadline, reason: "closing the consumer".into() };
+        let timeout = || Error::Timeout { deadline: self.retry_deadline, cause: "closing the consumer".into() };
         tokio::time::timeout(self.retry_deadline, closing).await.unwrap_or_else(|_| Err(timeout()))
     }
 }

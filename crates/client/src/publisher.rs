@@ -123,7 +123,7 @@ impl Publisher {
         let published = self.submit_one(message).await?.await?;
         published.into_iter().next().ok_or_else(|| Error::Server {
             code: tonic::Code::Internal,
-            message: "the confirm contains no result for the message".into(),
+            failure: "the confirm contains no result for the message".into(),
         })
     }
 
@@ -154,10 +154,13 @@ impl Publisher {
         }
         let bytes = messages.iter().map(encoded_bytes).sum::<usize>();
         if bytes >= MESSAGE_BYTES_MAX {
-            return Err(Error::InvalidArgument(format!(
-                "`messages` must total less than {} MiB per request (got {bytes} bytes)",
-                MESSAGE_BYTES_MAX >> 20
-            )));
+            return Err(Error::InvalidArgument(
+                format!(
+                    "`messages` must total less than {} MiB per request (got {bytes} bytes)",
+                    MESSAGE_BYTES_MAX >> 20
+                )
+                .into(),
+            ));
         }
         // If a single request is larger than the limit on unconfirmed bytes, it takes all the permits and is sent
         // alone.

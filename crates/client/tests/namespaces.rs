@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::fake::{FakeNode, delivery, long_timeouts};
 use dwell_client::{Client, ConsumeOptions, Error, PublishMessage, PublisherOptions, Target, Transaction};
-use tonic::Status;
 
 fn client(node: &FakeNode) -> Client {
     Client::connect_with([&node.address], long_timeouts()).unwrap()
@@ -42,7 +41,7 @@ async fn messages_of_another_namespace_are_refused() {
 async fn streams_fail_immediately_on_a_deleted_namespace() {
     let mut node = FakeNode::start().await;
     let shop = client(&node).with_namespace("shop");
-    let gone = || Status::not_found("there is no namespace `shop`");
+    let gone = || dwell_client::ErrorReason::NamespaceNotFound.status("gone");
     let publisher = shop.publisher(PublisherOptions::default());
     let mut confirms = Vec::new();
     for _ in 0..200 {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::fake::{FakeNode, PublishSession, dead_address, long_timeouts, stored};
 use dwell_client::{Client, Confirm, Error, PublishMessage, PublishOutcome, Publisher, PublisherOptions};
-use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
+use dwell_proto::v1::{self, ErrorReason};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -45,11 +45,12 @@ async fn confirm_with(session: &PublishSession, request: &v1::PublishStreamReque
 }
 
 async fn refuse(session: &PublishSession, request: &v1::PublishStreamRequest, code: Code) {
-    refuse_because(session, request, code, "no").await;
+    let outcome = Some(Outcome::Refused(v1::Failure { code: code.into(), ..Default::default() }));
+    session.respond(v1::PublishStreamResponse { request_id: request.request_id, outcome }).await;
 }
 
-async fn refuse_because(session: &PublishSession, request: &v1::PublishStreamRequest, code: Code, message: &str) {
-    let outcome = Some(Outcome::Refused(v1::Failure { code: code.into(), message: message.into() }));
+async fn refuse_because(session: &PublishSession, request: &v1::PublishStreamRequest, reason: ErrorReason) {
+    let outcome = Some(Outcome::Refused(v1::Failure::new(reason, "no")));
     session.respond(v1::PublishStreamResponse { request_id: request.request_id, outcome }).await;
 }
 
@@ -283,7 +284,7 @@ async fn serve_during_upgrade(mut session: PublishSession, accepted: &mut Vec<St
     while let Ok(Some(request)) = session.requests.message().await {
         let last = last_sequences.entry(producer(&request)).or_default();
         if bodies(&request).iter().any(|body| body == "new") {
-            refuse_because(&session, &request, Code::FailedPrecondition, dwell_proto::UPGRADE_REQUIRED).await;
+            refuse_because(&session, &request, ErrorReason::UpgradeRequired).await;
         } else if sequence(&request) == *last + 1 {
             *last += 1;
             accepted.extend(bodies(&request));
@@ -323,7 +324,7 @@ async fn an_upgrade_error_after_an_unanswered_attempt_has_an_unknown_outcome() {
     session.fail(Status::unavailable("the leader is gone")).await;
     let mut session = node.publish_session().await;
     let request = session.request().await;
-    refuse_because(&session, &request, Code::FailedPrecondition, dwell_proto::UPGRADE_REQUIRED).await;
+    refuse_because(&session, &request, ErrorReason::UpgradeRequired).await;
     assert!(matches!(answer.await, Err(Error::Unknown(_))));
 }
 
@@ -409,12 +410,11 @@ async fn unroutable_mandatory_message_consumes_its_sequence_number() {
     let behind = submit(&publisher, 1).await;
     let mut session = node.publish_session().await;
     let first = session.request().await;
-    let reason = "no queue is bound to exchange `x` for the key `key`, and the message is mandatory";
-    refuse_because(&session, &first, Code::FailedPrecondition, reason).await;
+    refuse_because(&session, &first, ErrorReason::Unroutable).await;
     let second = session.request().await;
     assert_eq!((sequence(&second), producer(&second)), (2, producer(&first)));
     confirm(&session, &second).await;
-    assert!(matches!(refused.await, Err(Error::Unroutable(message)) if message == reason));
+    assert!(matches!(refused.await, Err(Error::Unroutable(_))));
     behind.await.unwrap();
     let _next = submit(&publisher, 2).await;
     let third = session.request().await;
@@ -435,7 +435,7 @@ async fn only_wait_for_capacity_outlasts_the_deadline() {
                 let mut session = node.publish_session().await;
                 let request = session.request().await;
                 match tokio::time::Instant::now() < capacity_at {
-                    true => refuse_because(&session, &request, Code::ResourceExhausted, "the disk is full").await,
+                    true => refuse_because(&session, &request, ErrorReason::OutOfSpace).await,
                     false => confirm(&session, &request).await,
                 }
             };

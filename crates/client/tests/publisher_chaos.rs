@@ -26,7 +26,7 @@ struct Stored {
 impl Stored {
     /// Applies a request. The checks run in the same order as on a real server: limits, sequence number, queue.
     fn apply(&mut self, request: &v1::PublishRequest) -> Outcome {
-        let refuse = |code: Code| Outcome::Refused(v1::Failure { code: code.into(), message: code.to_string() });
+        let refuse = |code: Code| Outcome::Refused(v1::Failure { code: code.into(), ..code.to_string().into() });
         if request.messages.iter().any(|message| body(message).starts_with("invalid")) {
             return refuse(Code::InvalidArgument);
         }
@@ -71,7 +71,7 @@ async fn serve(mut node: FakeNode, stored: std::sync::Arc<parking_lot::Mutex<Sto
             }
             if fate == 1 {
                 let code = Code::ResourceExhausted.into();
-                let outcome = Some(Outcome::Refused(v1::Failure { code, message: "too much in flight".into() }));
+                let outcome = Some(Outcome::Refused(v1::Failure { code, .."too much in flight".into() }));
                 session.try_respond(v1::PublishStreamResponse { request_id: request.request_id, outcome }).await;
                 // Rejecting this request leaves a gap in the sequence numbers, so later requests cannot be stored
                 // either.

@@ -14,7 +14,7 @@ use tonic::{Code, Request, Status};
 
 use crate::backend::Account;
 use crate::json::present;
-use crate::problem::{ErrorCode, Problem, Result};
+use crate::problem::{Problem, Result};
 
 /// How long an idempotent call is retried while the cluster is unavailable. This covers an election.
 const RETRY_PERIOD: Duration = Duration::from_secs(4);
@@ -42,7 +42,7 @@ impl Caller {
     /// Returns a caller whose calls go to another namespace.
     pub fn in_namespace(&self, name: &str) -> Result<Caller> {
         self.with(metadata::NAMESPACE, name)
-            .ok_or_else(|| Problem::new(ErrorCode::NotFound, format!("namespace `{name}` does not exist")))
+            .ok_or_else(|| Problem::not_found(v1::ErrorReason::NamespaceNotFound, "namespace", name))
     }
 
     /// Returns a caller that sends additional metadata, or `None` if the value is empty or not printable ASCII.

@@ -3,8 +3,9 @@
 mod bounded;
 mod time;
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use std::fmt;
+
+use serde::{Deserializer, de};
 
 pub use self::bounded::{Headers, list};
 pub use self::time::{Duration, Timestamp};
@@ -14,10 +15,22 @@ pub fn present<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
-/// Deserializes a value, and reports `hint` if it has the wrong JSON type.
-pub fn with_type_hint<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D, hint: &str) -> Result<T, D::Error> {
-    T::deserialize(input)
-        .map_err(|error| if error.to_string().starts_with("invalid type") { D::Error::custom(hint) } else { error })
+/// Deserializes a string. The error for any other JSON type ends with `expected`.
+pub fn string<'de, D: Deserializer<'de>>(input: D, expected: &'static str) -> Result<String, D::Error> {
+    struct Expected(&'static str);
+
+    impl de::Visitor<'_> for Expected {
+        type Value = String;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            formatter.write_str(self.0)
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<String, E> {
+            Ok(text.to_owned())
+        }
+    }
+    input.deserialize_string(Expected(expected))
 }
 
 /// Defines a JSON enum with the name and variants of a `dwell.v1` enum, except for `Unspecified`. The conversion is

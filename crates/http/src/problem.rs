@@ -2,13 +2,18 @@
 
 mod field_names;
 
+use std::collections::BTreeMap;
+
 use axum::response::{IntoResponse, Response};
 use dwell_proto::metadata;
+use dwell_proto::v1::{ErrorReason, Failure};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use tonic::{Code, Status};
 use utoipa::ToSchema;
+
+use self::field_names::json_path;
 
 pub const PROBLEM_JSON: &str = "application/problem+json";
 /// The maximum length of [`Problem::detail`], which can quote the request.
@@ -43,6 +48,21 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// Returns the reason for an error that the HTTP layer detects itself.
+    fn reason(self) -> Option<ErrorReason> {
+        Some(match self {
+            Self::InvalidArgument => ErrorReason::InvalidRequest,
+            Self::Unauthenticated => ErrorReason::Unauthenticated,
+            Self::QueueFull => ErrorReason::QueueFull,
+            Self::Unroutable => ErrorReason::Unroutable,
+            Self::TooLarge => ErrorReason::RequestTooLarge,
+            Self::ResourceExhausted => ErrorReason::Overloaded,
+            Self::Internal => ErrorReason::Internal,
+            Self::Unavailable | Self::OutcomeUnknown => ErrorReason::Unavailable,
+            _ => return None,
+        })
+    }
+
     pub fn status(self) -> StatusCode {
         match self {
             Self::InvalidArgument => StatusCode::BAD_REQUEST,
@@ -75,8 +95,31 @@ pub struct Problem {
     pub code: ErrorCode,
     /// An explanation for humans.
     pub detail: String,
+    /// The exact cause, such as `QUEUE_NOT_FOUND`. Absent if the error concerns only HTTP.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "reason_name")]
+    #[schema(value_type = Option<String>)]
+    reason: Option<ErrorReason>,
+    /// The values that belong to the reason, such as `queue`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    metadata: BTreeMap<String, String>,
+    /// The invalid fields.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    field_violations: Vec<FieldViolation>,
     #[serde(skip)]
     is_transient: bool,
+}
+
+/// An invalid field of a request.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct FieldViolation {
+    /// The path of the field, such as `messages[0].delay`.
+    field: String,
+    /// An explanation for humans, worded to follow the name of the field.
+    description: String,
+}
+
+fn reason_name<S: Serializer>(reason: &Option<ErrorReason>, serializer: S) -> Result<S::Ok, S::Error> {
+    reason.map(ErrorReason::name).serialize(serializer)
 }
 
 impl Problem {
@@ -85,17 +128,37 @@ impl Problem {
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let title = status.canonical_reason().unwrap_or_default();
         let is_transient = code == ErrorCode::Unavailable;
-        Problem { r#type: "about:blank", title, status: status.as_u16(), code, detail, is_transient }
+        let (status, reason, metadata, field_violations) =
+            (status.as_u16(), code.reason(), BTreeMap::new(), Vec::new());
+        Problem { r#type: "about:blank", title, status, code, detail, reason, metadata, field_violations, is_transient }
     }
 
     pub fn invalid(detail: impl Into<String>) -> Problem {
         Problem::new(ErrorCode::InvalidArgument, detail)
     }
 
+    /// Returns the error for a missing object. `kind` is its metadata key, such as `exchange`.
+    pub fn not_found(reason: ErrorReason, kind: &'static str, name: &str) -> Problem {
+        Status::from(Failure::new(reason, format!("{kind} `{name}` does not exist")).with(kind, name)).into()
+    }
+
+    /// Removes `prefix` from the path of the invalid field.
+    pub fn relative_to(mut self, prefix: &str) -> Problem {
+        if let Some(violation) = self.field_violations.first_mut()
+            && let Some(field) = violation.field.strip_prefix(prefix)
+        {
+            self.detail = format!("`{field}` {}", violation.description);
+            violation.field = field.to_owned();
+        }
+        self
+    }
+
     /// Converts the failure of a write, which may have been applied if the cluster was unavailable.
     pub fn of_write(status: Status) -> Problem {
         match Problem::from(status) {
-            Problem { code: ErrorCode::Unavailable, detail, .. } => Problem::outcome_unknown(&detail),
+            Problem { code: ErrorCode::Unavailable, detail, reason, metadata, .. } => {
+                Problem { reason, metadata, ..Problem::outcome_unknown(&detail) }
+            }
             problem => problem,
         }
     }
@@ -107,28 +170,34 @@ impl Problem {
 
 impl From<Status> for Problem {
     fn from(status: Status) -> Problem {
+        let mut failure = Failure::from(&status);
         let code = match status.code() {
-            Code::InvalidArgument => return Problem::invalid(field_names::in_validation_error(status.message())),
+            Code::InvalidArgument => ErrorCode::InvalidArgument,
             Code::OutOfRange => ErrorCode::TooLarge,
             Code::Unauthenticated => ErrorCode::Unauthenticated,
             Code::PermissionDenied => ErrorCode::PermissionDenied,
             Code::NotFound => ErrorCode::NotFound,
-            Code::AlreadyExists => {
-                return Problem::new(ErrorCode::AlreadyExists, field_names::in_conflict(status.message()));
-            }
-            Code::FailedPrecondition if status.metadata().contains_key(metadata::SEQUENCE_REUSED) => {
-                let detail = "the idempotency key was already used for a different request; use a new key";
-                return Problem::new(ErrorCode::IdempotencyKeyReused, detail);
+            Code::AlreadyExists => ErrorCode::AlreadyExists,
+            Code::FailedPrecondition if failure.reason() == ErrorReason::SequenceReused => {
+                failure.message = "the idempotency key was already used for a different request; use a new key".into();
+                ErrorCode::IdempotencyKeyReused
             }
             Code::FailedPrecondition | Code::Aborted => ErrorCode::FailedPrecondition,
             Code::ResourceExhausted => ErrorCode::ResourceExhausted,
             Code::Unimplemented => {
-                return Problem::new(ErrorCode::NotSupported, "the leader runs an older version; upgrade it first");
+                failure.message = "the leader runs an older version; upgrade it first".into();
+                ErrorCode::NotSupported
             }
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => ErrorCode::Unavailable,
             Code::Ok | Code::Internal | Code::DataLoss => ErrorCode::Internal,
         };
-        let mut problem = Problem::new(code, status.message());
+        let mut problem = Problem::new(code, failure.reworded(json_path).unwrap_or_else(|| failure.to_string()));
+        problem.reason = Some(failure.reason()).filter(|it| *it != ErrorReason::Unspecified).or(problem.reason);
+        problem.metadata = failure.metadata;
+        problem.metadata.entry("field".to_owned()).and_modify(|field| *field = json_path(field));
+        for it in failure.field_violations {
+            problem.field_violations.push(FieldViolation { field: json_path(&it.field), description: it.description });
+        }
         problem.is_transient |= status.metadata().contains_key(metadata::RETRY_AFTER_MS);
         problem
     }

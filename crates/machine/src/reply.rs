@@ -253,10 +253,6 @@ pub enum OriginalState {
 }
 
 /// The reason that a command was refused.
-///
-/// The error messages are never stored, but clients match on parts of them: the "does not exist" and "there is no
-/// namespace" messages, the first word of the "already exists" messages, the suffix "is mandatory", and
-/// "publish fewer at a time".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the error messages document the variants")]
 pub enum Refusal {

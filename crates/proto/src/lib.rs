@@ -23,12 +23,6 @@ pub mod externalscaler {
     tonic::include_proto!("externalscaler");
 }
 
-/// The prefix of the error returned to a client that calls a node's peer port.
-pub const PEER_PORT: &str = "this port is for the nodes of the cluster among themselves";
-
-/// The text that identifies the `FAILED_PRECONDITION` error for a feature that some node does not support yet.
-pub const UPGRADE_REQUIRED: &str = "upgrade it first";
-
 /// Metadata keys of the client API.
 pub mod metadata {
     /// The request header that selects the namespace. Defaults to [`crate::DEFAULT_NAMESPACE`].
@@ -41,9 +35,6 @@ pub mod metadata {
     /// The header that tells a client how many milliseconds to wait before retrying. It is set on `UNAVAILABLE`
     /// responses.
     pub const RETRY_AFTER_MS: &str = "dwell-retry-after-ms";
-    /// The header that marks a `FAILED_PRECONDITION` response to a producer that used a sequence number for two different
-    /// requests.
-    pub const SEQUENCE_REUSED: &str = "dwell-sequence-reused";
     /// The request header that selects the read consistency. With [`CONSISTENCY_STALE`], the node that receives the
     /// request serves it from its local state.
     pub const CONSISTENCY: &str = "dwell-consistency";
@@ -73,8 +64,6 @@ pub mod metadata {
     pub const CONSISTENCY_STALE: &str = "stale";
     /// The [`CONSISTENCY`] value that allows stale reads even from a replica that is known to lack data.
     pub const CONSISTENCY_INCOMPLETE: &str = "incomplete";
-    /// The header that marks a `FAILED_PRECONDITION` response to a stale read from a replica that is known to lack data.
-    pub const INCOMPLETE: &str = "dwell-incomplete";
     /// The [`CONSISTENCY`] value for up-to-date reads. It is the default for all RPCs except status requests. A status
     /// request that sets this value is authenticated like any other call, so it fails on a node that is catching up or
     /// was removed.

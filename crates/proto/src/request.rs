@@ -16,6 +16,8 @@ use prost_types::{DescriptorProto, FileDescriptorSet, MethodDescriptorProto};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
+use crate::v1::ErrorReason;
+
 /// The encoded descriptors of all files in `proto/`, used for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
@@ -42,7 +44,7 @@ pub enum RequestError {
 
 impl From<RequestError> for Status {
     fn from(error: RequestError) -> Status {
-        Status::invalid_argument(error.to_string())
+        ErrorReason::InvalidRequest.status(error)
     }
 }
 

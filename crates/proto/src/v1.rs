@@ -1,4 +1,6 @@
 //! The client API, `dwell.v1`.
 #![allow(clippy::doc_lazy_continuation, reason = "tonic drops one space of indentation from service comments")]
 
+mod failure;
+
 tonic::include_proto!("dwell.v1");

@@ -1,7 +1,8 @@
-//! Generates `docs/reference/api.md` from the comments in `proto/dwell/v1`.
+//! Generates `docs/reference/api.md` and `errors.md` from the comments in `proto/dwell/v1`.
 
 use std::collections::BTreeMap;
 
+use dwell_proto::v1::ErrorReason;
 use prost::Message;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{
@@ -149,6 +150,7 @@ fn the_api_reference_is_up_to_date() {
             add_enum(&mut types, enumeration.name().to_owned(), enumeration, &source.child(FILE_ENUMS, index));
         }
     }
+    types.insert("ErrorReason".to_owned(), "The cause of an error. See [Error reasons](errors.md).".to_owned());
     let section = |(name, body): (String, String)| format!("\n### {name}\n\n{body}\n");
     let mut text = format!("{INTRODUCTION}\n## Services\n\n");
     text.extend(services.keys().map(|name| format!("- {}\n", link(name))));
@@ -156,4 +158,20 @@ fn the_api_reference_is_up_to_date() {
     text.push_str("\n## Types\n");
     text.extend(types.into_iter().map(section));
     dwell_test_support::docs::assert_generated("reference/api.md", &text);
+}
+
+#[test]
+fn the_error_reference_is_up_to_date() {
+    let files = FileDescriptorSet::decode(dwell_proto::FILE_DESCRIPTOR_SET).unwrap().file;
+    let file = files.iter().find(|file| file.name() == "dwell/v1/errors.proto").unwrap();
+    let source = Source { file, path: vec![FILE_ENUMS, 0] };
+    let mut text = format!("# Error reasons\n\n{}\n\n", source.comment());
+    text.push_str("| Reason | Number | gRPC status | Description |\n|---|---|---|---|\n");
+    for (index, value) in file.enum_type[0].value.iter().enumerate().skip(1) {
+        let (reason, comment) =
+            (ErrorReason::try_from(value.number()).unwrap(), source.child(ENUM_VALUES, index).cell());
+        assert!(![tonic::Code::Ok, tonic::Code::Unknown].contains(&reason.code()), "{reason:?} has no error code");
+        text += &format!("| `{}` | {} | {:?} | {comment} |\n", reason.name(), value.number(), reason.code());
+    }
+    dwell_test_support::docs::assert_generated("reference/errors.md", &text);
 }

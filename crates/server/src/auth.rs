@@ -29,6 +29,7 @@ use std::time::{Duration, SystemTime};
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_proto::DEFAULT_NAMESPACE;
+use dwell_proto::v1::ErrorReason;
 use dwell_transport::{CertificateName, Remote};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -275,7 +276,7 @@ impl Guard {
     async fn by_password(&self, name: &str, password: String, remote: &Remote) -> Result<Identified, Status> {
         let user = self.directory.find(name);
         let verified = self.passwords.verify(shown(name), user.as_deref(), password, remote).await;
-        let is_valid = verified.map_err(|error| Status::new(error.code(), error.to_string()))?;
+        let is_valid = verified.map_err(|error| error.reason().status(error))?;
         let user = user.filter(|_| is_valid).ok_or_else(|| unauthenticated("invalid user name or password"))?;
         Ok(Identified { user, until: None, key: None })
     }
@@ -294,6 +295,6 @@ impl Guard {
     }
 }
 
-fn unauthenticated(problem: impl Into<String>) -> Status {
-    Status::unauthenticated(problem)
+fn unauthenticated(problem: impl std::fmt::Display) -> Status {
+    ErrorReason::Unauthenticated.status(problem)
 }

@@ -27,7 +27,7 @@ pub use log_throttle::LogThrottle;
 pub use node_certificate::{KnownHosts, NodeCertificate};
 pub use resolver::{discovered_address, set_discovered_addresses};
 pub use tcp::Tcp;
-pub use tls::{ClientAuth, HandshakeFailures, SPEAKS_NO_TLS, Tls, TlsError, TlsFiles, host_of};
+pub use tls::{ClientAuth, HandshakeFailures, Tls, TlsError, TlsFiles, host_of, is_tls_mismatch};
 pub use trusted_proxies::{InvalidProxy, TrustedProxies};
 pub use verified_password::{PasswordDigest, VerifiedPassword};
 pub use write_gate::{WriteGate, WritePolicy};

@@ -161,19 +161,27 @@ pub fn host_of(authority: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// The error message for a TLS client that connects to a plaintext port.
-pub const SPEAKS_NO_TLS: &str =
-    "the server does not speak TLS at this port: connect to it without TLS, or configure its certificate";
+/// The error for a TLS client that connects to a plaintext port.
+#[derive(Debug, thiserror::Error)]
+#[error("the server does not speak TLS at this port: connect to it without TLS, or configure its certificate")]
+struct PlaintextServer;
+
+/// Returns `true` if a handshake failed because the server does not use TLS or has an untrusted certificate. Does not
+/// examine the sources of `error`.
+pub fn is_tls_mismatch(error: &(dyn std::error::Error + 'static)) -> bool {
+    use tokio_rustls::rustls::Error;
+    error.is::<PlaintextServer>() || matches!(error.downcast_ref(), Some(Error::InvalidCertificate(_)))
+}
 
 /// Makes a handshake error easier to understand. An EOF is reported as a connection reset, and a non-TLS reply is
-/// reported as [`SPEAKS_NO_TLS`].
+/// reported as [`PlaintextServer`].
 fn explain_handshake_error(error: io::Error) -> io::Error {
     use tokio_rustls::rustls::Error;
     if error.kind() == ErrorKind::UnexpectedEof {
         return io::Error::new(ErrorKind::ConnectionReset, error);
     }
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(Error::InvalidMessage(_)) => io::Error::new(ErrorKind::InvalidData, SPEAKS_NO_TLS),
+        Some(Error::InvalidMessage(_)) => io::Error::new(ErrorKind::InvalidData, PlaintextServer),
         _ => error,
     }
 }

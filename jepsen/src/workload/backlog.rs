@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dwell_client::{Client, Error, PublishMessage, QueueSettings};
+use dwell_client::{Client, Error, ErrorReason, PublishMessage, QueueSettings};
 use tokio::time::{Instant, sleep};
 
 /// The queue that holds the backlog.
@@ -26,7 +26,7 @@ pub async fn fill(client: &Client, publisher: &Client) -> Result<bool, Error> {
         let mut body = vec![0; BODY_BYTES];
         rand::fill(&mut body[..]);
         let (stored, ()) = tokio::join!(publisher.publish_one(PublishMessage::new(QUEUE, body)), sleep(INTERVAL));
-        if stored.is_err_and(|error| error.to_string().contains("disk_free_watermark_bytes")) {
+        if stored.is_err_and(|error| error.reason() == Some(ErrorReason::OutOfSpace)) {
             return Ok(true);
         }
     }

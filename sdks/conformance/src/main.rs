@@ -12,6 +12,7 @@ mod runner;
 
 use std::sync::Arc;
 
+use dwell_client::{Error, ErrorReason};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
@@ -39,6 +40,9 @@ async fn main() -> anyhow::Result<()> {
 fn response(number: u64, result: anyhow::Result<Value>) -> Value {
     match result {
         Ok(answer) => json!({ "number": number, "answer": answer }),
-        Err(error) => json!({ "number": number, "error": error_name(&error), "text": format!("{error:#}") }),
+        Err(error) => {
+            let reason = error.downcast_ref().and_then(Error::reason).map(ErrorReason::name);
+            json!({ "number": number, "error": error_name(&error), "reason": reason, "text": format!("{error:#}") })
+        }
     }
 }

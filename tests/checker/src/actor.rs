@@ -305,8 +305,8 @@ mod tests {
     fn only_definite_errors_count_as_failures() {
         let (deadline, reason) = (Duration::ZERO, String::new());
         assert!(is_refusal(&Error::LeaseLost));
-        assert!(is_refusal(&Error::Unavailable { deadline, reason: reason.clone() }));
-        assert!(!is_refusal(&Error::Timeout { deadline, reason: reason.clone() }));
+        assert!(is_refusal(&Error::Unavailable { deadline, cause: reason.clone().into() }));
+        assert!(!is_refusal(&Error::Timeout { deadline, cause: reason.clone().into() }));
         assert!(!is_refusal(&Error::Unknown(reason)));
         assert!(!is_refusal(&Error::Closed));
     }

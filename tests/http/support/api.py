@@ -41,6 +41,8 @@ class Api:
         assert response.headers["Content-Type"] == "application/problem+json"
         problem = response.json()
         detail = problem.pop("detail")
+        for key in ["reason", "metadata", "field_violations"]:
+            problem.pop(key, None)
         assert problem == {"type": "about:blank", "title": response.reason, "status": status, "code": code}
         return detail
 

@@ -173,7 +173,9 @@ impl Accounts {
     pub async fn renew(&self, account: &Account, secret: &str, from: Option<SocketAddr>) -> Result<(), Error> {
         let Some(token) = &account.token else { return Ok(()) };
         if subject(secret).as_ref() != Some(&account.user) {
-            return Err(Error::Unauthenticated(format!("the new secret is not a token for user `{}`", account.user)));
+            return Err(Error::Unauthenticated(
+                format!("the new secret is not a token for user `{}`", account.user).into(),
+            ));
         }
         let new = Token::new(secret)?;
         check(&self.client(Remote { address: from, ..Remote::default() }, |options| options.token(new))?).await?;
@@ -191,7 +193,7 @@ impl Accounts {
 
 /// Verifies the client's credentials with the cluster.
 async fn check(client: &Client) -> Result<(), Error> {
-    let late = |_| Error::Unavailable { deadline: LOGIN_TIMEOUT, reason: "authentication timed out".to_owned() };
+    let late = |_| Error::Unavailable { deadline: LOGIN_TIMEOUT, cause: "authentication timed out".into() };
     tokio::time::timeout(LOGIN_TIMEOUT, client.check_login()).await.map_err(late)?
 }
 

@@ -45,7 +45,7 @@ impl PendingPublishes {
     pub async fn next(&mut self) -> Option<(PublishInfo, Result<(), Error>)> {
         let outcome = match &mut self.0.front_mut()?.1 {
             Some(confirm) => confirm.await.map(drop),
-            None => Err(Error::Unroutable(String::new())),
+            None => Err(Error::Unroutable(Default::default())),
         };
         let (info, _) = self.0.pop_front()?;
         if self.0.is_empty() {

@@ -194,7 +194,7 @@ impl Channel {
             self.resolve_publish(info, outcome).await?;
         }
         for (info, _) in stray {
-            self.resolve_publish(info, Err(Error::Unroutable(String::new()))).await?;
+            self.resolve_publish(info, Err(Error::Unroutable(Default::default()))).await?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ pub const PASSWORD_VARIABLE: &str = "DWELL_PASSWORD";
 /// Returns the first line of a password file, without the line ending.
 pub fn first_line(file: &Path) -> Result<String, Error> {
     let text = std::fs::read_to_string(file);
-    let text = text.map_err(|error| Error::InvalidArgument(format!("{}: {error}", file.display())))?;
+    let text = text.map_err(|error| Error::InvalidArgument(format!("{}: {error}", file.display()).into()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
@@ -38,10 +38,10 @@ pub fn login(user: &str, file: Option<&Path>) -> Result<String, Error> {
     // Do not prompt if standard input is redirected, for example from a file of messages.
     if !std::io::stdin().is_terminal() {
         let missing = format!("no password for user `{user}`; set {PASSWORD_VARIABLE} or use --password-file");
-        return Err(Error::Unauthenticated(missing));
+        return Err(Error::Unauthenticated(missing.into()));
     }
-    let password =
-        prompt_for(&format!("Password for {user}: ")).map_err(|error| Error::InvalidArgument(format!("{error:#}")))?;
+    let password = prompt_for(&format!("Password for {user}: "))
+        .map_err(|error| Error::InvalidArgument(format!("{error:#}").into()))?;
     Ok(PROMPTED.get_or_init(|| password).clone())
 }
 

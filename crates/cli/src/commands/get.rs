@@ -57,7 +57,8 @@ async fn show(
     };
     let history = history.await?;
     if let Some(reason) = not_found.filter(|_| history.events.is_empty()) {
-        return Err(Error::NotFound(format!("{reason}: {}", render::no_record(&history))).into());
+        let message = format!("{reason}: {}", render::no_record(&history));
+        return Err(Error::NotFound(dwell_client::Failure { message, ..reason }).into());
     }
     let mut recorded = BTreeMap::<u64, Vec<&HistoryEvent>>::new();
     for event in &history.events {

@@ -1,4 +1,6 @@
-//! Rewrites server error messages to refer to command-line flags instead of protobuf fields.
+//! Words server errors with command-line flags instead of protobuf fields.
+
+use dwell_client::{ErrorReason, Failure};
 
 /// Maps protobuf fields to command-line flags where their names differ. An entry matches any field path that ends with
 /// it.
@@ -22,6 +24,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("history.bytes_max", "--history-bytes-max"),
     ("history.retention_ms", "--history-retention"),
     ("horizons_ms", "--within"),
+    ("messages_max", "--messages-max"),
     ("messages_max", "--max"),
     ("next_max", "--next"),
     ("rate_limit.burst", "--rate-burst"),
@@ -29,38 +32,31 @@ const RENAMED: &[(&str, &str)] = &[
     ("start_at_ms", "--start"),
 ];
 
-/// Replaces each backtick-quoted protobuf field in `message` with the corresponding flag, if the user passed that flag.
-/// `words` holds the command-line arguments.
-pub fn replace_fields(message: &str, words: &[String]) -> String {
-    let mut parts: Vec<String> = message.split('`').map(str::to_owned).collect();
-    for (index, quoted) in parts.iter_mut().enumerate().skip(1).step_by(2) {
-        // Text in backticks may also be an object name or a value. Treat it as a field name only if it contains `.` or
-        // `_`, or appears at the start of the message.
-        let is_field = quoted.contains(['.', '_']) || (index == 1 && message.starts_with('`'));
-        if is_field && let Some(flag) = find_flag(quoted.as_str(), words) {
-            *quoted = flag;
-        }
-    }
-    parts.join("`")
+/// Words an error about a field with the field's flag. `words` holds the command-line arguments.
+pub fn reworded(failure: &Failure, words: &[String]) -> Option<String> {
+    let is_given = |flag: &&String| words.iter().any(|word| word.split('=').next() == Some(flag.as_str()));
+    // A declaration can also conflict by omitting a flag.
+    let is_setting = matches!(failure.reason(), ErrorReason::QueueConflict | ErrorReason::SettingImmutable);
+    failure.reworded(|path| {
+        let flags = flags_for(path);
+        flags.iter().find(is_given).or(flags.first().filter(|_| is_setting)).map_or(path, String::as_str).to_owned()
+    })
 }
 
-/// Searches the command-line arguments (`words`) for the flag that sets the protobuf field at `path`.
-fn find_flag(path: &str, words: &[String]) -> Option<String> {
+/// Returns the flags that can set the protobuf field at `path`.
+fn flags_for(path: &str) -> Vec<String> {
     // Strip the index from a path such as `horizons_ms[0]`, because one flag sets all elements of a repeated field.
-    let path = if path.ends_with(']') { path.rsplit_once('[')?.0 } else { path };
-    let field = path.rsplit('.').next()?;
+    let path = path.rsplit_once('[').filter(|_| path.ends_with(']')).map_or(path, |(list, _)| list);
+    let field = path.rsplit('.').next().unwrap_or(path);
     let same_name = format!("--{}", field.trim_end_matches("_ms").replace('_', "-"));
-    let renamed = RENAMED.iter().filter(|(suffix, _)| path.ends_with(*suffix)).map(|(_, flag)| (*flag).to_owned());
-    renamed.chain([same_name]).find(|flag| words.iter().any(|word| word.split('=').next() == Some(flag.as_str())))
+    let is_match = |suffix: &str| path.strip_suffix(suffix).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let renamed = RENAMED.iter().filter(|(suffix, _)| is_match(suffix)).map(|(_, flag)| (*flag).to_owned());
+    renamed.chain([same_name]).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn replace(message: &str, line: &str) -> String {
-        replace_fields(message, &line.split(' ').map(str::to_owned).collect::<Vec<_>>())
-    }
 
     #[test]
     fn field_paths_become_flags() {
@@ -70,16 +66,22 @@ mod tests {
             ("settings.backoff.base_ms", "queue declare q --backoff fixed --backoff-base 20y", "--backoff-base"),
             ("definition.dates.at_ms[0]", "schedule preview --at 5", "--at"),
             ("messages_max", "receive q --max 5000", "--max"),
+            ("messages[0].routing_key", "publish q", "messages[0].routing_key"),
             ("replicas", "namespace create shop --replicas 2", "--replicas"),
         ] {
-            assert_eq!(replace(&format!("`{path}` is invalid"), line), format!("`{flag}` is invalid"));
+            let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+            let text = reworded(&Failure::invalid_field(path, "is invalid"), &words);
+            assert_eq!(text, Some(format!("`{flag}` is invalid")));
         }
     }
 
     #[test]
-    fn names_and_fields_without_a_flag_are_unchanged() {
-        for message in ["`messages[0].routing_key` is too long", "queue `delay` is reserved", "stray `", ""] {
-            assert_eq!(replace(message, "publish delay --delay 1s"), message);
-        }
+    fn a_conflict_names_the_flag_both_values_and_the_remedy() {
+        let conflict = Failure::new(ErrorReason::QueueConflict, "").with("queue", "q").with("field", "attempts_max");
+        assert_eq!(
+            reworded(&conflict.with("current", 3).with("requested", 5).with("version", 1), &[]).unwrap(),
+            "queue `q` already exists with a different `--attempts-max` (current: 3, requested: 5); to update the \
+             queue, declare it with `--version` 2"
+        );
     }
 }

@@ -1,20 +1,15 @@
 //! Hints that suggest how to resolve client errors.
 
-use dwell_client::Error;
-
-use super::suggestions::Kind;
+use dwell_client::{Error, ErrorReason as Reason};
 
 /// Returns a suggested next step for an error, if there is one.
 pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
-    let step = match error.downcast_ref::<Error>()? {
-        Error::NotFound(message) => missing(message),
-        Error::AlreadyExists(message) => exists(message),
-        Error::FailedPrecondition(message) if ["namespace", "replica"].iter().any(|word| message.contains(word)) => {
-            "Nothing was changed. Check the current state with `dwell namespace list` and `dwell cluster moves`."
-        }
-        Error::FailedPrecondition(message) if message.contains("queue") => {
-            "Nothing was changed. Check the queue with `dwell queue describe QUEUE`."
-        }
+    let error = error.downcast_ref::<Error>()?;
+    error.reason().and_then(for_reason).or_else(|| for_category(error))
+}
+
+fn for_category(error: &Error) -> Option<&'static str> {
+    let step = match error {
         Error::FailedPrecondition(_) => "Nothing was changed.",
         Error::InvalidArgument(_) => "Nothing was changed. Run the command with --help to see the allowed values.",
         Error::Unroutable(_) => {
@@ -25,7 +20,7 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
             "The message was not stored. Consume some messages, or raise the limit with \
              `dwell queue update QUEUE --messages-max ...` (see also --bytes-max and --overflow)."
         }
-        Error::Unavailable { reason, .. } if reason.contains("no leader of namespace") => {
+        Error::Unavailable { cause, .. } if cause.reason() == Reason::NoLeader && cause.get("namespace").is_some() => {
             "A majority of the namespace's nodes must be reachable. Find them with `dwell namespace list`, and check \
              their state with `dwell cluster moves`."
         }
@@ -66,83 +61,65 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
     Some(step)
 }
 
-/// Returns the hint for a "not found" error, based on the kind of object.
-fn missing(message: &str) -> &'static str {
-    if message.contains("holds no message") {
-        return "Run `dwell browse QUEUE` to list the messages in a queue.";
-    }
-    if message.ends_with("is no member") || message.contains("is not a member") {
-        return "Run `dwell cluster status` to list the members. Add --namespace to list a namespace's replicas.";
-    }
-    match Kind::from_message(message) {
-        Some(Kind::Namespace) => {
+fn for_reason(reason: Reason) -> Option<&'static str> {
+    Some(match reason {
+        Reason::MessageNotFound => "Run `dwell browse QUEUE` to list the messages in a queue.",
+        Reason::NodeNotFound => {
+            "Run `dwell cluster status` to list the members. Add --namespace to list a namespace's replicas."
+        }
+        Reason::PolicyNotFound => "Run `dwell policy list` to list policies.",
+        Reason::NamespaceNotFound => {
             "Run `dwell namespace list` to list namespaces, or `dwell namespace create NAME` to create one."
         }
-        Some(Kind::Queue) => "Run `dwell queue list` to list queues, or `dwell queue declare QUEUE` to create one.",
-        Some(Kind::Exchange) => {
+        Reason::QueueNotFound => "Run `dwell queue list` to list queues, or `dwell queue declare QUEUE` to create one.",
+        Reason::ExchangeNotFound => {
             "Run `dwell exchange list` to list exchanges, or `dwell exchange declare EXCHANGE` to create one."
         }
-        Some(Kind::Schedule) => {
+        Reason::ScheduleNotFound => {
             "Run `dwell schedule list` to list schedules, or `dwell schedule declare SCHEDULE` to create one."
         }
-        Some(Kind::User) => "Run `dwell user list` to list users, or `dwell user add NAME` to create one.",
-        None => {
-            "Check what exists with `dwell queue list`, `dwell exchange list`, `dwell schedule list` or \
-             `dwell browse QUEUE`."
-        }
-    }
-}
-
-/// Returns the hint for an "already exists" error, based on the kind of object.
-fn exists(message: &str) -> &'static str {
-    match Kind::from_message(message) {
-        Some(Kind::Namespace) => {
+        Reason::UserNotFound => "Run `dwell user list` to list users, or `dwell user add NAME` to create one.",
+        Reason::NamespaceConflict => {
             "View its settings with `dwell namespace describe`, or change its replicas with `dwell namespace update`."
         }
-        Some(Kind::Queue) => {
+        Reason::QueueConflict => {
             "View its settings with `dwell queue describe`. Use the same settings, change them with \
              `dwell queue update`, or delete the queue first."
         }
-        Some(Kind::Exchange) => {
+        Reason::ExchangeConflict => {
             "View its settings with `dwell exchange list`. Use the same settings, or delete the exchange first."
         }
-        Some(Kind::Schedule) => {
+        Reason::ScheduleConflict => {
             "View its definition with `dwell schedule describe`. Use the same definition, change it with \
              `dwell schedule declare --replace`, or delete the schedule first."
         }
-        Some(Kind::User) => {
+        Reason::UserExists => {
             "View the user with `dwell user list`. To make changes, use `dwell user set-password`, \
              `dwell permission set` or `dwell user remove`."
         }
-        None => "View its settings with the `describe` or `list` subcommand.",
-    }
+        Reason::PlacementRefused | Reason::NamespaceChangeRefused => {
+            "Nothing was changed. Check the current state with `dwell namespace list` and `dwell cluster moves`."
+        }
+        Reason::QueueNotEmpty | Reason::QueueInUse | Reason::NoRoomToRetry | Reason::SettingImmutable => {
+            "Nothing was changed. Check the queue with `dwell queue describe QUEUE`."
+        }
+        Reason::Unsupported | Reason::UnknownField => "The server does not support this command or option. Upgrade it.",
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use anyhow::Context;
+    use dwell_client::Failure;
 
     use super::*;
 
     #[test]
-    fn errors_with_added_context_still_get_a_hint() {
-        let error = Err::<(), _>(Error::NotFound("queue `q` does not exist".into())).context("publishing").unwrap_err();
-        assert!(next_step(&error).unwrap().contains("dwell queue declare"));
+    fn the_hint_depends_on_the_reason_and_not_on_names() {
+        let failure = Failure::new(Reason::QueueNotEmpty, "cannot delete queue `replica-sync`");
+        let error = anyhow::Error::from(Error::FailedPrecondition(failure)).context("deleting");
+        assert!(next_step(&error).unwrap().contains("dwell queue describe"));
+        assert_eq!(next_step(&Error::FailedPrecondition("queue".into()).into()), Some("Nothing was changed."));
         assert!(next_step(&anyhow::anyhow!("something else")).is_none());
-    }
-
-    #[test]
-    fn the_hint_matches_the_object_kind() {
-        let step = |error: Error| next_step(&error.into()).unwrap();
-        assert!(step(Error::NotFound("schedule `s` does not exist".into())).contains("dwell schedule declare"));
-        assert!(
-            step(Error::NotFound("queue `q` holds no message with sequence number 7".into())).contains("dwell browse")
-        );
-        assert!(step(Error::NotFound("node 9 is no member".into())).contains("dwell cluster status"));
-        assert!(step(Error::AlreadyExists("user `shop` exists".into())).contains("dwell user set-password"));
-        assert!(step(Error::FailedPrecondition("queue `q` is not empty".into())).contains("dwell queue describe"));
-        assert!(!step(Error::FailedPrecondition("the backup is of format 99".into())).contains("queue"));
-        let step = step(Error::AlreadyExists("queue `q` exists with another `attempts_max`".into()));
-        assert!(step.contains("dwell queue update"), "{step}");
     }
 }

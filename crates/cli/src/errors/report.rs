@@ -13,9 +13,6 @@ use super::unconfirmed::Unconfirmed;
 use crate::arguments::GlobalArguments;
 use crate::output::OutputFormat;
 
-const UPGRADE_REQUIRED: &str =
-    "the server does not support this command; upgrade the server to a newer version of Dwell";
-
 /// Prints an error to standard error, with suggestions and a hint.
 pub async fn print_error(global: &GlobalArguments, error: &anyhow::Error) {
     let similar = suggestions::names(global, error).await;
@@ -57,29 +54,23 @@ fn command_line() -> Vec<String> {
     std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect()
 }
 
-/// Formats an error for the user, replacing API field names with the matching command-line flags from `words`.
+/// Formats an error and its causes, with the flags in `words` in place of API fields. A cause is skipped if the
+/// preceding message already ends with it.
 fn describe(error: &anyhow::Error, words: &[String]) -> String {
-    let text = with_causes(error);
-    match error.downcast_ref::<Error>() {
-        Some(Error::InvalidArgument(message) | Error::AlreadyExists(message)) => {
-            text.replace(message.as_str(), &flags::replace_fields(message, words))
-        }
-        // A server that is too old to support the RPC returns UNIMPLEMENTED with an empty message.
-        Some(cause @ Error::Server { message, .. }) if cause.is_unimplemented() && message.is_empty() => {
-            text.replace(&cause.to_string(), UPGRADE_REQUIRED)
-        }
-        _ => text,
-    }
-}
-
-/// Formats an error and its chain of causes. A cause is skipped if the preceding message already ends with its text.
-fn with_causes(error: &anyhow::Error) -> String {
-    let causes = error.chain().skip(1).map(|cause| format!(": {cause}"));
-    causes.fold(error.to_string(), |text, cause| if text.ends_with(&cause) { text } else { text + &cause })
+    let texts = error.chain().map(|cause| {
+        let failure = cause.downcast_ref().and_then(Error::failure);
+        failure.and_then(|failure| flags::reworded(failure, words)).unwrap_or_else(|| cause.to_string())
+    });
+    let join =
+        |text: String, cause| if text.ends_with(&format!(": {cause}")) { text } else { format!("{text}: {cause}") };
+    texts.reduce(join).unwrap_or_default()
 }
 
 fn to_json(error: &anyhow::Error, similar: &[String], hint: Option<&str>) -> Value {
     let mut value = json!({ "error": describe(error, &command_line()), "kind": kind(error) });
+    if let Some(reason) = error.downcast_ref().and_then(Error::reason) {
+        value["reason"] = json!(reason.name());
+    }
     if let Some(hint) = hint {
         value["hint"] = json!(hint);
     }
@@ -152,18 +143,9 @@ mod tests {
 
     #[test]
     fn invalid_arguments_name_the_flag() {
-        let error = anyhow::Error::from(Error::InvalidArgument("`time.delay_ms` is too large".into()));
+        let failure = dwell_client::Failure::invalid_field("time.delay_ms", "is too large");
+        let error = anyhow::Error::from(Error::InvalidArgument(failure));
         assert_eq!(describe(&error.context("failed"), &["--delay".to_owned()]), "failed: `--delay` is too large");
-    }
-
-    #[test]
-    fn an_empty_unimplemented_status_suggests_an_upgrade() {
-        let text = |code: tonic::Code, message: &str| {
-            describe(&anyhow::Error::from(Error::Server { code, message: message.to_owned() }), &[])
-        };
-        assert_eq!(text(tonic::Code::Unimplemented, ""), UPGRADE_REQUIRED);
-        assert!(text(tonic::Code::Unimplemented, "disabled").contains("disabled"));
-        assert_ne!(text(tonic::Code::Internal, ""), UPGRADE_REQUIRED);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_client::{Client, Error};
+use dwell_client::{Client, Error, ErrorReason};
 
 use crate::arguments::GlobalArguments;
 
@@ -12,8 +12,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const SIMILARITY_MIN: f64 = 0.6;
 /// The maximum number of suggestions.
 const SHOWN_MAX: usize = 3;
-/// The prefix of the server's error message for a missing namespace.
-const NO_NAMESPACE: &str = "there is no namespace `";
 
 /// A kind of named object in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,28 +23,10 @@ pub enum Kind {
     User,
 }
 
-impl Kind {
-    /// Infers the kind of object from the start of a server error message.
-    pub fn from_message(message: &str) -> Option<Kind> {
-        if message.starts_with(NO_NAMESPACE) {
-            return Some(Kind::Namespace);
-        }
-        match message.split(' ').next()? {
-            "namespace" => Some(Kind::Namespace),
-            "queue" => Some(Kind::Queue),
-            "exchange" => Some(Kind::Exchange),
-            "schedule" => Some(Kind::Schedule),
-            "user" => Some(Kind::User),
-            _ => None,
-        }
-    }
-}
-
 /// For a "not found" error, fetches the existing names from the server and returns the similar ones, best match first.
 /// Does not contact the server for any other error.
 pub async fn names(global: &GlobalArguments, error: &anyhow::Error) -> Vec<String> {
-    let Some(Error::NotFound(message)) = error.downcast_ref::<Error>() else { return Vec::new() };
-    let Some((kind, name)) = missing(message) else { return Vec::new() };
+    let Some((kind, name)) = error.downcast_ref().and_then(missing) else { return Vec::new() };
     // Suggestions are optional, so ignore a failure to list the names.
     all(global, kind).await.map(|names| most_similar(name, names)).unwrap_or_default()
 }
@@ -65,14 +45,17 @@ pub fn did_you_mean(similar: &[String]) -> Option<String> {
     Some(format!("did you mean {list}?"))
 }
 
-/// Extracts the kind and name from an error such as ``queue `q` does not exist``.
-fn missing(message: &str) -> Option<(Kind, &str)> {
-    if let Some(quoted) = message.strip_prefix(NO_NAMESPACE) {
-        return Some((Kind::Namespace, quoted.strip_suffix('`')?));
-    }
-    let kind = Kind::from_message(message)?;
-    let (_, quoted) = message.split_once(" `")?;
-    Some((kind, quoted.strip_suffix("` does not exist")?))
+/// Returns the kind and name of the object that an error reports as missing.
+fn missing(error: &Error) -> Option<(Kind, &str)> {
+    let (kind, key) = match error.reason()? {
+        ErrorReason::NamespaceNotFound => (Kind::Namespace, "namespace"),
+        ErrorReason::QueueNotFound => (Kind::Queue, "queue"),
+        ErrorReason::ExchangeNotFound => (Kind::Exchange, "exchange"),
+        ErrorReason::ScheduleNotFound => (Kind::Schedule, "schedule"),
+        ErrorReason::UserNotFound => (Kind::User, "user"),
+        _ => return None,
+    };
+    Some((kind, error.failure()?.get(key)?))
 }
 
 async fn list(client: &Client, kind: Kind) -> Result<Vec<String>, Error> {
@@ -99,11 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_missing_name_is_parsed_from_the_error() {
-        assert_eq!(missing("queue `a b` does not exist"), Some((Kind::Queue, "a b")));
-        assert_eq!(missing("schedule `nightly` does not exist"), Some((Kind::Schedule, "nightly")));
-        assert_eq!(missing("queue `q` holds no message with sequence number 7"), None);
-        assert_eq!(missing("there is no such thing"), None);
+    fn the_missing_name_comes_from_the_metadata() {
+        let error = |reason| Error::NotFound(dwell_client::Failure::new(reason, "").with("queue", "a b"));
+        assert_eq!(missing(&error(ErrorReason::QueueNotFound)), Some((Kind::Queue, "a b")));
+        assert_eq!(missing(&error(ErrorReason::MessageNotFound)), None);
     }
 
     #[test]

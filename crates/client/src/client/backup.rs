@@ -9,8 +9,8 @@ use futures::future::join_all;
 use tonic::{Code, Status};
 
 use crate::client::Client;
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::channel::Channel;
-use crate::connection::retry::describe;
 use crate::types::error::{Error, is_broken_connection};
 
 /// The timeout for fetching the current log index.
@@ -73,12 +73,14 @@ impl BackupStream {
     /// If an error is returned, the backup is incomplete and must be restarted.
     pub async fn next(&mut self) -> Result<Option<v1::BackupChunk>, Error> {
         let next = tokio::time::timeout(CHUNK_TIMEOUT, self.parts.message()).await;
-        let unavailable = |reason| Error::Unavailable { deadline: CHUNK_TIMEOUT, reason };
-        match next.map_err(|_| unavailable(format!("{}: the backup has stalled", self.address)))? {
+        let unavailable = |error: AttemptError| Error::Unavailable { deadline: CHUNK_TIMEOUT, cause: error.failure };
+        match next.map_err(|_| unavailable(format!("{}: the backup has stalled", self.address).into()))? {
             Ok(Some(v1::CreateBackupResponse { part: Some(Part::Chunk(chunk)) })) => Ok(Some(chunk)),
             Ok(Some(v1::CreateBackupResponse { part: Some(Part::End(_)) })) => Ok(None),
             Ok(_) => Err(Error::from_status(&unexpected("the backup stream ended unexpectedly"))),
-            Err(status) if is_broken_connection(&status) => Err(unavailable(describe(&self.address, &status))),
+            Err(status) if is_broken_connection(&status) => {
+                Err(unavailable(AttemptError::of_call(&self.address, &status)))
+            }
             Err(status) => Err(Error::from_status(&status)),
         }
     }
@@ -102,7 +104,9 @@ async fn begin_backup(
 fn member_address(status: &v1::GetClusterStatusResponse, node_id: u64) -> Result<String, Error> {
     let member = status.members.iter().find(|member| member.node_id == node_id);
     let address = member.map(|member| member.client_address.clone());
-    address.ok_or_else(|| Error::NotFound(format!("node {node_id} is not a member")))
+    address.ok_or_else(|| {
+        Error::NotFound(v1::Failure::new(v1::ErrorReason::NodeNotFound, format!("node {node_id} is not a member")))
+    })
 }
 
 fn unexpected(message: &str) -> Status {

@@ -8,8 +8,9 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use crate::client::Client;
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::channel::Channel;
-use crate::connection::retry::{Policy, describe};
+use crate::connection::retry::Policy;
 use crate::types::error::{Error, is_broken_connection};
 use crate::types::message::milliseconds;
 
@@ -170,7 +171,7 @@ impl Client {
         }
         Err(last.unwrap_or_else(|| Error::Unavailable {
             deadline: self.core.options.connect_timeout,
-            reason: "no node reports a leader".to_owned(),
+            cause: "no node reports a leader".into(),
         }))
     }
 
@@ -274,19 +275,24 @@ impl Client {
         max_wait: Duration,
         ask: impl FnOnce(Channel) -> A,
     ) -> Result<T, Error> {
-        let unavailable = |reason| Error::Unavailable { deadline: self.core.options.connect_timeout, reason };
+        let unavailable = |error: AttemptError| Error::Unavailable {
+            deadline: self.core.options.connect_timeout,
+            cause: error.failure,
+        };
         let connection = self.core.connect_to_node(address).await.map_err(unavailable)?;
         match tokio::time::timeout(max_wait, ask(connection.channel.clone())).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(status)) if is_broken_connection(&status) => {
                 self.core.connections.forget(&connection);
-                Err(unavailable(describe(address, &status)))
+                Err(unavailable(AttemptError::of_call(address, &status)))
             }
-            Ok(Err(status)) if status.code() == Code::Unavailable => Err(unavailable(describe(address, &status))),
+            Ok(Err(status)) if status.code() == Code::Unavailable => {
+                Err(unavailable(AttemptError::of_call(address, &status)))
+            }
             Ok(Err(status)) => Err(Error::from_status(&status)),
             Err(_) => Err(Error::Unavailable {
                 deadline: max_wait,
-                reason: format!("{address}: no response within {max_wait:?}"),
+                cause: format!("{address}: no response within {max_wait:?}").into(),
             }),
         }
     }

@@ -195,7 +195,7 @@ impl ScheduleDefinition {
     }
 
     fn into_proto(self) -> Result<v1::ScheduleDefinition, Error> {
-        self.misuse.map_or(Ok(self.proto), |misuse| Err(Error::InvalidArgument(misuse.to_owned())))
+        self.misuse.map_or(Ok(self.proto), |misuse| Err(Error::InvalidArgument(misuse.into())))
     }
 }
 

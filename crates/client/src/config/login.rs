@@ -138,8 +138,9 @@ impl Credential {
             return Ok(token.value.clone());
         }
         let text = std::fs::read_to_string(file);
-        let text = text
-            .map_err(|error| Error::InvalidArgument(format!("cannot read token file {}: {error}", file.display())))?;
+        let text = text.map_err(|error| {
+            Error::InvalidArgument(format!("cannot read token file {}: {error}", file.display()).into())
+        })?;
         let value = bearer(&text)?;
         *token = Some(ReadToken { value: value.clone(), read_at: Instant::now() });
         Ok(value)
@@ -152,8 +153,9 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, Error> {
 
 fn secret(text: String) -> Result<MetadataValue<Ascii>, Error> {
     let value = MetadataValue::try_from(text);
-    let mut value = value
-        .map_err(|error| Error::InvalidArgument(format!("the credentials contain invalid characters: {error}")))?;
+    let mut value = value.map_err(|error| {
+        Error::InvalidArgument(format!("the credentials contain invalid characters: {error}").into())
+    })?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::directory::Directory;
 use crate::connection::pool::{Connection, Connections};
 
@@ -25,7 +26,7 @@ const HEAD_START_DIVISOR: u32 = 20;
 const FAILURE_MEMORY: Duration = Duration::from_secs(60);
 
 /// A connection, or the reason that there is none. After an error, no request has been sent.
-type Connected = Result<Connection, String>;
+type Connected = Result<Connection, AttemptError>;
 
 /// A connector that keeps unreachable advertised addresses from delaying calls.
 #[derive(Debug, Clone)]
@@ -52,7 +53,7 @@ impl Dial {
 
     async fn finished(mut self) -> Connected {
         let result = self.result.wait_for(Option::is_some).await.ok().and_then(|result| Option::clone(&result));
-        result.unwrap_or_else(|| Err("the connection attempt was cancelled".to_owned()))
+        result.unwrap_or_else(|| Err("the connection attempt was cancelled".into()))
     }
 }
 
@@ -95,8 +96,8 @@ impl Dialer {
         }
         match select(dial.finished().boxed(), detour()).await {
             Either::Left((Ok(connection), _)) | Either::Right((Ok(connection), _)) => Ok(connection),
-            Either::Left((Err(direct), detour)) => detour.await.map_err(|detour| format!("{direct}; {detour}")),
-            Either::Right((Err(detour), direct)) => direct.await.map_err(|direct| format!("{direct}; {detour}")),
+            Either::Left((Err(direct), detour)) => detour.await.map_err(|detour| direct.and(detour)),
+            Either::Right((Err(detour), direct)) => direct.await.map_err(|direct| direct.and(detour)),
         }
     }
 

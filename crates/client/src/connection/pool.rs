@@ -15,6 +15,7 @@ use tower::ServiceExt as _;
 
 use crate::config::login::Authorization;
 use crate::config::options::ClientOptions;
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::channel::Channel;
 use crate::connection::liveness::TrackedTransport;
 use crate::connection::scope::{CallMetadata, Scope};
@@ -107,7 +108,7 @@ impl Connections {
     }
 
     /// Returns the connection to `address`, opening one if needed. If this fails, no request has been sent.
-    pub(crate) async fn get(&self, address: &str) -> Result<Connection, String> {
+    pub(crate) async fn get(&self, address: &str) -> Result<Connection, AttemptError> {
         if let Some(connection) = self.open.lock().get(address) {
             return Ok(connection.clone());
         }
@@ -131,7 +132,7 @@ impl Connections {
         None
     }
 
-    async fn connect(&self, address: &str, transport: Arc<dyn Transport>) -> Result<Arc<dyn Broker>, String> {
+    async fn connect(&self, address: &str, transport: Arc<dyn Transport>) -> Result<Arc<dyn Broker>, AttemptError> {
         if let Some(broker) = &self.broker {
             return Ok(broker.clone());
         }
@@ -139,7 +140,7 @@ impl Connections {
         let channel = tokio::time::timeout(self.connect_timeout, dwell_transport::connect(&endpoint, &transport))
             .await
             .map_err(|_| format!("{address}: no connection within {:?}", self.connect_timeout))?;
-        let channel = channel.map_err(|error| format!("{address}: {}", root_cause(&error)))?;
+        let channel = channel.map_err(|error| AttemptError::of_connection(address, &error))?;
         Ok(dwell_api::over_grpc(Arc::new(move |request| Box::pin(channel.clone().oneshot(request).err_into()))))
     }
 

@@ -12,12 +12,13 @@ use tonic::{Code, Request, Status};
 
 use crate::config::login::Login;
 use crate::config::options::ClientOptions;
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::backoff::Backoff;
 use crate::connection::dialer::Dialer;
 use crate::connection::directory::Directory;
 use crate::connection::pool::{Connection, Connections};
 use crate::connection::scope::Scope;
-use crate::types::error::{Error, is_broken_connection, is_refused_without_tls, is_transient, root_cause, tls_problem};
+use crate::types::error::{Error, is_broken_connection, is_transient};
 
 /// The maximum delay that a node adds to a password check after failed login attempts.
 const PASSWORD_WAIT: Duration = Duration::from_secs(5);
@@ -134,7 +135,7 @@ impl Core {
                 Attempt::Answered(result) => return Outcome { result, repeated },
                 Attempt::NotSent(reason) => (reason, None),
                 Attempt::Failed(reason, _) if policy.only_once => {
-                    return Outcome { result: Err(Error::Unknown(reason)), repeated };
+                    return Outcome { result: Err(Error::Unknown(reason.to_string())), repeated };
                 }
                 Attempt::Failed(reason, hint) => {
                     repeated = !policy.only_reads;
@@ -172,17 +173,18 @@ impl Core {
                 let aborted = policy.wait_when_aborted && status.code() == Code::Aborted;
                 if is_transient(&status) || exhausted || aborted {
                     self.failed(&connection, &status);
-                    if is_refused_without_tls(&status) {
-                        return Attempt::NotSent(describe(address, &status));
+                    let error = AttemptError::of_call(address, &status);
+                    if error.is_tls {
+                        return Attempt::NotSent(error);
                     }
-                    return Attempt::Failed(describe(address, &status), retry_after(status.metadata()));
+                    return Attempt::Failed(error, retry_after(status.metadata()));
                 }
                 self.directory.observe(status.metadata());
                 Attempt::Answered(Err(Error::from_status(&status)))
             }
             None => {
                 self.directory.unreachable(address);
-                Attempt::Failed(format!("{address}: no response within {:.1?}", started.elapsed()), None)
+                Attempt::Failed(format!("{address}: no response within {:.1?}", started.elapsed()).into(), None)
             }
         }
     }
@@ -215,7 +217,7 @@ impl Core {
 
     /// Returns a connection on which to open a stream, discovering the leader first if needed. An error guarantees that
     /// the caller's request was not sent.
-    pub(crate) async fn connect_for_stream(&self) -> Result<Connection, String> {
+    pub(crate) async fn connect_for_stream(&self) -> Result<Connection, AttemptError> {
         if self.options.follow_leader && self.directory.leader().is_none() {
             let connection = self.dialer.connect().await?;
             let address = connection.address.as_str();
@@ -228,7 +230,7 @@ impl Core {
                 }
                 Err(status) if is_broken_connection(&status) => {
                     self.failed(&connection, &status);
-                    return Err(describe(address, &status));
+                    return Err(AttemptError::of_call(address, &status));
                 }
                 // The status request failed, but the node is reachable and may still accept the stream.
                 Err(_) => return Ok(connection),
@@ -269,17 +271,17 @@ impl Core {
 
     /// Returns a connection whose calls are executed by the node at `address`. If the client cannot connect to that
     /// address, another node relays them.
-    pub(crate) async fn connect_to_node(&self, address: &str) -> Result<Connection, String> {
+    pub(crate) async fn connect_to_node(&self, address: &str) -> Result<Connection, AttemptError> {
         self.dialer.direct_or(address, || self.relay_to(address).boxed()).await
     }
 
-    async fn relay_to(&self, address: &str) -> Result<Connection, String> {
+    async fn relay_to(&self, address: &str) -> Result<Connection, AttemptError> {
         let mut connection = self.dialer.fallback().await?;
         connection.channel.relay_to = Some(address.parse().map_err(|_| format!("invalid address {address:?}"))?);
         // Test the route with a read, so that a relay that cannot reach the member counts as a failed connection.
         match self.status(&connection, self.options.attempt_timeout).await {
             Ok(_) => Ok(connection),
-            Err(status) => Err(format!("through {}", describe(&connection.address, &status))),
+            Err(status) => Err(format!("through {}", AttemptError::of_call(&connection.address, &status)).into()),
         }
     }
 
@@ -315,29 +317,22 @@ impl Core {
     }
 
     /// Returns the error to report when the retry deadline expires.
-    pub(crate) fn deadline_error(&self, sent: bool, reason: String) -> Error {
-        let deadline = self.options.retry_deadline;
-        if let Some(problem) = tls_problem(&reason).filter(|_| !sent) {
-            return Error::Tls(problem);
+    pub(crate) fn deadline_error(&self, sent: bool, last: AttemptError) -> Error {
+        let (deadline, cause) = (self.options.retry_deadline, last.failure);
+        match sent {
+            true => Error::Timeout { deadline, cause },
+            false if last.is_tls => Error::Tls(cause.message),
+            false => Error::Unavailable { deadline, cause },
         }
-        if sent { Error::Timeout { deadline, reason } } else { Error::Unavailable { deadline, reason } }
     }
 }
 
 enum Attempt<T> {
     Answered(Result<T, Error>),
     /// The attempt failed and had no effect.
-    NotSent(String),
+    NotSent(AttemptError),
     /// The attempt failed, but may have taken effect.
-    Failed(String, Option<Duration>),
-}
-
-/// Formats a failed attempt for an error message.
-pub(crate) fn describe(address: &str, status: &Status) -> String {
-    if is_broken_connection(status) {
-        return format!("{address}: {}", root_cause(status));
-    }
-    format!("{address}: {}: {}", status.code(), status.message())
+    Failed(AttemptError, Option<Duration>),
 }
 
 /// Returns the server's retry-after hint, if any.

@@ -1,5 +1,6 @@
 //! The namespace and credentials that a client attaches to its calls.
 
+use dwell_proto::v1::Failure;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -41,7 +42,7 @@ impl Scope {
             return Ok(());
         }
         let own = self.name();
-        Err(Error::InvalidArgument(format!("the message belongs to namespace `{namespace}`, not `{own}`")))
+        Err(Error::InvalidArgument(format!("the message belongs to namespace `{namespace}`, not `{own}`").into()))
     }
 }
 
@@ -59,8 +60,8 @@ impl CallMetadata {
             Scope::Default => {}
             Scope::Named(value) => drop(request.insert(metadata::NAMESPACE, value.clone())),
             Scope::Unsendable(name) => {
-                let reason = format!("`namespace` may contain only letters, digits, `-`, `_` and `.` (got {name:?})");
-                return Err(Status::invalid_argument(reason));
+                let problem = format!("may contain only letters, digits, `-`, `_` and `.` (got {name:?})");
+                return Err(Failure::invalid_field("namespace", &problem).into());
             }
         }
         self.authorization.add_to(request)

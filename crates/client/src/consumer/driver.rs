@@ -17,10 +17,11 @@ use super::multiplexer::{ConsumerStream, SharedStreams};
 use super::reconnects::Reconnects;
 use super::settle_queue::SettleQueue;
 use super::state::ConsumerState;
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::backoff::Backoff;
 use crate::connection::pool::Connection;
-use crate::connection::retry::{Core, describe, retry_after};
-use crate::types::error::{Error, is_refused_without_tls, is_transient};
+use crate::connection::retry::{Core, retry_after};
+use crate::types::error::{Error, is_transient};
 
 /// How long an unanswered attach request is assumed to remain in flight. If such a request reaches the leader after the
 /// client has retried, it takes over the session and aborts the consumer's new stream.
@@ -79,7 +80,7 @@ pub(super) struct Driver {
 /// An error while attaching a consumer to its queue.
 enum Failure {
     /// A retryable failure, with the server's retry-after hint if any.
-    Transient { sent: bool, reason: String, hint: Option<Duration> },
+    Transient { sent: bool, reason: AttemptError, hint: Option<Duration> },
     /// A permanent failure.
     Final(Error),
 }
@@ -185,7 +186,7 @@ impl Driver {
                 return Err(self.core.deadline_error(perhaps_attached, reason));
             }
             if !has_deadline && outage >= warn_after {
-                tracing::warn!(queue, ?outage, reason, "consumer is disconnected; reconnecting");
+                tracing::warn!(queue, ?outage, %reason, "consumer is disconnected; reconnecting");
                 warn_after = outage + WARNING_INTERVAL;
             }
             tokio::time::sleep(delay).await;
@@ -203,7 +204,7 @@ impl Driver {
             Some(Err(status)) => Err(self.attach_failed(&connection, &status)),
             None => {
                 self.core.directory.unreachable(&connection.address);
-                let reason = format!("{}: no response within {max_wait:?}", connection.address);
+                let reason = format!("{}: no response within {max_wait:?}", connection.address).into();
                 Err(Failure::Transient { sent: true, reason, hint: None })
             }
         }
@@ -258,8 +259,8 @@ impl Driver {
         }
         self.is_over_quota = status.code() == Code::ResourceExhausted;
         self.core.failed(connection, status);
-        let reason = describe(&connection.address, status);
-        let sent = !is_refused_without_tls(status);
+        let reason = AttemptError::of_call(&connection.address, status);
+        let sent = !reason.is_tls;
         Failure::Transient { sent, reason, hint: retry_after(status.metadata()) }
     }
 
@@ -373,7 +374,7 @@ impl Driver {
     fn stream_failed(&mut self, connection: &Connection, status: &Status) -> End {
         if is_transient(status) || status.code() == Code::ResourceExhausted || self.is_stray(status) {
             self.core.failed(connection, status);
-            return End::Broken(describe(&connection.address, status));
+            return End::Broken(AttemptError::of_call(&connection.address, status).to_string());
         }
         End::Final(Error::from_status(status))
     }

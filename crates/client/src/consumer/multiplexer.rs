@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::leases::CREDIT_MAX;
 use super::settle_queue::REQUESTS_MAX;
@@ -60,7 +60,7 @@ struct Routes {
     last_number: u32,
     /// The most recent error reported to a consumer. If the last consumer on a stream fails, the server closes the
     /// stream with the same error.
-    last_failure: Option<Status>,
+    last_failure: Option<v1::Failure>,
     ended: bool,
 }
 
@@ -215,9 +215,8 @@ impl Routes {
         match response.response {
             Some(Response::Ended(ended)) => {
                 if let Some((route, failure)) = self.remove(number).zip(ended.failure) {
-                    let status = Status::new(Code::from_i32(failure.code), failure.message);
-                    let _ = route.responses.try_send(Err(status.clone()));
-                    self.last_failure = Some(status);
+                    let _ = route.responses.try_send(Err(failure.clone().into()));
+                    self.last_failure = Some(failure);
                     // The server closes the stream when its last consumer fails, so do not add new consumers to this
                     // stream.
                     self.ended |= self.consumers.is_empty();
@@ -238,7 +237,9 @@ impl Routes {
     fn end(&mut self, status: &Status) {
         self.ended = true;
         self.credit = 0;
-        let is_last = |last: &Status| last.code() == status.code() && last.message() == status.message();
+        let end = v1::Failure::from(status);
+        let is_last =
+            |last: &v1::Failure| (last.code, last.reason(), &last.metadata) == (end.code, end.reason(), &end.metadata);
         let status = match self.last_failure.take().filter(is_last) {
             // The stream was closed because one consumer failed, and that consumer has already been notified. Send a
             // retryable error to any consumers that joined later, so that they reattach.

@@ -313,7 +313,7 @@ impl ConsumerState {
             Ok(ByStream::Answered(result)) => result,
             // Box this rare path to keep the future small.
             Ok(ByStream::Gone { maybe_sent }) => Box::pin(self.unary.settle(&[lease], &settlement, maybe_sent)).await,
-            Err(_) => Err(Error::Timeout { deadline, reason: "settling a lease".into() }),
+            Err(_) => Err(Error::Timeout { deadline, cause: "settling a lease".into() }),
         }
     }
 
@@ -341,7 +341,7 @@ impl ConsumerState {
         };
         let answers = tokio::time::timeout(deadline, unconstrained(answers)).await;
         let (mut first_error, unanswered) =
-            answers.map_err(|_| Error::Timeout { deadline, reason: "settling leases".into() })?;
+            answers.map_err(|_| Error::Timeout { deadline, cause: "settling leases".into() })?;
         // Leases go unanswered if the consumer has terminated, so fall back to unary RPCs.
         for leases in unanswered.chunks(LEASES_MAX) {
             first_error = first_error.and(self.unary.settle(leases, &settlement, is_sent).await);

@@ -18,9 +18,10 @@ use super::WINDOW;
 use super::backlog::Backlog;
 use super::request::Request;
 use super::window::{Interruption, Window};
+use crate::connection::attempt_error::AttemptError;
 use crate::connection::backoff::Backoff;
 use crate::connection::pool::Connection;
-use crate::connection::retry::{Core, describe, retry_after};
+use crate::connection::retry::{Core, retry_after};
 use crate::types::error::{Error, is_transient};
 
 /// The interval between deadline checks.
@@ -42,7 +43,7 @@ pub(super) struct Driver {
     /// Whether the server has accepted the current stream.
     is_accepted: bool,
     /// The error from the last attempt.
-    reason: String,
+    reason: AttemptError,
     /// The server's error message if the last attempt failed because the cluster was out of capacity.
     exhausted: watch::Sender<Option<String>>,
     /// See [`crate::PublisherOptions::wait_for_capacity`].
@@ -108,7 +109,7 @@ impl Driver {
                 }
             };
             if let Some(hint) = pause {
-                tracing::debug!(reason = self.reason, "reopening publish stream");
+                tracing::debug!(reason = %self.reason, "reopening publish stream");
                 tokio::time::sleep(self.backoff.next_delay(hint)).await;
             }
             self.take_submitted();
@@ -140,8 +141,8 @@ impl Driver {
 
     /// Records why the last attempt failed, so that timeout errors can include the reason. For out-of-capacity errors,
     /// use `set_exhausted` instead.
-    fn failed_with(&mut self, reason: String) {
-        self.reason = reason;
+    fn failed_with(&mut self, reason: impl Into<AttemptError>) {
+        self.reason = reason.into();
         self.set_exhausted(None);
     }
 
@@ -162,7 +163,9 @@ impl Driver {
         }
         let sent = self.core.deadline_error(true, self.reason.clone());
         let unsent = match &*self.exhausted.borrow() {
-            Some(message) => Error::ResourceExhausted(message.clone()),
+            Some(message) => {
+                Error::ResourceExhausted(v1::Failure { message: message.clone(), ..self.reason.failure.clone() })
+            }
             None => self.core.deadline_error(false, self.reason.clone()),
         };
         self.backlog.expire(now, &unsent);
@@ -269,15 +272,16 @@ impl Driver {
                     self.set_exhausted(None);
                     None
                 }
-                Err(Interruption::Transient(reason)) => {
+                Err(Interruption::Transient(failure)) => {
                     self.core.directory.not_ready(&connection.address);
-                    self.failed_with(format!("{}: {reason}", connection.address));
+                    self.failed_with(AttemptError::of_call(&connection.address, &failure.into()));
                     Some(End::Failed(None))
                 }
-                Err(Interruption::Exhausted(message)) => {
+                Err(Interruption::Exhausted(failure)) => {
                     self.core.directory.not_ready(&connection.address);
-                    self.reason = format!("{}: {message}", connection.address);
-                    self.set_exhausted(Some(message));
+                    self.set_exhausted(Some(failure.message.clone()));
+                    self.reason =
+                        v1::Failure { message: format!("{}: {failure}", connection.address), ..failure }.into();
                     Some(End::Failed(None))
                 }
             },
@@ -291,7 +295,7 @@ impl Driver {
     }
 
     fn stream_failed(&mut self, connection: &Connection, status: &Status) -> End {
-        self.failed_with(describe(&connection.address, status));
+        self.failed_with(AttemptError::of_call(&connection.address, status));
         if is_transient(status) || status.code() == Code::ResourceExhausted {
             self.core.failed(connection, status);
         } else {

@@ -77,11 +77,6 @@ impl Request {
         exchange.filter(|exchange| self.is_mixed || !exchange.is_empty())
     }
 
-    /// Returns `true` if any message is mandatory.
-    pub(super) fn is_mandatory(&self) -> bool {
-        self.messages.iter().any(|message| message.mandatory)
-    }
-
     fn destination(&self) -> Option<&v1::PublishMessage> {
         self.messages.first().filter(|_| self.mergeable)
     }
@@ -162,7 +157,7 @@ impl Request {
                 waiter.answer(Ok(share));
             } else {
                 let message = "the confirm contains too few results".to_owned();
-                waiter.answer(Err(Error::Server { code: tonic::Code::Internal, message }));
+                waiter.answer(Err(Error::Server { code: tonic::Code::Internal, failure: message.into() }));
             }
         }
     }

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
+use dwell_proto::v1::{self, ErrorReason};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Code;
@@ -74,9 +74,9 @@ struct Entry {
 #[derive(Debug)]
 pub(super) enum Interruption {
     /// A transient failure of the node.
-    Transient(String),
-    /// The cluster is out of capacity. Holds the server's error message.
-    Exhausted(String),
+    Transient(v1::Failure),
+    /// The cluster is out of capacity.
+    Exhausted(v1::Failure),
 }
 
 impl Window {
@@ -195,21 +195,21 @@ impl Window {
                 return Ok(());
             }
             Some(Outcome::Refused(refusal)) => refusal,
-            None => v1::Failure { code: Code::Internal.into(), message: "the confirm has no outcome".into() },
+            None => v1::Failure::new(ErrorReason::Internal, "the confirm has no outcome"),
         };
         match Code::from_i32(refusal.code) {
             Code::ResourceExhausted => {
                 self.requeue(index);
-                Err(Interruption::Exhausted(refusal.message))
+                Err(Interruption::Exhausted(refusal))
             }
-            code if is_transient_code(code) => Err(Interruption::Transient(format!("{code}: {}", refusal.message))),
-            Code::FailedPrecondition if self.is_unroutable(index, &refusal) => {
+            code if is_transient_code(code) => Err(Interruption::Transient(refusal)),
+            Code::FailedPrecondition if refusal.reason() == ErrorReason::Unroutable => {
                 // The server accepts a request's sequence number before it routes the messages, so this sequence number
                 // has been used even though the request failed.
-                self.refuse(index, &Error::Unroutable(refusal.message), true);
+                self.refuse(index, &Error::Unroutable(refusal), true);
                 Ok(())
             }
-            Code::FailedPrecondition if !refusal.message.ends_with(dwell_proto::UPGRADE_REQUIRED) => {
+            Code::FailedPrecondition if refusal.reason() != ErrorReason::UpgradeRequired => {
                 self.sequence_mismatch(index, &Error::from_failure(refusal));
                 Ok(())
             }
@@ -309,14 +309,6 @@ impl Window {
             self.on_wire -= 1;
         }
         self.unconfirmed.remove(index)
-    }
-
-    /// Returns `true` if the request was rejected because a mandatory message is unroutable.
-    ///
-    /// This method checks the error text, because a sequence number mismatch has the same status code. Failing to
-    /// recognize the text is harmless: the request is resent with new sequence numbers and eventually fails anyway.
-    fn is_unroutable(&self, index: usize, refusal: &v1::Failure) -> bool {
-        refusal.message.ends_with("is mandatory") && self.unconfirmed[index].request.is_mandatory()
     }
 
     fn refuse(&mut self, index: usize, error: &Error, number_is_used: bool) {
@@ -423,7 +415,7 @@ mod tests {
     }
 
     fn refused(request: &v1::PublishStreamRequest, code: Code) -> v1::PublishStreamResponse {
-        let outcome = Some(Outcome::Refused(v1::Failure { code: code.into(), message: "no room".into() }));
+        let outcome = Some(Outcome::Refused(v1::Failure { code: code.into(), .."no room".into() }));
         v1::PublishStreamResponse { request_id: request.request_id, outcome }
     }
 
@@ -448,7 +440,7 @@ mod tests {
             wire.try_recv().unwrap();
         }
         let refusal = window.confirm(refused(&first.unwrap(), Code::ResourceExhausted));
-        assert!(matches!(refusal, Err(Interruption::Exhausted(message)) if message == "no room"));
+        assert!(matches!(refusal, Err(Interruption::Exhausted(failure)) if failure.message == "no room"));
         (window, answers)
     }
 

@@ -3,46 +3,46 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dwell_proto::v1::Failure;
+use dwell_proto::v1::{ErrorReason, Failure};
 use tonic::{Code, Status};
 
 use crate::types::published::{PublishOutcome, Published};
 
 /// An error returned by the client.
 ///
-/// When the server rejects a request, the error contains the server's message. That message identifies any invalid
-/// field and the applicable limit.
+/// The variant is the category of the error. [`Error::reason`] identifies its exact cause, and [`Error::failure`] has the
+/// metadata and the invalid field. Do not inspect the message, which can change.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The namespace, queue, exchange, schedule or message does not exist.
     #[error("{0}")]
-    NotFound(String),
+    NotFound(Failure),
     /// An argument is invalid or exceeds a limit.
     #[error("{0}")]
-    InvalidArgument(String),
+    InvalidArgument(Failure),
     /// The queue, exchange or schedule already exists with different settings.
     #[error("{0}")]
-    AlreadyExists(String),
+    AlreadyExists(Failure),
     /// A precondition of the request is not met.
     #[error("{0}")]
-    FailedPrecondition(String),
+    FailedPrecondition(Failure),
     /// A stale read reached a replica that is known to lack data. Read from another node, or see
     /// [`Client::allow_incomplete`](crate::Client::allow_incomplete).
     #[error("{0}")]
-    Incomplete(String),
+    Incomplete(Failure),
     /// A cluster limit was reached. For temporary conditions, this error is returned only after retries have failed.
     #[error("{0}")]
-    ResourceExhausted(String),
+    ResourceExhausted(Failure),
     /// The cluster requires authentication, and the credentials are missing or invalid.
     #[error("{0}")]
-    Unauthenticated(String),
+    Unauthenticated(Failure),
     /// The user lacks permission for this operation.
     #[error("{0}")]
-    PermissionDenied(String),
+    PermissionDenied(Failure),
     /// The message was not routed to any queue and was not stored. If it was mandatory, the whole request failed.
     #[error("{0}")]
-    Unroutable(String),
+    Unroutable(Failure),
     /// A destination queue is full, so the message was not stored in any queue.
     #[error("queue `{queue}` is full and rejected the message")]
     Rejected {
@@ -62,20 +62,20 @@ pub enum Error {
     #[error("another consumer attached with the same consumer ID")]
     Displaced,
     /// No node could serve the call within the deadline. The operation had no effect.
-    #[error("no node could serve the call within {deadline:?}: {reason}")]
+    #[error("no node could serve the call within {deadline:?}: {cause}")]
     Unavailable {
         /// The retry deadline that was exceeded.
         deadline: Duration,
         /// The error from the last attempt.
-        reason: String,
+        cause: Failure,
     },
     /// The request was sent, but no response arrived within the deadline. It may have taken effect, or may still do so.
-    #[error("request timed out after {deadline:?} and may have taken effect: {reason}")]
+    #[error("request timed out after {deadline:?} and may have taken effect: {cause}")]
     Timeout {
         /// The retry time limit that was exceeded.
         deadline: Duration,
         /// The error from the last attempt.
-        reason: String,
+        cause: Failure,
     },
     /// A response was lost, and the client cannot determine whether the request took effect.
     #[error("request outcome unknown: {0}")]
@@ -98,64 +98,77 @@ pub enum Error {
     /// The server at the address does not provide the Dwell gRPC API. Either it is not a gRPC server, or the address
     /// refers to a node's peer port.
     #[error("{0}")]
-    NoServer(String),
+    NoServer(Failure),
     /// Any other error status from the server.
-    #[error("{code}: {message}")]
+    #[error("{code}: {failure}")]
     Server {
         /// The gRPC status code.
         code: Code,
-        /// The server's message.
-        message: String,
+        /// The server's error.
+        failure: Failure,
     },
 }
 
 impl Error {
     /// Converts the gRPC status of a failed call into an `Error`.
     pub(crate) fn from_status(status: &Status) -> Error {
-        // tonic generates this error text when the server responds with plain HTTP instead of gRPC.
-        if let Some((_, code)) =
-            status.message().split_once("grpc-status header missing, mapped from HTTP status code ")
-        {
-            return Error::NoServer(format!("the address is not a gRPC server: it returned HTTP {code}"));
+        // A Dwell server gives a reason even for a method that it does not know.
+        if status.code() == Code::Unimplemented && status.details().is_empty() {
+            return Error::NoServer(format!("the address is not a Dwell gRPC server: {}", status.message()).into());
         }
-        if status.message().starts_with(dwell_proto::PEER_PORT) {
-            return Error::NoServer(status.message().to_owned());
-        }
-        if status.metadata().contains_key(dwell_proto::metadata::INCOMPLETE) {
-            return Error::Incomplete(status.message().to_owned());
-        }
-        Error::from_code(status.code(), status.message().to_owned())
+        Error::from_failure(status.into())
     }
 
     /// Converts the failure of a single request on a stream into an `Error`.
     pub(crate) fn from_failure(failure: Failure) -> Error {
-        Error::from_code(Code::from_i32(failure.code), failure.message)
-    }
-
-    fn from_code(code: Code, message: String) -> Error {
-        match code {
-            Code::NotFound => Error::NotFound(message),
-            Code::InvalidArgument => Error::InvalidArgument(message),
-            Code::AlreadyExists => Error::AlreadyExists(message),
-            Code::FailedPrecondition => Error::FailedPrecondition(message),
-            Code::ResourceExhausted => Error::ResourceExhausted(message),
-            Code::Unauthenticated => Error::Unauthenticated(message),
-            Code::PermissionDenied => Error::PermissionDenied(message),
-            Code::Aborted => Error::Displaced,
-            code => Error::Server { code, message },
+        match (Code::from_i32(failure.code), failure.reason()) {
+            (_, ErrorReason::PeerPort) => Error::NoServer(failure),
+            (_, ErrorReason::ReplicaIncomplete) => Error::Incomplete(failure),
+            (Code::FailedPrecondition, _) | (_, ErrorReason::ConcurrentChange) => Error::FailedPrecondition(failure),
+            (Code::NotFound, _) => Error::NotFound(failure),
+            (Code::InvalidArgument, _) => Error::InvalidArgument(failure),
+            (Code::AlreadyExists, _) => Error::AlreadyExists(failure),
+            (Code::ResourceExhausted, _) => Error::ResourceExhausted(failure),
+            (Code::Unauthenticated, _) => Error::Unauthenticated(failure),
+            (Code::PermissionDenied, _) => Error::PermissionDenied(failure),
+            (Code::Aborted, _) => Error::Displaced,
+            (code, _) => Error::Server { code, failure },
         }
     }
 
-    /// Returns `true` if the namespace does not exist. Returns `false` if only a resource within the namespace is
-    /// missing.
-    pub fn is_namespace_not_found(&self) -> bool {
-        // A missing namespace and a missing resource have the same status code, so check the error text.
-        matches!(self, Error::NotFound(message) if message.starts_with("there is no namespace "))
+    /// Returns the details of the error. After a timeout, they describe the last attempt.
+    pub fn failure(&self) -> Option<&Failure> {
+        match self {
+            Error::NotFound(failure)
+            | Error::InvalidArgument(failure)
+            | Error::AlreadyExists(failure)
+            | Error::FailedPrecondition(failure)
+            | Error::Incomplete(failure)
+            | Error::ResourceExhausted(failure)
+            | Error::Unauthenticated(failure)
+            | Error::PermissionDenied(failure)
+            | Error::Unroutable(failure)
+            | Error::NoServer(failure)
+            | Error::Server { failure, .. } => Some(failure),
+            Error::Unavailable { cause, .. } | Error::Timeout { cause, .. } => Some(cause),
+            _ => None,
+        }
     }
 
-    /// Returns `true` if the server is too old to support the call.
-    pub fn is_unimplemented(&self) -> bool {
-        matches!(self, Error::Server { code: Code::Unimplemented, .. })
+    /// Returns the server's reason for the error, or `None` if there is none that this version knows.
+    pub fn reason(&self) -> Option<ErrorReason> {
+        match self {
+            Error::Unroutable(_) => Some(ErrorReason::Unroutable),
+            Error::Rejected { .. } => Some(ErrorReason::QueueFull),
+            Error::LeaseLost => Some(ErrorReason::LeaseLost),
+            Error::Displaced => Some(ErrorReason::ConsumerDisplaced),
+            _ => self.failure().map(Failure::reason).filter(|reason| *reason != ErrorReason::Unspecified),
+        }
+    }
+
+    /// Returns `true` if the namespace does not exist, as opposed to a resource within it.
+    pub fn is_namespace_not_found(&self) -> bool {
+        self.reason() == Some(ErrorReason::NamespaceNotFound)
     }
 
     /// Returns `true` if the request may have taken effect despite the error.
@@ -203,24 +216,6 @@ pub(crate) fn is_transient_code(code: Code) -> bool {
     matches!(code, Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown)
 }
 
-/// The text of the HTTP/2 `INADEQUATE_SECURITY` error, which a TLS port returns to plaintext clients.
-const INADEQUATE_SECURITY: &str = "security properties do not meet minimum requirements";
-
-/// Returns `true` if a node rejected the connection because it requires TLS. In that case, the node did not process any
-/// request.
-pub(crate) fn is_refused_without_tls(status: &Status) -> bool {
-    is_broken_connection(status) && root_cause(status).contains(INADEQUATE_SECURITY)
-}
-
-/// Returns a description of the TLS failure if `reason` indicates one.
-pub(crate) fn tls_problem(reason: &str) -> Option<String> {
-    if reason.contains(INADEQUATE_SECURITY) {
-        return Some(format!("the node requires TLS, but the client connected without it ({reason})"));
-    }
-    let is_about_tls = reason.contains(dwell_transport::SPEAKS_NO_TLS) || reason.contains("invalid peer certificate");
-    is_about_tls.then(|| reason.to_owned())
-}
-
 /// Returns the message of the innermost source error, which is usually the most informative.
 pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
@@ -248,7 +243,7 @@ mod tests {
     #[test]
     fn every_documented_status_has_its_own_error() {
         let map = |code: Code| Error::from_status(&Status::new(code, "reason"));
-        assert!(matches!(map(Code::NotFound), Error::NotFound(message) if message == "reason"));
+        assert!(matches!(map(Code::NotFound), Error::NotFound(failure) if failure.message == "reason"));
         assert!(matches!(map(Code::InvalidArgument), Error::InvalidArgument(_)));
         assert!(matches!(map(Code::AlreadyExists), Error::AlreadyExists(_)));
         assert!(matches!(map(Code::FailedPrecondition), Error::FailedPrecondition(_)));
@@ -264,7 +259,15 @@ mod tests {
         let answer = Status::unimplemented("grpc-status header missing, mapped from HTTP status code 404");
         let error = Error::from_status(&answer);
         assert!(matches!(&error, Error::NoServer(_)), "{error:?}");
-        assert_eq!(error.to_string(), "the address is not a gRPC server: it returned HTTP 404");
+    }
+
+    #[test]
+    fn the_reason_refines_the_status_code() {
+        let map = |reason: ErrorReason| Error::from_status(&reason.status(""));
+        assert!(matches!(map(ErrorReason::PeerPort), Error::NoServer(_)));
+        assert!(matches!(map(ErrorReason::ReplicaIncomplete), Error::Incomplete(_)));
+        assert!(matches!(map(ErrorReason::ConcurrentChange), Error::FailedPrecondition(_)));
+        assert_eq!(map(ErrorReason::Unsupported).reason(), Some(ErrorReason::Unsupported));
     }
 
     #[test]

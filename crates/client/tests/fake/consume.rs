@@ -20,7 +20,7 @@ pub async fn respond_to(session: &ConsumeSession, consumer: u32, response: Respo
 
 /// Notifies the client that the server has closed the consumer. `failure` is the error to report, if any.
 pub async fn ended(session: &ConsumeSession, failure: Option<(Code, &str)>) {
-    let failure = failure.map(|(code, message)| v1::Failure { code: code.into(), message: message.into() });
+    let failure = failure.map(|(code, message)| v1::Failure { code: code.into(), ..message.into() });
     respond(session, Response::Ended(v1::ConsumerEnded { failure })).await;
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dwell_machine::{COMMAND_FORMAT, Command};
-use dwell_proto::{UPGRADE_REQUIRED, peer as wire};
+use dwell_proto::peer as wire;
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
@@ -86,7 +86,7 @@ impl UnsupportedCommand {
         match self.announcement.as_deref() {
             None => format!("node {node_id} has not announced its format yet; it must be running and reachable"),
             Some(Announcement { version, command_format, .. }) => {
-                format!("node {node_id}, version {version}, supports format {command_format}; {UPGRADE_REQUIRED}")
+                format!("node {node_id}, version {version}, supports format {command_format}; upgrade it first")
             }
         }
     }

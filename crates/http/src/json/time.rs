@@ -61,7 +61,7 @@ impl Duration {
 
 impl<'de> Deserialize<'de> for Duration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        let text: String = super::with_type_hint(deserializer, "must be a string with a unit, such as `30s` or `15m`")?;
+        let text = super::string(deserializer, "a string with a unit, such as `30s` or `15m`")?;
         text.try_into().map_err(D::Error::custom)
     }
 }

@@ -12,7 +12,7 @@ use super::common::{Declared, Paging, convert_all, invalid_page_token};
 use crate::caller::Caller;
 use crate::extract::{Json, Path, Query};
 use crate::json::{Headers, ProtoEnum as _, Timestamp, present, proto_enum};
-use crate::problem::{ErrorCode, Problem, Result};
+use crate::problem::{Problem, Result};
 use crate::state::AppState;
 
 pub fn routes() -> OpenApiRouter<AppState> {
@@ -109,7 +109,7 @@ async fn list_exchanges(
 async fn get_exchange(caller: Caller, Path(name): Path<String>) -> Result<Json<Exchange>> {
     let request = v1::ListExchangesRequest { prefix: name.clone(), exact: true, ..Default::default() };
     let found = caller.read(request).await?.exchanges.pop().map(|exchange| Json(exchange.into()));
-    found.ok_or_else(|| Problem::new(ErrorCode::NotFound, format!("exchange `{name}` does not exist")))
+    found.ok_or_else(|| Problem::not_found(v1::ErrorReason::ExchangeNotFound, "exchange", &name))
 }
 
 /// Create an exchange

@@ -11,7 +11,7 @@ use super::common::{Declared, Paging, convert_all};
 use crate::caller::Caller;
 use crate::extract::{Json, Path, Query};
 use crate::json::present;
-use crate::problem::{ErrorCode, Problem, Result};
+use crate::problem::{Problem, Result};
 use crate::state::AppState;
 
 pub fn routes() -> OpenApiRouter<AppState> {
@@ -155,6 +155,6 @@ async fn create_namespace(
 async fn delete_namespace(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     match caller.write(v1::DeleteNamespaceRequest { name: name.clone() }).await?.deleted {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(Problem::new(ErrorCode::NotFound, format!("namespace `{name}` does not exist"))),
+        false => Err(Problem::not_found(v1::ErrorReason::NamespaceNotFound, "namespace", &name)),
     }
 }

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::message::Encoding;
-use crate::json::{Duration, Headers, ProtoEnum as _, Timestamp, present, proto_enum, with_type_hint};
+use crate::json::{Duration, Headers, ProtoEnum as _, Timestamp, present, proto_enum, string};
 use crate::problem::{Problem, Result};
 
 proto_enum! {
@@ -63,7 +63,14 @@ pub struct NewMessage {
 }
 
 fn text_body<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    with_type_hint(deserializer, "must be a string; to publish any other JSON value, use `json` instead")
+    struct Text(String);
+
+    impl<'de> Deserialize<'de> for Text {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
+            string(deserializer, "a string; to publish any other JSON value, use `json` instead").map(Text)
+        }
+    }
+    Ok(Option::<Text>::deserialize(deserializer)?.map(|text| text.0))
 }
 
 /// Keeps `null` as a value, which `Option` would treat as a missing field.

@@ -181,10 +181,7 @@ fn addressed(
 
 /// Converts the result of a single message, so that a successful status always means that it is stored.
 fn only(results: Result<Vec<Published>>) -> Result<(StatusCode, Json<Published>)> {
-    let mut results = results.map_err(|problem| match problem.detail.strip_prefix("`messages[0].") {
-        Some(rest) => Problem::new(problem.code, format!("`{rest}")),
-        None => problem,
-    })?;
+    let mut results = results.map_err(|problem| problem.relative_to("messages[0]."))?;
     let published = results.pop().ok_or_else(|| Problem::outcome_unknown("the broker returned no result"))?;
     match published.outcome {
         Some(PublishOutcome::Stored) if !published.duplicate => Ok((StatusCode::CREATED, Json(published))),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_pools::{Share, Shares};
+use dwell_proto::v1::ErrorReason;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Response;
@@ -191,7 +192,7 @@ impl PerUserLimits {
     pub fn reserve_response(&self, principal: Principal, bytes: usize) -> Result<Share<Principal>, Status> {
         self.responses.take(principal, bytes.min(self.responses.capacity())).ok_or_else(|| {
             self.refused_responses.inc();
-            Status::resource_exhausted(format!(
+            ErrorReason::Overloaded.status(format!(
                 "response buffer full: cannot reserve {} within this client's share of the buffer ({} for all \
                  clients); read pending responses, then retry",
                 format_bytes(bytes as u64),

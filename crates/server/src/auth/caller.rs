@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
+use dwell_proto::v1::ErrorReason;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use http::HeaderMap;
 use tonic::{Code, Status};
@@ -34,7 +35,7 @@ impl Caller {
     pub fn new(headers: &HeaderMap, access: &Access) -> Result<Caller, Status> {
         let [user, address] = [metadata::CALLER, metadata::CALLER_ADDRESS].map(|key| headers.get(key)?.to_str().ok());
         if user.is_none() && access.guard.is_some() {
-            return Err(Status::unauthenticated("the request is not authenticated"));
+            return Err(ErrorReason::Unauthenticated.status("the request is not authenticated"));
         }
         let [user, address] = [user, address].map(|text| text.unwrap_or_default().into());
         Ok(Caller { user, address, access: access.clone(), audited: Arc::default() })
@@ -61,13 +62,13 @@ impl Caller {
         let namespace = &*self.access.namespace;
         let Some(guard) = &self.access.guard else { return Ok(()) };
         let needs = requirements_for(request)
-            .ok_or_else(|| Status::permission_denied("no access rule is defined for this request type"))?;
+            .ok_or_else(|| ErrorReason::PermissionDenied.status("no access rule is defined for this request type"))?;
         if let Some(names) = administered(&needs) {
             self.audited.get_or_init(|| names);
         }
         let name = &*self.user;
         let user = guard.directory.find_caller(name);
-        let user = user.ok_or_else(|| Status::unauthenticated(format!("user `{name}` does not exist")))?;
+        let user = user.ok_or_else(|| ErrorReason::Unauthenticated.status(format!("user `{name}` does not exist")))?;
         let rights = Permissions::new(&user.record, namespace, &guard.patterns);
         let Some(lacking) = needs.iter().find(|need| !rights.allow(need)) else { return Ok(()) };
         Err(self.deny(lacking))
@@ -107,7 +108,7 @@ impl Caller {
         if let Some(guard) = &self.access.guard {
             guard.metrics.denied.inc();
         }
-        Status::permission_denied(format!("user `{}` lacks {lacking}", self.user))
+        ErrorReason::PermissionDenied.status(format!("user `{}` lacks {lacking}", self.user))
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::{Arc, LazyLock, Weak};
 use std::time::{Duration, Instant};
 
 use dwell_pools::Shares;
+use dwell_proto::v1::ErrorReason;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -50,11 +51,11 @@ pub enum PasswordError {
 }
 
 impl PasswordError {
-    /// Returns the gRPC status code to send to the client.
-    pub fn code(&self) -> tonic::Code {
+    /// Returns the reason to send to the client.
+    pub fn reason(&self) -> ErrorReason {
         match self {
-            PasswordError::Busy => tonic::Code::ResourceExhausted,
-            PasswordError::Hash(_) => tonic::Code::Internal,
+            PasswordError::Busy => ErrorReason::Overloaded,
+            PasswordError::Hash(_) => ErrorReason::Internal,
         }
     }
 }

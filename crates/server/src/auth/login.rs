@@ -4,6 +4,7 @@ use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
 use dwell_proto::metadata;
+use dwell_proto::v1::ErrorReason;
 use dwell_transport::Remote;
 use futures::future::OptionFuture;
 use http::header::AUTHORIZATION;
@@ -20,7 +21,7 @@ use crate::status::unavailable;
 fn set_caller_header(request: &mut Request<()>, user: &str) -> Result<(), Status> {
     request.headers_mut().remove(AUTHORIZATION);
     let user = HeaderValue::from_str(user)
-        .map_err(|_| Status::unauthenticated("the user name is not a valid header value"))?;
+        .map_err(|_| ErrorReason::Unauthenticated.status("the user name is not a valid header value"))?;
     request.headers_mut().insert(metadata::CALLER, user);
     set_address_header(request);
     Ok(())
@@ -28,7 +29,9 @@ fn set_caller_header(request: &mut Request<()>, user: &str) -> Result<(), Status
 
 fn status_of(changed: Revocation) -> Status {
     match changed {
-        Revocation::Login => Status::unauthenticated("credentials revoked: user removed or password changed"),
+        Revocation::Login => {
+            ErrorReason::Unauthenticated.status("credentials revoked: user removed or password changed")
+        }
         // Return UNAVAILABLE to make the client retry. The retry is rejected unless the client has renewed its token.
         Revocation::Expired => unavailable("the token or certificate is no longer valid; retry with a new one"),
         // Let the client retry. If the user has lost a required permission, the retry fails with a permission error.

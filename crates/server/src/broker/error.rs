@@ -1,4 +1,6 @@
-//! Request errors and their gRPC status codes.
+//! Request errors and their gRPC statuses.
+
+mod reasons;
 
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use dwell_consensus::replica::snapshots::SnapshotError;
 use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_machine::{Refusal, StoreError};
 use dwell_placement::PlacementError;
-use dwell_proto::{metadata, v1};
+use dwell_proto::metadata;
+use dwell_proto::v1::{ErrorReason as Reason, Failure};
 use tonic::{Code, Status};
 
 use crate::admission::watermarks::Exhausted;
@@ -21,7 +24,7 @@ use crate::auth::PasswordError;
 use crate::namespaces::completeness::Incomplete;
 use crate::namespaces::namespace::{Quota, QuotaReached};
 use crate::namespaces::restore::NamespaceRestoreError;
-use crate::status::{RETRY_AFTER_MS, exhausted_with_hint, retryable, truncate, unavailable};
+use crate::status::{overloaded, retryable, truncate, with_retry_hint};
 
 /// The retry delay suggested to clients while memory or disk space is low.
 const RETRY_EXHAUSTED_MS: &str = "500";
@@ -32,10 +35,6 @@ const RETRY_SOON_MS: &str = "1";
 /// Waiting allows the server to redirect the client to the new leader. It adds no delay, because the client could not
 /// find the leader any sooner by polling.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// The maximum length of an error message, in bytes. gRPC clients accept about 8 KiB of metadata, and percent-encoding
-/// can triple the length.
-const ERROR_BYTES_MAX: usize = 2048;
 
 /// A validation error in one field of a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -236,197 +235,52 @@ impl From<RequestError> for Status {
         {
             *field = "attempts_max";
         }
-        let code = match &error {
+        let new = |reason| Failure::new(reason, &error);
+        let failure = match &error {
             RequestError::Status(status) => return status.clone(),
-            RequestError::Invalid(_) => Code::InvalidArgument,
-            RequestError::Refused(refusal) => code_of(refusal),
-            RequestError::MessageNotFound { .. }
-            | RequestError::MessageIdNotFound { .. }
-            | RequestError::NoNamespace { .. } => Code::NotFound,
-            RequestError::Exhausted(reached) => return exhausted(reached),
-            RequestError::Quota(reached) if reached.quota == Quota::Queues => Code::ResourceExhausted,
-            RequestError::Quota(reached) => return exhausted_with_hint(reached.to_string(), RETRY_EXHAUSTED_MS),
+            RequestError::Invalid(Invalid { field, problem }) => Failure::invalid_field(field, problem),
+            RequestError::Refused(refusal) => reasons::of_refusal(refusal),
+            RequestError::MessageNotFound { queue, .. } | RequestError::MessageIdNotFound { queue, .. } => {
+                new(Reason::MessageNotFound).with("queue", queue)
+            }
+            RequestError::NoNamespace { namespace } => new(Reason::NamespaceNotFound).with("namespace", namespace),
+            RequestError::Exhausted(reached) if reached.is_transient() => return overloaded(reached.to_string()),
+            RequestError::Exhausted(_) => {
+                return with_retry_hint(Reason::OutOfSpace.status(&error), RETRY_EXHAUSTED_MS);
+            }
+            RequestError::Quota(reached) if reached.quota == Quota::Queues => new(Reason::LimitReached),
+            RequestError::Quota(_) => return with_retry_hint(Reason::LimitReached.status(&error), RETRY_EXHAUSTED_MS),
             // A member runs a version that does not support the command. If the member has not reported its version
             // yet, a retryable error is returned instead (see below), because the member will be polled again soon.
             RequestError::Propose(ProposeError::UnsupportedCommand(refused)) if refused.announcement.is_some() => {
-                Code::FailedPrecondition
+                new(Reason::UpgradeRequired)
             }
-            RequestError::Namespace(NamespaceError::NotMember(_)) => Code::NotFound,
-            RequestError::Namespace(NamespaceError::Leaderless { .. } | NamespaceError::StillDeleting { .. }) => {
-                return unavailable(error.to_string());
-            }
-            RequestError::Namespace(_) | RequestError::ClocksDisagree => Code::FailedPrecondition,
-            RequestError::NoManualClock | RequestError::ManualClock(_) => Code::FailedPrecondition,
-            RequestError::Incomplete { .. } => Code::FailedPrecondition,
-            RequestError::TooManyWatched { .. } => Code::ResourceExhausted,
-            RequestError::Password(reason) => reason.code(),
             RequestError::Propose(_)
             | RequestError::Read(_)
             | RequestError::NotServing(_)
             | RequestError::NotFollowing { .. }
             | RequestError::CatchingUp { .. }
-            | RequestError::NoReplica { .. } => {
-                return unavailable(error.to_string());
+            | RequestError::NoReplica { .. }
+            | RequestError::Namespace(NamespaceError::Leaderless { .. } | NamespaceError::StillDeleting { .. }) => {
+                new(Reason::Unavailable)
             }
-            RequestError::Membership(reason) => return membership_status(reason),
-            RequestError::Digest(reason) => digest_error_code(reason),
-            RequestError::Snapshot(reason) => snapshot_error_code(reason),
-            RequestError::Backup(reason) => backup_error_code(reason),
-            RequestError::Restoring(reason) => restore_error_code(reason),
-            RequestError::Store(_) | RequestError::UnexpectedReply => Code::Internal,
+            RequestError::Namespace(NamespaceError::NotMember(_)) => new(Reason::NodeNotFound),
+            RequestError::Namespace(_) => new(Reason::PlacementRefused),
+            RequestError::ClocksDisagree => new(Reason::TimeChangeRefused),
+            RequestError::NoManualClock | RequestError::ManualClock(_) => new(Reason::WrongClockMode),
+            RequestError::Incomplete { .. } => new(Reason::ReplicaIncomplete),
+            RequestError::TooManyWatched { .. } => new(Reason::LimitReached),
+            RequestError::Password(cause) => new(cause.reason()),
+            RequestError::Membership(cause) => new(reasons::of_membership(cause)),
+            RequestError::Digest(cause) => new(reasons::of_digest(cause)),
+            RequestError::Snapshot(cause) => new(reasons::of_snapshot(cause)),
+            RequestError::Backup(cause) => new(reasons::of_backup(cause)),
+            RequestError::Restoring(cause) => new(reasons::of_restore(cause)),
+            RequestError::Store(_) | RequestError::UnexpectedReply => new(Reason::Internal),
         };
-        // Truncate the error message. gRPC sends it as metadata, and clients reject metadata that is too large.
-        let mut status = Status::new(code, truncate(&error.to_string(), ERROR_BYTES_MAX));
-        if let RequestError::Refused(Refusal::SequenceReused { .. }) = error {
-            status.metadata_mut().insert(metadata::SEQUENCE_REUSED, 1.into());
-        }
-        if let RequestError::Incomplete { .. } = error {
-            status.metadata_mut().insert(metadata::INCOMPLETE, 1.into());
-        }
-        status
+        let is_busy = matches!(error, RequestError::Membership(MembershipError::InProgress));
+        if is_busy || failure.reason() == Reason::Unavailable { retryable(failure.into()) } else { failure.into() }
     }
-}
-
-fn restore_error_code(error: &NamespaceRestoreError) -> Code {
-    match error {
-        NamespaceRestoreError::Exists(_) => Code::AlreadyExists,
-        NamespaceRestoreError::Stalled(_) => Code::DeadlineExceeded,
-        NamespaceRestoreError::Rows(_) | NamespaceRestoreError::TooNew(_) | NamespaceRestoreError::Ahead(_) => {
-            Code::FailedPrecondition
-        }
-        NamespaceRestoreError::Files(error) if error.is_disk_full() => Code::ResourceExhausted,
-        NamespaceRestoreError::Io(_)
-        | NamespaceRestoreError::Files(dwell_storage::snapshot::SnapshotError::Io { .. }) => Code::Internal,
-        NamespaceRestoreError::State(error) if !error.is_corruption() => Code::Internal,
-        NamespaceRestoreError::OutOfOrder
-        | NamespaceRestoreError::Files(_)
-        | NamespaceRestoreError::State(_)
-        | NamespaceRestoreError::Applied(_) => Code::InvalidArgument,
-    }
-}
-
-fn code_of(refusal: &Refusal) -> Code {
-    match refusal {
-        Refusal::QueueNotFound { .. }
-        | Refusal::ExchangeNotFound { .. }
-        | Refusal::PolicyNotFound { .. }
-        | Refusal::ScheduleNotFound { .. }
-        | Refusal::NamespaceNotFound { .. }
-        | Refusal::GroupNotFound { .. }
-        | Refusal::UserNotFound { .. } => Code::NotFound,
-        Refusal::QueueDiffers { .. }
-        | Refusal::ExchangeDiffers { .. }
-        | Refusal::ScheduleDiffers { .. }
-        | Refusal::QueueHasExclusiveOwner { .. }
-        | Refusal::NamespaceDiffers { .. }
-        | Refusal::UserExists { .. } => Code::AlreadyExists,
-        Refusal::ExchangeIsInternal { .. } | Refusal::RecallDenied { .. } => Code::PermissionDenied,
-        Refusal::SettingUnknown { .. }
-        | Refusal::TooManyTargets { .. }
-        | Refusal::TooManyCopies { .. }
-        | Refusal::TooMuchCopying { .. }
-        | Refusal::TooMuchHeld { .. }
-        | Refusal::TooManyHeldWithId { .. }
-        | Refusal::TooMuchRouting { .. }
-        | Refusal::NothingToDo
-        | Refusal::BadCursor
-        | Refusal::TimeOutOfRange { .. }
-        | Refusal::BadNamespace { .. }
-        | Refusal::BadTimeZones { .. }
-        | Refusal::InvalidWeight { .. }
-        | Refusal::BadRecurrence { .. } => Code::InvalidArgument,
-        Refusal::QueueFull { .. }
-        | Refusal::TooManyQueues { .. }
-        | Refusal::TooManyExchanges { .. }
-        | Refusal::TooManyBindings { .. }
-        | Refusal::TooManyPolicies { .. }
-        | Refusal::TooManySchedules { .. }
-        | Refusal::TooManyConsumers { .. }
-        | Refusal::TooManyLeases { .. }
-        | Refusal::DefinitionsTooLarge { .. }
-        | Refusal::UserQuotaExceeded { .. }
-        | Refusal::TooManyNamespaces { .. }
-        | Refusal::TooManyDraining { .. }
-        | Refusal::TooManyPermissions { .. }
-        | Refusal::TooManyUsers { .. } => Code::ResourceExhausted,
-        Refusal::QueueNotEmpty { .. }
-        | Refusal::QueueHasBacklog { .. }
-        | Refusal::QueueInUse { .. }
-        | Refusal::NoRoomToRetry { .. }
-        | Refusal::SettingFixed { .. }
-        | Refusal::SingleActiveConsumer { .. }
-        | Refusal::ExchangeInUse { .. }
-        | Refusal::Unroutable { .. }
-        | Refusal::LeaseLost { .. }
-        | Refusal::SequenceGap { .. }
-        | Refusal::ProducerEnded { .. }
-        | Refusal::SequenceTooOld { .. }
-        | Refusal::SequenceReused { .. }
-        | Refusal::QueueInExclusiveUse { .. }
-        | Refusal::NotTheFirstUser
-        | Refusal::LastAdministrator { .. }
-        | Refusal::DefaultNamespace
-        | Refusal::NamespaceDeleting { .. }
-        | Refusal::TimeWasSet { .. }
-        | Refusal::TimeMismatch { .. }
-        | Refusal::TimeZonesNotNewer { .. }
-        | Refusal::TimeZoneInUse { .. } => Code::FailedPrecondition,
-        Refusal::TimeBeingSet | Refusal::ScheduleChanged { .. } | Refusal::PlacementConflict { .. } => Code::Aborted,
-    }
-}
-
-fn membership_status(error: &MembershipError) -> Status {
-    let code = match error {
-        MembershipError::NotLeader
-        | MembershipError::HandedOver { .. }
-        | MembershipError::NotTakenOver(_)
-        | MembershipError::Unknown(_) => return unavailable(error.to_string()),
-        MembershipError::InProgress => return retryable(Status::aborted(error.to_string())),
-        MembershipError::NotMember(_) => Code::NotFound,
-        MembershipError::AddressTaken { .. } => Code::AlreadyExists,
-        MembershipError::NotCaughtUp { .. }
-        | MembershipError::NoQuorum { .. }
-        | MembershipError::LastVoter(_)
-        | MembershipError::NotVoter(_)
-        | MembershipError::NoSuccessor(_)
-        | MembershipError::Refused(_) => Code::FailedPrecondition,
-    };
-    Status::new(code, error.to_string())
-}
-
-fn digest_error_code(error: &DigestError) -> Code {
-    match error {
-        DigestError::Passed { .. } | DigestError::TooFarAhead { .. } => Code::FailedPrecondition,
-        DigestError::TooManyWaiting => Code::ResourceExhausted,
-        DigestError::NotReached { .. } => Code::DeadlineExceeded,
-        DigestError::Unreadable(_) => Code::Internal,
-        DigestError::Stopped => Code::Unavailable,
-    }
-}
-
-fn snapshot_error_code(error: &SnapshotError) -> Code {
-    match error {
-        SnapshotError::Nothing => Code::FailedPrecondition,
-        SnapshotError::NotMade(_) => Code::DeadlineExceeded,
-        SnapshotError::DiskFull(_) => Code::ResourceExhausted,
-        SnapshotError::Failed(_) => Code::Internal,
-        SnapshotError::Stopped(_) => Code::Unavailable,
-    }
-}
-
-fn backup_error_code(error: &BackupError) -> Code {
-    match error {
-        BackupError::NotReached { .. } | BackupError::Stalled(_) => Code::DeadlineExceeded,
-        BackupError::Snapshot(reason) => snapshot_error_code(reason),
-        BackupError::TooMany { .. } => Code::ResourceExhausted,
-        BackupError::Unreadable(_) => Code::DataLoss,
-        BackupError::Abandoned => Code::Cancelled,
-        BackupError::Stopped => Code::Unavailable,
-    }
-}
-
-fn exhausted(reached: &Exhausted) -> Status {
-    exhausted_with_hint(reached.to_string(), if reached.is_transient() { RETRY_AFTER_MS } else { RETRY_EXHAUSTED_MS })
 }
 
 /// Adds the new leader's address to the UNAVAILABLE status that closes a stream. `tenure` tracks the leader under which
@@ -450,22 +304,4 @@ pub async fn redirected(mut status: Status, tenure: &Tenure, is_stopping: bool) 
         status.metadata_mut().insert(metadata::RETRY_AFTER_MS, soon);
     }
     status
-}
-
-/// Converts an error to a `Failure` message, which reports the error for one request without closing the stream.
-pub fn failure_of(error: impl Into<Status>) -> v1::Failure {
-    let status = error.into();
-    v1::Failure { code: status.code() as i32, message: status.message().to_owned() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_error_messages_are_truncated() {
-        let status = Status::from(RequestError::from(Refusal::QueueNotFound { queue: "é".repeat(50_000) }));
-        assert_eq!(status.code(), Code::NotFound);
-        assert!(status.message().starts_with("queue `éé") && status.message().len() <= ERROR_BYTES_MAX);
-    }
 }

@@ -9,6 +9,7 @@ use dwell_machine::Delivery;
 use dwell_pools::transit::Progress;
 use dwell_pools::{Admission, Flow, Reservation, TransferError, Transferred};
 use dwell_proto::metadata;
+use dwell_proto::v1::ErrorReason;
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -91,10 +92,8 @@ impl MessageLimit {
     pub(super) fn new(metadata: &MetadataMap) -> Result<MessageLimit, Status> {
         let Some(value) = metadata.get(metadata::MESSAGE_BYTES_MAX) else { return Ok(MessageLimit(u64::MAX)) };
         value.to_str().ok().and_then(|text| text.parse().ok()).map(MessageLimit).ok_or_else(|| {
-            Status::invalid_argument(format!(
-                "`{}` must be a number of bytes (got {value:?})",
-                metadata::MESSAGE_BYTES_MAX
-            ))
+            ErrorReason::InvalidRequest
+                .status(format!("`{}` must be a number of bytes (got {value:?})", metadata::MESSAGE_BYTES_MAX))
         })
     }
 

@@ -10,6 +10,7 @@ use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::leader::timer::TimerGate;
 use dwell_machine::{Command, ControlSchedule, ScheduleControl, ScheduleView};
+use dwell_proto::v1::ErrorReason;
 use futures::future::{BoxFuture, try_join_all};
 use tokio::sync::watch;
 use tonic::Status;
@@ -200,7 +201,7 @@ impl SchedulePermissions {
         let found = self.executor.group().read(Consistency::Linearizable, move |machine| machine.schedule(&name, 0));
         let Some(found) = found.await.map_err(RequestError::from)? else { return Ok(()) };
         let Some(target) = self.forbidden_target(&found) else { return Ok(()) };
-        Err(Status::permission_denied(format!(
+        Err(ErrorReason::PermissionDenied.status(format!(
             "schedule `{schedule}` was declared by user `{}`, who no longer has permission to write to `{target}`; \
              redeclare the schedule as a user with write permission",
             found.owner

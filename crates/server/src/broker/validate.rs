@@ -194,7 +194,7 @@ fn time(field: &str, value: i64, now_ms: u64) -> Checked<u64> {
         let in_milliseconds = value.checked_mul(1000).filter(|value| near(*value).is_ok());
         let hint = in_milliseconds.map(|value| format!("; this looks like seconds, did you mean {value}?"));
         let (horizon, hint) = (format_duration(HORIZON_MS), hint.unwrap_or_default());
-        let problem = format!("must be within {horizon} of now, in Unix milliseconds (got {value}){hint}");
+        let problem = format!("must be within {horizon} of now (got Unix time {value} ms){hint}");
         Invalid { problem, ..error }
     })
 }
@@ -240,7 +240,7 @@ mod tests {
         assert!(refused.ends_with("this looks like seconds, did you mean 1800000060000?"), "{refused}");
         for other in [-1, 0, 60, i64::MAX] {
             let refused = time("due_at_ms", other, now_ms).unwrap_err().to_string();
-            assert!(refused.ends_with(&format!("10 years of now, in Unix milliseconds (got {other})")), "{refused}");
+            assert!(refused.ends_with(&format!("10 years of now (got Unix time {other} ms)")), "{refused}");
         }
     }
 

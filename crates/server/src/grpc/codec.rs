@@ -6,18 +6,20 @@ use bytes::Bytes;
 use dwell_api::{MessageStream, Payload};
 use dwell_proto::metadata;
 use dwell_proto::request::RequestCodec;
+use dwell_proto::v1::ErrorReason;
 use futures::{StreamExt as _, stream};
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::{Codec as _, EncodeBody};
 use tonic::metadata::MetadataMap;
-use tonic::{Code, Status};
 
 use crate::admission::per_user_limits::PREFIX_BYTES;
 use crate::broker::output::{Content, HandlerOutput};
 use crate::router::call::RequestLimit;
+use crate::status::finalize;
 
 /// Converts a body to a stream of frames.
 pub fn frames(body: Body) -> MessageStream<Frame<Bytes>> {
@@ -30,7 +32,9 @@ pub fn strict_frames(mut body: Body) -> MessageStream<Frame<Bytes>> {
     let mut has_trailers = false;
     MessageStream::new(stream::poll_fn(move |context| {
         Pin::new(&mut body).poll_frame(context).map(|next| match next {
-            None if !has_trailers && !body.is_end_stream() => Some(Err(Status::cancelled("the client disconnected"))),
+            None if !has_trailers && !body.is_end_stream() => {
+                Some(Err(ErrorReason::Cancelled.status("the client disconnected")))
+            }
             next => next.inspect(|frame| has_trailers = frame.as_ref().is_ok_and(Frame::is_trailers)),
         })
     }))
@@ -42,7 +46,13 @@ pub fn response_body(frames: MessageStream<Frame<Bytes>>) -> Body {
         let mut trailers = HeaderMap::new();
         status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
     };
-    Body::new(StreamBody::new(frames.map(move |frame| frame.or_else(trailers))))
+    let finalized = |mut frame: Frame<Bytes>| {
+        if let Some(trailers) = frame.trailers_mut() {
+            finalize(trailers);
+        }
+        frame
+    };
+    Body::new(StreamBody::new(frames.map(move |frame| frame.or_else(trailers).map(finalized))))
 }
 
 /// Encodes the responses of an RPC.
@@ -58,7 +68,9 @@ pub fn encode<R: Payload>(output: HandlerOutput<R>) -> Body {
         HandlerOutput::Metered(contents) => {
             let frames = contents.map(|content| match content? {
                 Content::Protobuf(bytes) => Ok(Frame::data(bytes)),
-                Content::Typed(..) => Err(Status::internal("expected a protobuf-encoded response from the handler")),
+                Content::Typed(..) => {
+                    Err(ErrorReason::Internal.status("expected a protobuf-encoded response from the handler"))
+                }
             });
             response_body(MessageStream::new(frames.chain(stream::iter([Err(Status::ok(""))]))))
         }
@@ -86,7 +98,7 @@ impl Deframer {
     async fn next(mut self) -> Result<Option<(Bytes, Deframer)>, Status> {
         let Some(prefix) = self.read(PREFIX_BYTES).await? else { return Ok(None) };
         let Ok([0, length @ ..]) = <[u8; PREFIX_BYTES]>::try_from(prefix) else {
-            return Err(Status::unimplemented("compressed requests are not supported"));
+            return Err(ErrorReason::Unsupported.status("compressed requests are not supported"));
         };
         let length = u32::from_be_bytes(length) as usize;
         self.limit.check(length)?;
@@ -106,8 +118,9 @@ impl Deframer {
                 return if bytes.is_empty() { Ok(None) } else { Err(truncated()) };
             };
             if let Some(trailers) = frame.trailers_ref().filter(|it| it.contains_key(metadata::STOPPING)) {
-                let trailers = MetadataMap::from_headers(trailers.clone());
-                return Err(Status::with_metadata(Code::Unavailable, "the forwarding node is stopping", trailers));
+                let mut status = ErrorReason::Unavailable.status("the forwarding node is stopping");
+                *status.metadata_mut() = MetadataMap::from_headers(trailers.clone());
+                return Err(status);
             }
             // Read a frame before allocating the buffer. Reading the frame charges the message's size to the user's
             // memory limit, and memory must be charged before it is allocated.
@@ -118,11 +131,13 @@ impl Deframer {
 }
 
 fn truncated() -> Status {
-    Status::internal("the stream ended in the middle of a request")
+    ErrorReason::Internal.status("the stream ended in the middle of a request")
 }
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
 
     fn requests(bytes: &[u8], frame_bytes: usize) -> MessageStream<dwell_proto::v1::PublishStreamRequest> {

@@ -20,6 +20,7 @@ use dwell_proto::externalscaler::{
     GetMetricSpecResponse, GetMetricsRequest, GetMetricsResponse, IsActiveResponse, MetricSpec, MetricValue,
     ScaledObjectRef,
 };
+use dwell_proto::v1::ErrorReason;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -145,7 +146,7 @@ impl Scaler {
         let call = request
             .extensions()
             .get::<CallContext>()
-            .ok_or_else(|| Status::unauthenticated("the call is not authenticated"))?;
+            .ok_or_else(|| ErrorReason::Unauthenticated.status("the call is not authenticated"))?;
         let of_call = call.named_namespace();
         let namespace = validate::scaled_namespace(object, of_call.as_deref());
         let namespace = namespace.map_err(|error| self.count_failure(error.into()))?;
@@ -338,7 +339,8 @@ pub(super) async fn peek_namespace(call: &Call, requests: &mut Body) -> Result<O
     let body = Limited::new(std::mem::take(requests), PREFIX_BYTES + SCALER_REQUEST_BYTES_MAX);
     let unread = |error: tower::BoxError| match error.downcast::<Status>() {
         Ok(status) => *status,
-        Err(_) => Status::out_of_range(format!("a scaler request must not exceed {SCALER_REQUEST_BYTES_MAX} bytes")),
+        Err(_) => ErrorReason::RequestTooLarge
+            .status(format!("a scaler request must not exceed {SCALER_REQUEST_BYTES_MAX} bytes")),
     };
     let bytes = body.collect().await.map_err(unread)?.to_bytes();
     *requests = Body::new(Full::new(bytes.clone()));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::raft::leadership::Leadership;
 use dwell_proto::metadata;
+use dwell_proto::v1::ErrorReason;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::Body as _;
@@ -26,7 +27,7 @@ use crate::broker::resources::Resources;
 use crate::router::admit::{Admitted, Router, holding};
 use crate::router::call::{Call, RequestLimit};
 use crate::router::forward::cluster_header;
-use crate::status::unavailable;
+use crate::status::{finalize, unavailable};
 
 /// The adapter between gRPC and the [`Router`].
 pub struct GrpcService {
@@ -64,7 +65,9 @@ impl GrpcService {
             let (service, deadline) = (self.clone(), Deadline::new(request.headers()));
             async move {
                 let call = Box::pin(service.call(port, deadline.at(), request.map(Body::new)));
-                Ok(deadline.wait_for(call).await.and_then(|response| response).unwrap_or_else(Status::into_http))
+                let mut response = deadline.wait_for(call).await.and_then(|it| it).unwrap_or_else(Status::into_http);
+                finalize(response.headers_mut());
+                Ok(response)
             }
         };
         axum::Router::new().fallback_service(tower::service_fn(serve)).into()
@@ -132,8 +135,8 @@ impl GrpcService {
             return Err(status);
         }
         if !call.metadata().contains_key(metadata::FORWARDED_BY) {
-            let reason = format!("{}: clients connect to port {}", dwell_proto::PEER_PORT, self.client_port);
-            return Err(Status::unimplemented(reason));
+            let reason = format!("this is the peer port: clients connect to port {}", self.client_port);
+            return Err(ErrorReason::PeerPort.status(reason));
         }
         Ok(())
     }
@@ -164,7 +167,8 @@ impl GrpcService {
         let response = if call.operation().is_some() {
             let execution =
                 dispatch(call.path(), Execution { broker, context: context?, requests, limit: admitted.limit });
-            let mut response = Response::new(execution.ok_or_else(|| Status::unimplemented("unknown method"))?.await?);
+            let mut response =
+                Response::new(execution.ok_or_else(|| ErrorReason::Unsupported.status("unknown method"))?.await?);
             response.headers_mut().insert(header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
             response
         } else {

@@ -2,6 +2,7 @@
 
 use dwell_api::Operation as _;
 use dwell_machine::limits::HEADERS_BYTES_MAX;
+use dwell_proto::v1::ErrorReason;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
 use http::{HeaderMap, HeaderValue, Method, Request, header};
 use tonic::Status;
@@ -154,10 +155,8 @@ impl RequestLimit {
     /// Fails with `OUT_OF_RANGE` if `bytes` exceeds the limit.
     pub fn check(self, bytes: usize) -> Result<(), Status> {
         if bytes > self.0 {
-            return Err(Status::out_of_range(format!(
-                "the request is too large: {bytes} bytes (the limit is {})",
-                self.0
-            )));
+            return Err(ErrorReason::RequestTooLarge
+                .status(format!("the request is too large: {bytes} bytes (the limit is {})", self.0)));
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use dwell_consensus::raft::leadership::{Leadership, Tenure};
 use dwell_consensus::types::NodeAddress;
 use dwell_pools::{DeliveryMemory, Flow, Share, Shares};
 use dwell_proto::metadata;
+use dwell_proto::v1::{ErrorReason, Failure};
 use dwell_transport::{LIBRARY_PING_TIMEOUT, Transport, connect_lazily, watched_strictly};
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt as _};
@@ -41,7 +42,7 @@ use crate::broker::resources::Resources;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
 use crate::router::call::Call;
-use crate::status::unavailable;
+use crate::status::{retryable, unavailable};
 
 /// The timeout for connecting to the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,8 +100,9 @@ impl Forwarder {
         if let Some(connections) = known.get_mut(&address.peer) {
             return Ok(connections.assignment(principal));
         }
-        let endpoint = Endpoint::from_shared(format!("http://{}", address.peer))
-            .map_err(|error| Status::internal(format!("invalid leader address `{}`: {error}", address.peer)))?;
+        let endpoint = Endpoint::from_shared(format!("http://{}", address.peer)).map_err(|error| {
+            ErrorReason::Internal.status(format!("invalid leader address `{}`: {error}", address.peer))
+        })?;
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(PING_INTERVAL)
@@ -124,11 +126,12 @@ impl Forwarder {
         let system = self.cluster_view.system();
         let Some((_, address)) = &tenure.leadership().leader.clone() else {
             let of = call.target_namespace().map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
-            return unavailable(format!(
-                "there is no leader{of} at the moment{}",
-                system.health().unreachable_suffix()
-            ))
-            .into_http();
+            let message = format!("there is no leader{of} at the moment{}", system.health().unreachable_suffix());
+            let mut failure = Failure::new(ErrorReason::NoLeader, message);
+            if let Some(name) = call.target_namespace() {
+                failure = failure.with("namespace", name);
+            }
+            return retryable(failure.into()).into_http();
         };
         self.send(call, address, tenure, body).await
     }
@@ -148,7 +151,7 @@ impl Forwarder {
                 "too many forwarded calls: this client has used its share of the node's limit of {limit}; retry \
                  later or connect to the leader"
             );
-            return Status::resource_exhausted(reason).into_http();
+            return ErrorReason::Overloaded.status(reason).into_http();
         };
         let assignment = match self.assignment(address, &principal) {
             Ok(assignment) => assignment,
@@ -358,7 +361,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_broken_forwarded_response_ends_with_unavailable() {
-        let broken = futures::stream::iter([Err::<http_body::Frame<bytes::Bytes>, _>(Status::internal("reset"))]);
+        let broken =
+            futures::stream::iter([Err::<http_body::Frame<bytes::Bytes>, _>(ErrorReason::Internal.status("reset"))]);
         let (_sender, leadership) = watch::channel(Leadership::default());
         let body = Body::new(http_body_util::StreamBody::new(broken));
         let body = ForwardedResponse::new(body, Tenure::current(&leadership), None);

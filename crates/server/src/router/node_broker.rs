@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use dwell_api::{MessageStream, Payload, ResponseFuture, Serve};
+use dwell_proto::v1::ErrorReason;
 use dwell_transport::{Remote, WriteGate};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -114,7 +115,7 @@ fn unpack<M: Send + 'static>(content: Content<M>) -> Result<MessageStream<M>, St
     match content {
         Content::Typed(responses, reservation) => Ok(holding(stream::iter(responses).map(Ok), reservation)),
         Content::Protobuf(_) => {
-            Err(Status::internal("an in-process call unexpectedly returned protobuf-encoded responses"))
+            Err(ErrorReason::Internal.status("an in-process call unexpectedly returned protobuf-encoded responses"))
         }
     }
 }
@@ -138,7 +139,7 @@ fn cancellable<T: 'static>(mut requests: MessageStream<T>) -> (MessageStream<T>,
         // The request stream ends both on a clean close and on a disconnect. Check for cancellation after polling to
         // tell the two apart.
         if !matches!(next, Poll::Ready(Some(_))) && cancelled.poll_unpin(context).is_ready() {
-            return Poll::Ready(Some(Err(Status::cancelled("the client disconnected"))));
+            return Poll::Ready(Some(Err(ErrorReason::Cancelled.status("the client disconnected"))));
         }
         next
     });

@@ -7,6 +7,7 @@ use dwell_consensus::group::Group;
 use dwell_consensus::raft::leadership::Leadership;
 use dwell_consensus::types::{GroupId, NodeAddress};
 use dwell_proto::metadata;
+use dwell_proto::v1::ErrorReason;
 use http::HeaderValue;
 use tokio::sync::watch;
 use tonic::Status;
@@ -69,8 +70,8 @@ impl Targets {
         let Some(named) = call.named_node() else { return Ok(None) };
         let system = self.cluster_view.system();
         let member = system.status().members.into_iter().find(|(_, address, _)| *named == address.client);
-        let (node_id, address, _) =
-            member.ok_or_else(|| Status::not_found(format!("no member has the client address {named:?}")))?;
+        let (node_id, address, _) = member
+            .ok_or_else(|| ErrorReason::NodeNotFound.status(format!("no member has the client address {named:?}")))?;
         if node_id == system.node_id {
             call.head.headers_mut().remove(metadata::NODE);
             return Ok(None);
@@ -124,7 +125,7 @@ impl Targets {
         }
         let Some(name) = call.target_namespace() else {
             if call.is_for_any_node() && !call.is_scaler() {
-                return Err(Status::unimplemented("this operation cannot be forwarded between nodes"));
+                return Err(ErrorReason::Unsupported.status("this operation cannot be forwarded between nodes"));
             }
             return self.resolve_system(call).await;
         };

@@ -117,7 +117,7 @@ impl Caller {
             .unwrap_or_else(|_| panic!("{method} timed out"))?
             .unwrap_or_default();
         match refusal_within(method, &answer) {
-            Some(failure) => Err(Status::new(failure.code.into(), failure.message)),
+            Some(failure) => Err(Status::from(failure)),
             None => Ok(answer),
         }
     }
@@ -534,7 +534,7 @@ async fn open_streams_end_when_their_user_is_changed_or_removed() {
     let end_of = |mut stream: Streaming<Bytes>| async move {
         let end = async {
             while stream.message().await?.is_some() {}
-            Err::<(), _>(Status::new(Code::Ok, "ended"))
+            Err::<(), _>(Status::ok("ended"))
         };
         tokio::time::timeout(DEADLINE, end).await.expect("the stream should end").unwrap_err().code()
     };

@@ -107,7 +107,7 @@ async fn a_preview_returns_due_times_or_an_error() {
     for (wrong, field) in [
         (cron("61 * * * *", ""), "`definition.cron.expression` is invalid: minute: `61` is out of range: use 0 to 59"),
         (cron("0 9 * MON *", ""), "`definition.cron.expression` is invalid: month: `MON` names a day of the week"),
-        (cron("0 9 * * *", "Europe/Nowhere"), "`definition.cron`"),
+        (cron("0 9 * * *", "Europe/Nowhere"), "`definition.cron.time_zone`"),
         (every(99), "`definition.interval.every_ms`"),
     ] {
         let refused = client.schedules.preview_schedule(preview(wrong, 3)).await.unwrap_err();

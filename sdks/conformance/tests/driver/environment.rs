@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dwell_client::{Client, ClientOptions, ClusterStatus, Consistency, Error};
+use dwell_client::{Client, ClientOptions, ClusterStatus, Consistency, Error, ErrorReason, PublishMessage};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, until};
 use dwell_test_support::login::{Issuer, known};
 use serde_json::{Map, Value, json};
@@ -42,6 +42,7 @@ impl Environment {
         std::fs::write(files.path().join("jwks.json"), issuer.jwks()).unwrap();
         let place = |name: &str| files.path().join(name).to_str().unwrap().to_owned();
         let environment = [
+            ("DWELL_TEST_SCRAMBLE_ERRORS", "1"),
             ("DWELL_AUTHENTICATION", "true"),
             ("DWELL_INITIAL_PASSWORD_FILE", &place("password")),
             ("DWELL_JWKS_FILE", &place("jwks.json")),
@@ -52,6 +53,7 @@ impl Environment {
         let options = ClientOptions::default().login(ADMINISTRATOR, PASSWORD);
         let client = Client::connect_with(cluster.client_addresses(), options).unwrap();
         known(&client).await;
+        assert_errors_are_scrambled(&client).await;
         let proxy = Proxy::to(cluster.node(1).unwrap().client_address()).await;
         let nobody = TcpSocket::new_v4().unwrap();
         nobody.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -195,5 +197,17 @@ impl Environment {
         if std::mem::take(&mut self.clock_was_moved) {
             self.set_clock(|_| None).await;
         }
+    }
+}
+
+/// Checks that the servers hide the text of unary and streamed errors, so that no scenario can pass by matching it.
+async fn assert_errors_are_scrambled(client: &Client) {
+    let publisher = client.publisher(Default::default());
+    let streamed = publisher.publish_one(PublishMessage::new("missing", "")).await.unwrap_err();
+    let unary = client.queue_counts("").await.unwrap_err();
+    assert_eq!([streamed.reason(), unary.reason()], [ErrorReason::QueueNotFound, ErrorReason::InvalidField].map(Some));
+    let description = unary.failure().unwrap().field_violations[0].description.clone();
+    for text in [streamed.to_string(), unary.to_string(), description] {
+        assert!(u64::from_str_radix(&text, 16).is_ok(), "the server did not scramble `{text}`");
     }
 }

@@ -108,7 +108,7 @@ struct ScenarioRun<'a> {
 
 impl ScenarioRun<'_> {
     async fn step(&mut self, mut step: Map<String, Value>) -> Result<(), String> {
-        let [answer, error, text] = ["answer", "error", "text"].map(|name| step.remove(name));
+        let [answer, error, reason] = ["answer", "error", "reason"].map(|name| step.remove(name));
         let (begin, end) = (step.remove("begin"), step.remove("end"));
         let number = if let Some(end) = end {
             self.started.remove(end.as_str().unwrap_or_default()).ok_or("no matching `begin` step")?
@@ -125,10 +125,7 @@ impl ScenarioRun<'_> {
         }
         let response = self.program.end(number).await?;
         let is_expected = match &error {
-            Some(error) => {
-                let text = text.as_ref().and_then(Value::as_str).unwrap_or_default();
-                response["error"] == *error && response["text"].as_str().is_some_and(|response| response.contains(text))
-            }
+            Some(error) => response["error"] == *error && reason.is_none_or(|reason| response["reason"] == reason),
             None => {
                 let answer = answer.as_ref().map(|answer| self.resolve(answer)).transpose()?;
                 response.get("answer").is_some_and(|response| answer.is_none_or(|answer| has(response, &answer)))

@@ -106,7 +106,7 @@ async fn namespaces_are_isolated_and_served_by_any_node_until_deleted() {
     let mut consumer = shop.consume("idle", ConsumeOptions::default()).await.unwrap();
     assert!(client.delete_namespace("shop").await.unwrap());
     let ended = consumer.next().await.unwrap().map(drop).unwrap_err();
-    assert!(matches!(&ended, Error::NotFound(reported) if reported.contains("`shop`")), "{ended:?}");
+    assert!(matches!(&ended, Error::NotFound(reported) if reported.message.contains("`shop`")), "{ended:?}");
     assert_eq!(ready(&create(&client, "shop", replicas(3)).await).await, 0, "a recreated namespace should be empty");
     for node in cluster.nodes() {
         until("the files are gone", async || !has_files(node, &before)).await;

@@ -118,7 +118,7 @@ async fn a_namespace_is_not_deleted_while_an_unreachable_node_could_serve_it() {
     host.kill().await.unwrap();
     let refused = client.delete_namespace(SHOP).await.unwrap_err();
     let names_host = |text: &String| text.contains(&format!("nodes [{}]", host.id()));
-    assert!(matches!(&refused, Error::FailedPrecondition(text) if names_host(text)), "{refused}");
+    assert!(matches!(&refused, Error::FailedPrecondition(it) if names_host(&it.message)), "{refused}");
     assert!(!client.describe_namespace(SHOP).await.unwrap().deleting);
 
     let shell = Shell { servers: cluster.client_addresses() };

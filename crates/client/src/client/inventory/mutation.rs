@@ -153,7 +153,7 @@ impl Client {
             // The server expected a different producer sequence number, for example because the cluster was restored
             // from a backup. The request had no effect.
             Err(Error::FailedPrecondition(reason)) => {
-                tracing::debug!(reason, "retrying mutation without a sequence number");
+                tracing::debug!(%reason, "retrying mutation without a sequence number");
                 let mut outcome = self.core.call(Policy::WRITE, request(None)).await;
                 outcome.repeated |= idempotent.repeated;
                 mutation(outcome)

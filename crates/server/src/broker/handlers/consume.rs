@@ -19,6 +19,7 @@ use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;
 use dwell_machine::{CloseReason, Reply};
 use dwell_pools::transit::Transit;
+use dwell_proto::v1::ErrorReason;
 use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use dwell_proto::{metadata, v1};
@@ -36,7 +37,7 @@ use self::in_transit::InTransit;
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::broker::context::CallContext;
 use crate::broker::dispatcher::{Dispatcher, STREAM_CONSUMERS_MAX, Subscription};
-use crate::broker::error::{Invalid, RequestError, failure_of, redirected};
+use crate::broker::error::{Invalid, RequestError, redirected};
 use crate::broker::executor::Executor;
 use crate::broker::handlers::deliveries::{DeliveryLoader, leases_of};
 use crate::broker::output::{HandlerOutput, MessageLimit, Output, not_leader};
@@ -44,7 +45,7 @@ use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::Namespace;
-use crate::status::unavailable;
+use crate::status::{failure_of, unavailable};
 use crate::telemetry::traces::Traces;
 
 /// The maximum number of in-flight acks, nacks and lease extensions per stream. At this limit, the server stops reading
@@ -294,7 +295,7 @@ impl ConsumerStream {
             return None;
         }
         match self.last_failure.take() {
-            Some(failure) => Some(StreamEnd::Failed(Status::new(failure.code.into(), failure.message))),
+            Some(failure) => Some(StreamEnd::Failed(failure.into())),
             None => self.is_half_closed.then_some(StreamEnd::Done),
         }
     }
@@ -583,8 +584,14 @@ async fn forwarder_timeout(handler: ConsumeHandler, forwarded_by: Option<NodeId>
 
 fn closed(queue: &str, reason: CloseReason) -> Status {
     match reason {
-        CloseReason::Displaced => Status::aborted("another stream attached with the same consumer ID"),
-        CloseReason::QueueDeleted => Status::not_found(format!("queue `{queue}` was deleted")),
+        CloseReason::Displaced => {
+            ErrorReason::ConsumerDisplaced.status("another stream attached with the same consumer ID")
+        }
+        CloseReason::QueueDeleted => {
+            v1::Failure::new(ErrorReason::QueueNotFound, format!("queue `{queue}` was deleted"))
+                .with("queue", queue)
+                .into()
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::admission::units::format_duration;
 /// Validates the option against the rest of `message`.
 pub(super) fn on_conflict(given: v1::OnConflict, message: &PublishMessage) -> Checked<OnConflict> {
     if message.content.message_id.is_empty() {
-        return invalid("on_conflict", "requires a `message.message_id` to identify the waiting message");
+        return invalid("on_conflict", "requires a message ID to identify the waiting message");
     }
     if !message.dedupe_id.is_empty() {
         return invalid("on_conflict", "cannot be combined with `dedupe_id` or `unique`; set only one of them");
@@ -34,10 +34,10 @@ fn max_wait(max_wait_ms: i64, action: ConflictAction, message: &PublishMessage) 
         return Ok(0);
     }
     if matches!(action, ConflictAction::Keep | ConflictAction::ReplaceBody) {
-        return invalid(FIELD, "requires an action that changes the due time: `REPLACE` or `REPLACE_DUE_TIME`");
+        return invalid(FIELD, "requires an action that changes the due time: `replace` or `replace_due_time`");
     }
     if message.due_at_ms != 0 {
-        return invalid(FIELD, "cannot be combined with `timing.due_at_ms`; use `timing.delay_ms`");
+        return invalid(FIELD, "cannot be combined with `due_at`; use `delay`");
     }
     if max_wait_ms < message.delay_ms {
         let (delay, got) = (format_duration(message.delay_ms), format_duration(max_wait_ms));

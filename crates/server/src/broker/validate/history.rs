@@ -13,7 +13,7 @@ pub fn history_subject(request: &v1::GetHistoryRequest) -> Checked<HistorySubjec
     name("queue", &request.queue)?;
     text("message_id", &request.message_id)?;
     match (request.sequence, request.message_id.as_str()) {
-        (0, "") => invalid("sequence", "or `message_id` must be set"),
+        (0, "") => invalid("sequence", "or a message ID must be set"),
         (sequence, "") => Ok(HistorySubject::Sequence(sequence)),
         (0, message_id) => Ok(HistorySubject::MessageId(message_id)),
         _ => invalid("message_id", "cannot be combined with `sequence`; set only one of them"),
@@ -24,7 +24,7 @@ pub fn history_subject(request: &v1::GetHistoryRequest) -> Checked<HistorySubjec
 pub(super) fn history_settings(given: v1::HistorySettings) -> Checked<Option<HistorySettings>> {
     let v1::HistorySettings { disabled, retention_ms, bytes_max, all_messages } = given;
     if disabled && (retention_ms != 0 || bytes_max != 0 || all_messages) {
-        return invalid("disabled", "cannot be combined with `retention_ms`, `bytes_max` or `all_messages`");
+        return invalid("disabled", "cannot be combined with `retention`, `bytes_max` or `all_messages`");
     }
     let retention_ms = match u64::try_from(retention_ms) {
         Ok(0 | HISTORY_RETENTION_MS_DEFAULT) => 0,

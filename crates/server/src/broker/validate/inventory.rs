@@ -63,9 +63,9 @@ pub fn target(target: Option<v1::Target>) -> Checked<Named> {
 
 fn checked_target(target: v1::Target) -> Checked<Named> {
     name("queue", &target.queue)?;
-    let Some(by) = target.by else { return invalid("by", "must specify either `sequences` or `message_id`") };
+    let Some(by) = target.by else { return invalid("by", "must specify either `sequences` or a message ID") };
     match &by {
-        By::Sequences(_) if target.only_failed => return invalid("only_failed", "requires `message_id`"),
+        By::Sequences(_) if target.only_failed => return invalid("only_failed", "requires a message ID"),
         By::Sequences(named) => count("sequences.sequences", named.sequences.len(), 1, MUTATE_HANDLES_MAX)?,
         // Do not restrict the characters in the message ID, because publish requests do not restrict them either.
         By::MessageId(id) if id.is_empty() => return invalid("message_id", "must not be empty"),
@@ -181,7 +181,7 @@ pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<machine
     match time_given.unwrap_or_default().visible {
         Some(Visible::DelayMs(delay)) => delay_ms = within("time.delay_ms", delay, 0, HORIZON_MS)?,
         Some(Visible::DueAtMs(at)) => due_at_ms = time("time.due_at_ms", at, now_ms)?,
-        None => return invalid("time", "must specify either `delay_ms` or `due_at_ms`"),
+        None => return invalid("time", "must specify either `delay` or `due_at`"),
     }
     Ok(machine::Reschedule { delay_ms, due_at_ms })
 }
@@ -191,7 +191,7 @@ pub fn wanted(request: &v1::GetMessageRequest) -> Checked<Wanted> {
     name("queue", &request.queue)?;
     super::text("message_id", &request.message_id)?;
     match (request.sequence, &request.message_id[..]) {
-        (0, "") => invalid("sequence", "or `message_id` must be set"),
+        (0, "") => invalid("sequence", "or a message ID must be set"),
         (sequence, "") => Ok(Wanted::Sequence(sequence)),
         (0, message_id) => Ok(Wanted::MessageId { message_id: message_id.to_owned(), after: request.after }),
         _ => invalid("message_id", "cannot be combined with `sequence`; set only one of them"),
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn a_target_names_1_to_1000_sequences_or_an_id() {
         let sequences = |count| Some(By::Sequences(v1::Sequences { sequences: vec![1; count] }));
-        assert_eq!(target_by(None).unwrap_err(), "`target.by` must specify either `sequences` or `message_id`");
+        assert_eq!(target_by(None).unwrap_err(), "`target.by` must specify either `sequences` or a message ID");
         assert_eq!(
             target_by(sequences(0)).unwrap_err(),
             "`target.sequences.sequences` must have 1 to 1000 entries (got 0)"
@@ -399,7 +399,7 @@ mod tests {
         };
         assert_eq!(get(5, ""), Ok(Wanted::Sequence(5)));
         assert_eq!(get(0, "m"), Ok(Wanted::MessageId { message_id: "m".into(), after: 7 }));
-        assert_eq!(get(0, "").unwrap_err(), "`sequence` or `message_id` must be set");
+        assert_eq!(get(0, "").unwrap_err(), "`sequence` or a message ID must be set");
         assert_eq!(get(5, "m").unwrap_err(), "`message_id` cannot be combined with `sequence`; set only one of them");
         assert_eq!(get(0, &"m".repeat(256)).unwrap_err(), "`message_id` must be at most 255 bytes (got 256 bytes)");
     }
@@ -408,7 +408,7 @@ mod tests {
     fn a_reschedule_has_a_delay_or_a_time() {
         let with = |visible| new_time(Some(v1::NewTime { visible }), NOW_MS).map_err(|error| error.to_string());
         assert_eq!(with(Some(Visible::DelayMs(5))).unwrap().delay_ms, 5);
-        assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay_ms` or `due_at_ms`");
+        assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay` or `due_at`");
         assert_eq!(
             with(Some(Visible::DelayMs(-1))).unwrap_err(),
             "`time.delay_ms` must be between 0 and 10 years (got -1 ms)"

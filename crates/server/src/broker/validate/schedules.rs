@@ -58,7 +58,7 @@ fn recurring(message: machine::PublishMessage) -> Checked<machine::PublishMessag
         if at_ms != 0 {
             return invalid(
                 field,
-                "must not be set in a schedule; use `delay_ms` or `ttl_ms`, which are relative to each firing",
+                "must not be set in a schedule; use `delay` or `ttl`, which are relative to each firing",
             );
         }
     }
@@ -105,11 +105,14 @@ fn timing(
     let start_at_ms = optional_time("start_at_ms", given.start_at_ms, now_ms)?;
     let end_at_ms = optional_time("end_at_ms", given.end_at_ms, now_ms)?;
     if end_at_ms != 0 && end_at_ms <= start_at_ms {
-        return invalid("end_at_ms", format!("must be after `start_at_ms`, which is {start_at_ms} (got {end_at_ms})"));
+        return invalid(
+            "end_at_ms",
+            format!("must be after `start_at` (got {} ms before it)", start_at_ms - end_at_ms),
+        );
     }
     let anchor_ms = if start_at_ms == 0 { anchor_ms } else { start_at_ms };
     let (field, pattern) = match given.recurrence {
-        Some(Recurrence::Cron(given)) => ("cron", machine::Pattern::Cron(under("cron", cron(given))?)),
+        Some(Recurrence::Cron(given)) => ("cron", machine::Pattern::Cron(under("cron", cron(given, zones))?)),
         Some(Recurrence::Interval(given)) => {
             ("interval", machine::Pattern::Interval(under("interval", interval(given, now_ms, anchor_ms))?))
         }
@@ -160,7 +163,8 @@ pub fn cron_warnings(
 ) -> Vec<String> {
     let Some(Recurrence::Cron(given)) = definition.and_then(|it| it.recurrence.as_ref()) else { return Vec::new() };
     let Ok(translation) = translate(given) else { return Vec::new() };
-    let applies = |_: &String| cron(given.clone()).is_ok_and(|cron| machine::meets_transition(&cron, zones, now_ms));
+    let applies =
+        |_: &String| cron(given.clone(), zones).is_ok_and(|cron| machine::meets_transition(&cron, zones, now_ms));
     translation.transition_warning.filter(applies).into_iter().chain(translation.warnings).collect()
 }
 
@@ -177,19 +181,26 @@ fn translate(given: &v1::Cron) -> Checked<machine::CronTranslation> {
         .or_else(|error| invalid("expression", format!("is invalid: {error}")))
 }
 
-/// Checks the length of a time zone name, and applies the default. `check_recurrence` checks that the zone exists.
-fn zone_name(given: String) -> Checked<String> {
+/// Checks that a time zone exists, and applies the default.
+fn zone_name(zones: &machine::TimeZoneDatabase, given: String) -> Checked<String> {
     text("time_zone", &given)?;
-    Ok(if given.is_empty() { TIME_ZONE_DEFAULT.to_owned() } else { given })
+    let name = if given.is_empty() { TIME_ZONE_DEFAULT.to_owned() } else { given };
+    if zones.offset_s(&name, 0).is_none() {
+        return invalid("time_zone", format!("must be an IANA name such as `Europe/Vienna` or `UTC` (got `{name}`)"));
+    }
+    Ok(name)
 }
 
-fn cron(given: v1::Cron) -> Checked<machine::Cron> {
+fn cron(given: v1::Cron, zones: &machine::TimeZoneDatabase) -> Checked<machine::Cron> {
     let translation = translate(&given)?;
     let inline_zone = translation.time_zone;
-    let time_zone = zone_name(match &inline_zone {
-        Some(inline) if given.time_zone.is_empty() => inline.clone(),
-        _ => given.time_zone,
-    })?;
+    let time_zone = zone_name(
+        zones,
+        match &inline_zone {
+            Some(inline) if given.time_zone.is_empty() => inline.clone(),
+            _ => given.time_zone,
+        },
+    )?;
     if let Some(inline) = inline_zone.filter(|inline| *inline != time_zone) {
         return invalid("time_zone", format!("must be omitted or match {inline} in the expression (got {time_zone})"));
     }
@@ -221,7 +232,7 @@ fn calendar_interval(
         }
     }
     let anchor_ms = given.anchor_ms.map_or(Ok(anchor_ms), |anchor_ms| time("anchor_ms", anchor_ms, now_ms))?;
-    let time_zone = zone_name(given.time_zone)?;
+    let time_zone = zone_name(zones, given.time_zone)?;
     let anchor_offset_s = zones.offset_s(&time_zone, anchor_ms).unwrap_or(0);
     Ok(machine::CalendarInterval { days, months, anchor_ms, time_zone, anchor_offset_s })
 }
@@ -339,7 +350,7 @@ mod tests {
             (with(calendar(3651, 0, "")), "definition.calendar_interval.days"),
             (with(calendar(0, 121, "")), "definition.calendar_interval.months"),
             (with(calendar(0, 0, "")), "definition.calendar_interval"),
-            (with(calendar(1, 0, "Europe/Nowhere")), "definition.calendar_interval"),
+            (with(calendar(1, 0, "Europe/Nowhere")), "definition.calendar_interval.time_zone"),
             (with(in_tokyo(9)), "definition.cron.dialect"),
             (with(in_tokyo(v1::CronDialect::Kubernetes.into())), "definition.cron.time_zone"),
             (v1::ScheduleDefinition { overlap: 9, ..every(1000) }, "definition.overlap"),
@@ -355,7 +366,7 @@ mod tests {
             (with(cron("0 9 * * *".into(), &"x".repeat(256))), "definition.cron.time_zone"),
             (with(cron("61 * * * *".into(), "")), "definition.cron.expression"),
             (with(cron("0 0 30 2 *".into(), "")), "definition.cron"),
-            (with(cron("0 9 * * *".into(), "Europe/Nowhere")), "definition.cron"),
+            (with(cron("0 9 * * *".into(), "Europe/Nowhere")), "definition.cron.time_zone"),
             (v1::ScheduleDefinition { jitter_ms: -1, ..every(1000) }, "definition.jitter_ms"),
             (v1::ScheduleDefinition { misfire_after_ms: 86_400_001, ..every(1000) }, "definition.misfire_after_ms"),
             (v1::ScheduleDefinition { misfire: 9, ..every(1000) }, "definition.misfire"),

@@ -173,7 +173,7 @@ async fn each_sampled_message_has_a_span_with_its_outcome() {
 async fn a_rejected_or_abandoned_publish_has_an_error_span() {
     let collector = Collector::new(100);
     let (traces, _) = collector.traces();
-    let status = tonic::Status::not_found("queue `orders` does not exist");
+    let status = dwell_proto::v1::ErrorReason::QueueNotFound.status("queue `orders` does not exist");
     traces.start_publish("default", &[message(Some(PARENT))]).unwrap().answered(Err(&status));
     drop(traces.start_publish("default", &[message(Some(PARENT))]));
     let spans = collector.spans(&traces).await;

@@ -35,7 +35,7 @@ impl Checks {
     /// Such a failure does not close the stream.
     pub fn refused_within(&mut self, what: &str, failure: Option<Failure>, code: Code, names: &str) {
         let result = match failure {
-            Some(failure) => Err(Status::new(Code::from_i32(failure.code), failure.message)),
+            Some(failure) => Err(Status::from(failure)),
             None => Ok("no refusal"),
         };
         self.refused(what, result, code, names);

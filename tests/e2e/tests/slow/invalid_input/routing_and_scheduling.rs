@@ -162,7 +162,7 @@ async fn queries(checks: &mut Checks, client: &mut RawClient) {
     for (what, request, code, names) in [
         ("an unknown message", get(u64::MAX, ""), Code::NotFound, UNTOUCHED),
         ("an unknown message ID", get(0, "nobody"), Code::NotFound, "nobody"),
-        ("neither sequence nor ID", get(0, ""), INVALID, "message_id"),
+        ("neither sequence nor ID", get(0, ""), INVALID, "message ID"),
         ("both sequence and ID", get(7, "seven"), INVALID, "message_id"),
     ] {
         checks.refused(what, client.inventory.get_message(request).await, code, names);

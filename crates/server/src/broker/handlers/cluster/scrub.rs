@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dwell_api::MessageStream;
-use dwell_proto::v1;
+use dwell_proto::v1::{self, ErrorReason};
 use futures::StreamExt as _;
 use futures::stream;
 use tokio::sync::watch;
@@ -48,7 +48,7 @@ fn response(ScrubStatus { progress, outcome }: ScrubStatus) -> Result<v1::ScrubP
         corruption: match outcome {
             None | Some(Outcome::Clean) => String::new(),
             Some(Outcome::Repaired(reason) | Outcome::Corrupt(reason)) => reason,
-            Some(Outcome::Failed(reason)) => return Err(Status::internal(reason)),
+            Some(Outcome::Failed(reason)) => return Err(ErrorReason::Internal.status(reason)),
         },
     })
 }

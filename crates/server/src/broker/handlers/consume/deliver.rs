@@ -12,8 +12,8 @@ use super::consumer::Phase;
 use super::in_transit::InTransit;
 use super::{ConsumerStream, StreamEnd, closed};
 use crate::broker::dispatcher::StreamEvent;
-use crate::broker::error::failure_of;
 use crate::broker::output::{Chunk, Content};
+use crate::status::failure_of;
 
 /// The maximum number of messages to read at once.
 const PREFETCH_MAX: usize = 256;

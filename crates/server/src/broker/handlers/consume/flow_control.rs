@@ -13,9 +13,10 @@ use tonic::Code;
 use super::consumer::Phase;
 use super::{ConsumerStream, Done, invalid_field, not_attached};
 use crate::broker::dispatcher::STREAM_CREDIT_MAX;
-use crate::broker::error::{Invalid, RequestError, failure_of};
+use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::accepted;
 use crate::broker::validate;
+use crate::status::failure_of;
 
 type Outcome = Result<Reply, RequestError>;
 

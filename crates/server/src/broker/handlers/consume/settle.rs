@@ -8,10 +8,11 @@ use futures::future::FutureExt as _;
 use tonic::Status;
 
 use super::{ConsumerStream, Done, not_attached};
-use crate::broker::error::{Invalid, RequestError, failure_of};
+use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::accepted;
 use crate::broker::handlers::deliveries::leases_of;
 use crate::broker::validate;
+use crate::status::failure_of;
 use crate::telemetry::traces::SettlementSpans;
 
 impl ConsumerStream {

@@ -7,8 +7,8 @@ use dwell_api::MessageStream;
 use dwell_consensus::proposer::{Batching, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::Reply;
-use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
+use dwell_proto::v1::{self, ErrorReason};
 use futures::future::{Either, Fuse, FusedFuture as _};
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt};
@@ -20,8 +20,8 @@ use tonic::{Code, Status};
 use super::{PublishHandler, publish_results};
 use crate::admission::principal::fairness_key;
 use crate::broker::context::CallContext;
-use crate::broker::error::{RequestError, failure_of, redirected};
-use crate::status::unavailable;
+use crate::broker::error::{RequestError, redirected};
+use crate::status::{failure_of, unavailable};
 
 /// The maximum number of unconfirmed requests per stream. At the limit, the server stops reading and HTTP/2 flow
 /// control applies backpressure. Must not exceed the state machine's per-producer deduplication window.
@@ -193,7 +193,7 @@ async fn send(responses: &Responses, confirm: v1::PublishStreamResponse) -> Resu
     match tokio::time::timeout(UNREAD_MAX, responses.send(confirm)).await {
         Ok(sent) => Ok(sent.is_ok()),
         // Close the stream, because its unread requests would fill the transport buffers and block other streams.
-        Err(_) => Err(Status::resource_exhausted("the client is not reading its publish confirms")),
+        Err(_) => Err(ErrorReason::Overloaded.status("the client is not reading its publish confirms")),
     }
 }
 

@@ -1,0 +1,158 @@
+//! The reasons that clients receive for the errors of lower layers.
+
+use dwell_consensus::leader::error::MembershipError;
+use dwell_consensus::maintenance::backup::BackupError;
+use dwell_consensus::raft::error::DigestError;
+use dwell_consensus::replica::snapshots::SnapshotError;
+use dwell_machine::Refusal;
+use dwell_proto::v1::{ErrorReason as Reason, Failure};
+
+use crate::namespaces::restore::NamespaceRestoreError;
+
+/// Converts a refusal, with the metadata that `errors.proto` lists for its reason.
+pub fn of_refusal(refusal: &Refusal) -> Failure {
+    let new = |reason| Failure::new(reason, refusal);
+    match refusal {
+        Refusal::BadNamespace { field, problem } => Failure::invalid_field(field, problem),
+        Refusal::QueueNotFound { queue } => new(Reason::QueueNotFound).with("queue", queue),
+        Refusal::ExchangeNotFound { exchange } => new(Reason::ExchangeNotFound).with("exchange", exchange),
+        Refusal::PolicyNotFound { policy } => new(Reason::PolicyNotFound).with("policy", policy),
+        Refusal::ScheduleNotFound { schedule } => new(Reason::ScheduleNotFound).with("schedule", schedule),
+        Refusal::NamespaceNotFound { namespace } => new(Reason::NamespaceNotFound).with("namespace", namespace),
+        Refusal::GroupNotFound { .. } => new(Reason::NamespaceNotFound),
+        Refusal::UserNotFound { user } => new(Reason::UserNotFound).with("user", user),
+        Refusal::QueueDiffers { queue, field } => new(Reason::QueueConflict).with("queue", queue).with("field", field),
+        Refusal::ExchangeDiffers { exchange, field } => {
+            new(Reason::ExchangeConflict).with("exchange", exchange).with("field", field)
+        }
+        Refusal::ScheduleDiffers { schedule } => new(Reason::ScheduleConflict).with("schedule", schedule),
+        Refusal::NamespaceDiffers { namespace, field } => {
+            new(Reason::NamespaceConflict).with("namespace", namespace).with("field", field)
+        }
+        Refusal::QueueHasExclusiveOwner { queue } => new(Reason::QueueOwned).with("queue", queue),
+        Refusal::UserExists { user } => new(Reason::UserExists).with("user", user),
+        Refusal::ExchangeIsInternal { exchange } => new(Reason::ExchangeInternal).with("exchange", exchange),
+        Refusal::RecallDenied { .. } => new(Reason::PermissionDenied),
+        Refusal::SettingUnknown { .. } => new(Reason::UnknownField),
+        Refusal::TooManyCopies { .. } | Refusal::TooMuchCopying { .. } | Refusal::TooMuchRouting { .. } => {
+            new(Reason::BatchTooLarge)
+        }
+        Refusal::TooManyTargets { .. }
+        | Refusal::TooMuchHeld { .. }
+        | Refusal::TooManyHeldWithId { .. }
+        | Refusal::NothingToDo
+        | Refusal::BadCursor
+        | Refusal::TimeOutOfRange { .. }
+        | Refusal::BadTimeZones { .. }
+        | Refusal::InvalidWeight { .. }
+        | Refusal::BadRecurrence { .. } => new(Reason::InvalidRequest),
+        Refusal::QueueFull { queue } => new(Reason::QueueFull).with("queue", queue),
+        Refusal::TooManyQueues { .. }
+        | Refusal::TooManyExchanges { .. }
+        | Refusal::TooManyBindings { .. }
+        | Refusal::TooManyPolicies { .. }
+        | Refusal::TooManySchedules { .. }
+        | Refusal::TooManyConsumers { .. }
+        | Refusal::TooManyLeases { .. }
+        | Refusal::DefinitionsTooLarge { .. }
+        | Refusal::UserQuotaExceeded { .. }
+        | Refusal::TooManyNamespaces { .. }
+        | Refusal::TooManyDraining { .. }
+        | Refusal::TooManyPermissions { .. }
+        | Refusal::TooManyUsers { .. } => new(Reason::LimitReached),
+        Refusal::QueueNotEmpty { queue, .. } | Refusal::QueueHasBacklog { queue, .. } => {
+            new(Reason::QueueNotEmpty).with("queue", queue)
+        }
+        Refusal::QueueInUse { queue, .. } | Refusal::QueueInExclusiveUse { queue, .. } => {
+            new(Reason::QueueInUse).with("queue", queue)
+        }
+        Refusal::NoRoomToRetry { queue } => new(Reason::NoRoomToRetry).with("queue", queue),
+        Refusal::SettingFixed { field } => new(Reason::SettingImmutable).with("field", field),
+        Refusal::SingleActiveConsumer { queue } => new(Reason::ConsumerRequired).with("queue", queue),
+        Refusal::ExchangeInUse { exchange, .. } => new(Reason::ExchangeInUse).with("exchange", exchange),
+        Refusal::Unroutable { exchange, routing_key } => {
+            new(Reason::Unroutable).with("exchange", exchange).with("routing_key", routing_key)
+        }
+        Refusal::LeaseLost { queue, sequence } => {
+            new(Reason::LeaseLost).with("queue", queue).with("sequence", sequence)
+        }
+        Refusal::SequenceGap { expected, .. } => new(Reason::SequenceGap).with("expected", expected),
+        Refusal::SequenceTooOld { oldest, .. } => new(Reason::SequenceTooOld).with("oldest", oldest),
+        Refusal::SequenceReused { .. } => new(Reason::SequenceReused),
+        Refusal::ProducerEnded { .. } => new(Reason::ProducerEnded),
+        Refusal::NotTheFirstUser | Refusal::LastAdministrator { .. } => new(Reason::UserChangeRefused),
+        Refusal::DefaultNamespace | Refusal::NamespaceDeleting { .. } => new(Reason::NamespaceChangeRefused),
+        Refusal::TimeWasSet { .. } | Refusal::TimeMismatch { .. } => new(Reason::TimeChangeRefused),
+        Refusal::TimeZonesNotNewer { .. } | Refusal::TimeZoneInUse { .. } => new(Reason::TimeZonesRefused),
+        Refusal::TimeBeingSet | Refusal::ScheduleChanged { .. } | Refusal::PlacementConflict { .. } => {
+            new(Reason::ConcurrentChange)
+        }
+    }
+}
+
+pub fn of_membership(error: &MembershipError) -> Reason {
+    match error {
+        MembershipError::NotLeader
+        | MembershipError::HandedOver { .. }
+        | MembershipError::NotTakenOver(_)
+        | MembershipError::Unknown(_) => Reason::Unavailable,
+        MembershipError::InProgress => Reason::ConcurrentChange,
+        MembershipError::NotMember(_) => Reason::NodeNotFound,
+        MembershipError::AddressTaken { .. } => Reason::AddressInUse,
+        MembershipError::NotCaughtUp { .. }
+        | MembershipError::NoQuorum { .. }
+        | MembershipError::LastVoter(_)
+        | MembershipError::NotVoter(_)
+        | MembershipError::NoSuccessor(_)
+        | MembershipError::Refused(_) => Reason::MembershipChangeRefused,
+    }
+}
+
+pub fn of_restore(error: &NamespaceRestoreError) -> Reason {
+    match error {
+        NamespaceRestoreError::Exists(_) => Reason::NamespaceConflict,
+        NamespaceRestoreError::Stalled(_) => Reason::DeadlineExceeded,
+        NamespaceRestoreError::Rows(_) | NamespaceRestoreError::TooNew(_) | NamespaceRestoreError::Ahead(_) => {
+            Reason::BackupIncompatible
+        }
+        NamespaceRestoreError::Files(error) if error.is_disk_full() => Reason::OutOfSpace,
+        NamespaceRestoreError::Io(_)
+        | NamespaceRestoreError::Files(dwell_storage::snapshot::SnapshotError::Io { .. }) => Reason::Internal,
+        NamespaceRestoreError::State(error) if !error.is_corruption() => Reason::Internal,
+        NamespaceRestoreError::OutOfOrder
+        | NamespaceRestoreError::Files(_)
+        | NamespaceRestoreError::State(_)
+        | NamespaceRestoreError::Applied(_) => Reason::InvalidRequest,
+    }
+}
+
+pub fn of_digest(error: &DigestError) -> Reason {
+    match error {
+        DigestError::Passed { .. } | DigestError::TooFarAhead { .. } => Reason::LogIndexUnavailable,
+        DigestError::TooManyWaiting => Reason::Overloaded,
+        DigestError::NotReached { .. } => Reason::DeadlineExceeded,
+        DigestError::Unreadable(_) => Reason::Internal,
+        DigestError::Stopped => Reason::Unavailable,
+    }
+}
+
+pub fn of_snapshot(error: &SnapshotError) -> Reason {
+    match error {
+        SnapshotError::Nothing => Reason::LogIndexUnavailable,
+        SnapshotError::NotMade(_) => Reason::DeadlineExceeded,
+        SnapshotError::DiskFull(_) => Reason::OutOfSpace,
+        SnapshotError::Failed(_) => Reason::Internal,
+        SnapshotError::Stopped(_) => Reason::Unavailable,
+    }
+}
+
+pub fn of_backup(error: &BackupError) -> Reason {
+    match error {
+        BackupError::NotReached { .. } | BackupError::Stalled(_) => Reason::DeadlineExceeded,
+        BackupError::Snapshot(reason) => of_snapshot(reason),
+        BackupError::TooMany { .. } => Reason::Overloaded,
+        BackupError::Unreadable(_) => Reason::DataLoss,
+        BackupError::Abandoned => Reason::Cancelled,
+        BackupError::Stopped => Reason::Unavailable,
+    }
+}
