@@ -3,6 +3,7 @@
 mod builder;
 mod directory;
 mod size;
+mod time;
 pub mod password;
 mod global;
 mod node;
@@ -16,3 +17,4 @@ pub use self::directory::local_directory;
 pub use self::global::{GLOBAL_HEADING, GlobalArguments, ReadArguments};
 pub use self::node::NodeArguments;
 pub use self::size::parse_bytes;
+pub use self::time::{LocalZone, Time};

@@ -147,7 +147,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Server(arguments) => Box::pin(server::run(arguments)),
         Command::Pod(command) => Box::pin(pod::run(without_namespace, command)),
         Command::Dev(arguments) => Box::pin(dev::run(arguments)),
-        Command::TestServer(arguments) => Box::pin(test_server::run(arguments)),
+        Command::TestServer(arguments) => Box::pin(test_server::run(global.zone(), arguments)),
         Command::Amqp(arguments) => Box::pin(amqp::run(without_namespace, arguments)),
         Command::Namespace(command) => Box::pin(namespace::run(without_namespace, command)),
         Command::Queue(command) => Box::pin(queue::run(global, command)),
@@ -305,5 +305,12 @@ mod tests {
             assert_eq!(parse(line).unwrap().global.output, OutputFormat::Json);
         }
         assert!(parse("forecast q --within soon").is_err());
+    }
+
+    #[test]
+    fn the_time_zone_of_a_schedule_is_also_that_of_local_times() {
+        for line in ["schedule preview --cron @daily --time-zone Asia/Tokyo", "publish q --time-zone Asia/Tokyo"] {
+            assert_eq!(parse(line).unwrap().global.zone().name, Some("Asia/Tokyo"));
+        }
     }
 }

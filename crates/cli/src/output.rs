@@ -11,9 +11,10 @@ pub use dwell_admin::plural;
 use serde_json::{Value, json};
 
 /// The value of `--output`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
     /// Human-readable text and tables
+    #[default]
     Table,
     /// One JSON value per line; queues, messages and other resources have the same fields as in the HTTP API
     Json,

@@ -5,7 +5,7 @@ use dwell_client::{Filter, MessageState};
 
 use super::builder::SetIfSome as _;
 use super::message::parse_header;
-use crate::time::parse_time_ms;
+use super::time::{LocalZone, Time};
 
 /// The message filter options, except for `--state`. A message must match every specified option.
 #[derive(Debug, Default, Args)]
@@ -15,11 +15,11 @@ pub struct ConditionArguments {
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
     /// Select messages whose due time or ready time is at or after TIME
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    due_from: Option<i64>,
+    #[arg(long, value_name = "TIME")]
+    due_from: Option<Time>,
     /// Select messages whose due time or ready time is before TIME
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    due_before: Option<i64>,
+    #[arg(long, value_name = "TIME")]
+    due_before: Option<Time>,
     /// Select messages with at least this priority
     #[arg(long, value_name = "PRIORITY")]
     priority_min: Option<u8>,
@@ -37,16 +37,16 @@ impl ConditionArguments {
     }
 
     /// Builds a filter from the conditions.
-    pub fn filter(&self) -> Filter {
+    pub fn filter(&self, zone: LocalZone<'_>) -> anyhow::Result<Filter> {
         let mut filter = Filter::new();
         for (key, value) in &self.headers {
             filter = filter.header(key, value);
         }
-        filter
-            .set_if_some(self.due_from, Filter::due_from_ms)
-            .set_if_some(self.due_before, Filter::due_before_ms)
+        Ok(filter
+            .set_if_some(zone.resolve_optional(self.due_from)?, Filter::due_from_ms)
+            .set_if_some(zone.resolve_optional(self.due_before)?, Filter::due_before_ms)
             .set_if_some(self.priority_min, Filter::priority_min)
-            .set_if_some(self.priority_max, Filter::priority_max)
+            .set_if_some(self.priority_max, Filter::priority_max))
     }
 }
 

@@ -7,6 +7,7 @@ use clap::Args;
 use dwell_client::{Client, ClientOptions, Consistency, DEFAULT_NAMESPACE, Error, IncompleteReads, TlsFiles};
 
 use super::password;
+use super::time::LocalZone;
 use crate::output::OutputFormat;
 use crate::time::parse_duration;
 
@@ -33,6 +34,9 @@ pub struct GlobalArguments {
     /// Output format
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value = "table")]
     pub output: OutputFormat,
+    /// Time zone of a TIME that has no zone or offset, such as Europe/Berlin [default: this machine's zone]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "ZONE")]
+    time_zone: Option<String>,
     /// Maximum time to retry while the cluster is unavailable [default: 10s; 30s for publish and bench; consume
     /// tries for 30s to start, and then reconnects without a limit]
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "DURATION", value_parser = parse_duration)]
@@ -123,6 +127,11 @@ impl GlobalArguments {
     /// Returns these options without the namespace, for cluster-wide commands.
     pub fn without_namespace(&self) -> GlobalArguments {
         GlobalArguments { namespace: None, ..self.clone() }
+    }
+
+    /// Returns the time zone of local times.
+    pub fn zone(&self) -> LocalZone<'_> {
+        LocalZone { name: self.time_zone.as_deref(), output: self.output }
     }
 
     /// Creates a client for one-off requests.

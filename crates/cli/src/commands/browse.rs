@@ -52,7 +52,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
         states => states,
     };
     let page = u32::try_from(arguments.limit.clamp(1, PAGE_MAX))?;
-    let filter = arguments.conditions.filter();
+    let filter = arguments.conditions.filter(global.zone())?;
     let options = BrowseOptions::default().page_size(page).with_bodies(arguments.bodies).filter(filter);
     let browses = states.iter().map(|state| client.browse(&arguments.queue, (*state).into(), options.clone()));
     let mut messages = futures::stream::iter(browses).flatten();

@@ -11,13 +11,12 @@ use dwell_client::{
 };
 
 use self::progress::{REDRIVEN, report};
-use crate::arguments::GlobalArguments;
 use crate::arguments::filter::{ConditionArguments, StateArgument};
-use crate::arguments::target;
+use crate::arguments::{GlobalArguments, LocalZone, Time, target};
 use crate::errors::revoked::Revoked;
 use crate::output::render::handle_text;
 use crate::output::{self, OutputFormat, json_fields};
-use crate::time::{parse_duration, parse_time_ms};
+use crate::time::parse_duration;
 
 /// The "Exit status" help text for `recall`, `reschedule`, `expire` and `queue purge`.
 pub const EXIT_STATUS: &str = "\
@@ -127,17 +126,19 @@ struct TimeArguments {
     /// Deliver after this duration, measured from now
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, allow_hyphen_values = true)]
     delay: Option<Duration>,
-    /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
-    due_at: Option<i64>,
+    /// Due time, such as "2030-01-01 09:00 Europe/Berlin", 2030-01-01T08:00:00Z or Unix milliseconds
+    ///
+    /// A time without a zone is in --time-zone, or else in this machine's zone.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    due_at: Option<Time>,
 }
 
 impl TimeArguments {
-    fn time(&self) -> NewTime {
-        match self.due_at {
+    fn time(&self, zone: LocalZone<'_>) -> anyhow::Result<NewTime> {
+        Ok(match zone.resolve_optional(self.due_at)? {
             Some(at_ms) => NewTime::at_ms(at_ms),
             None => NewTime::after(self.delay.unwrap_or_default()),
-        }
+        })
     }
 }
 
@@ -149,11 +150,11 @@ enum Selector {
 }
 
 impl SelectorArguments {
-    fn selector(&self, namespace: &str) -> anyhow::Result<Selector> {
+    fn selector(&self, namespace: &str, zone: LocalZone<'_>) -> anyhow::Result<Selector> {
         if let Some(message_id) = &self.message_id {
             return Ok(Selector::Named(self.revoking(Target::message_id(&self.queue, message_id), Target::revoke)));
         }
-        if let Some(selection) = self.filter.selection(&self.queue) {
+        if let Some(selection) = self.filter.selection(&self.queue, zone)? {
             let selection = self.revoking(selection, Selection::revoke);
             return Ok(Selector::Matching(if self.dry_run { selection.count_only() } else { selection }));
         }
@@ -172,13 +173,14 @@ impl SelectorArguments {
 impl FilterArguments {
     /// Returns the message selection, or `None` if neither `--all` nor a filter was specified. If the resulting filter
     /// has no conditions, the server rejects it.
-    fn selection(&self, queue: &str) -> Option<Selection> {
+    fn selection(&self, queue: &str, zone: LocalZone<'_>) -> anyhow::Result<Option<Selection>> {
         if self.all {
-            return Some(Selection::all(queue));
+            return Ok(Some(Selection::all(queue)));
         }
         let is_given = !self.states.is_empty() || self.conditions.are_given();
-        let filter = self.states.iter().fold(self.conditions.filter(), |filter, state| filter.state((*state).into()));
-        is_given.then(|| Selection::matching(queue, filter))
+        let filter =
+            self.states.iter().fold(self.conditions.filter(zone)?, |filter, state| filter.state((*state).into()));
+        Ok(is_given.then(|| Selection::matching(queue, filter)))
     }
 }
 
@@ -229,7 +231,7 @@ pub async fn expire(global: &GlobalArguments, arguments: SelectorArguments) -> a
 }
 
 pub async fn reschedule(global: &GlobalArguments, arguments: RescheduleArguments) -> anyhow::Result<()> {
-    run(global, &arguments.selector, Change::Reschedule(arguments.time.time())).await
+    run(global, &arguments.selector, Change::Reschedule(arguments.time.time(global.zone())?)).await
 }
 
 pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyhow::Result<()> {
@@ -245,14 +247,14 @@ pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyho
     if !all && !conditions.are_given() {
         bail!("no messages selected; pass --message-id, --all, or a filter such as --header KEY=VALUE");
     }
-    let selection = Selection::matching(queue, conditions.filter().state(MessageState::Failed));
+    let selection = Selection::matching(queue, conditions.filter(global.zone())?.state(MessageState::Failed));
     let selection = if dry_run { selection.count_only() } else { selection };
     mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await
 }
 
 pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
     let RedriveArguments { queue, to, filter, dry_run } = arguments;
-    let Some(selection) = filter.selection(&queue) else {
+    let Some(selection) = filter.selection(&queue, global.zone())? else {
         bail!("no messages selected; pass --all to select all ready messages, or a filter such as --header KEY=VALUE");
     };
     let selection = if dry_run { selection.count_only() } else { selection };
@@ -269,7 +271,7 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
 
 async fn run(global: &GlobalArguments, selector: &SelectorArguments, change: Change) -> anyhow::Result<()> {
     let is_by_id = selector.message_id.is_some();
-    let (selector, dry_run) = (selector.selector(global.namespace())?, selector.dry_run);
+    let (selector, dry_run) = (selector.selector(global.namespace(), global.zone())?, selector.dry_run);
     let client = global.client()?;
     match selector {
         Selector::Named(target) => {
@@ -388,7 +390,7 @@ mod tests {
 
     fn parse(line: &str) -> anyhow::Result<Selector> {
         let words = ["line", "--delay", "5s"].into_iter().chain(line.split_whitespace());
-        TestCommand::try_parse_from(words)?.reschedule.selector.selector("default")
+        TestCommand::try_parse_from(words)?.reschedule.selector.selector("default", LocalZone::default())
     }
 
     #[test]
@@ -436,7 +438,7 @@ mod tests {
             [(false, false, "q --all"), (true, false, "q --all --revoke"), (false, true, "q --all --dry-run")]
         {
             let purge = SelectorArguments::from(PurgeArguments { queue: "q".into(), revoke, dry_run });
-            assert_eq!(purge.selector("default").unwrap(), parse(line).unwrap(), "{line}");
+            assert_eq!(purge.selector("default", LocalZone::default()).unwrap(), parse(line).unwrap(), "{line}");
         }
     }
 
@@ -455,8 +457,11 @@ mod tests {
             |line: &str| TestCommand::try_parse_from(["line", "q", "7"].into_iter().chain(line.split_whitespace()));
         assert!(parse("").is_err());
         assert!(parse("--delay 1s --due-at 5").is_err());
-        assert_eq!(parse("--due-at 5").unwrap().reschedule.time.time(), NewTime::at_ms(5));
+        assert_eq!(parse("--due-at 5").unwrap().reschedule.time.time(LocalZone::default()).unwrap(), NewTime::at_ms(5));
         let delay = Duration::from_secs(1);
-        assert_eq!(parse("--delay 1s").unwrap().reschedule.time.time(), NewTime::after(delay));
+        assert_eq!(
+            parse("--delay 1s").unwrap().reschedule.time.time(LocalZone::default()).unwrap(),
+            NewTime::after(delay)
+        );
     }
 }

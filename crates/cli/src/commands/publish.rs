@@ -17,9 +17,9 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::arguments::message::{BodyArguments, MessageArguments};
-use crate::arguments::{GlobalArguments, SetIfSome as _};
+use crate::arguments::{GlobalArguments, SetIfSome as _, Time};
 use crate::output::{self, OutputFormat};
-use crate::time::{format_time_ms, parse_duration, parse_time_ms, since_epoch_ms};
+use crate::time::{format_time_ms, parse_duration, since_epoch_ms};
 
 /// The "Exit status" help text for `dwell publish`.
 pub const EXIT_STATUS: &str = "\
@@ -46,13 +46,15 @@ pub struct PublishArguments {
     count: u64,
     #[command(flatten)]
     message: MessageArguments,
-    /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
+    /// Due time, such as "2030-01-01 09:00 Europe/Berlin", 2030-01-01T08:00:00Z or Unix milliseconds
+    ///
+    /// A time without a zone is in --time-zone, or else in this machine's zone.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
-    due_at: Option<i64>,
+    due_at: Option<Time>,
     /// Expire the message at this time, which must be after its due time
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
-    expires_at: Option<i64>,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    expires_at: Option<Time>,
     /// Action to take if a message with the same --message-id is scheduled, ready or awaiting a retry
     ///
     /// If the only such message is leased, the new message is delivered after that lease ends.
@@ -96,22 +98,6 @@ impl From<ConflictArgument> for ConflictAction {
     }
 }
 
-impl PublishArguments {
-    fn message(&self, body: Bytes) -> PublishMessage {
-        self.message
-            .message(self.queue.as_deref(), body)
-            .set_if_some(self.due_at, PublishMessage::due_at_ms)
-            .set_if_some(self.expires_at, PublishMessage::expires_at_ms)
-            .set_if_some(self.on_conflict.map(ConflictAction::from), PublishMessage::on_conflict)
-            .set_if_some(self.max_wait, PublishMessage::max_wait)
-    }
-
-    /// Returns the due time that the options request for a message published now, by the local clock.
-    fn requested_due_at_ms(&self) -> Option<i64> {
-        self.due_at.or_else(|| SystemTime::now().checked_add(self.message.delay()?).map(since_epoch_ms))
-    }
-}
-
 pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyhow::Result<()> {
     let client = global.streaming_client()?;
     let body = arguments.body.read()?;
@@ -119,6 +105,8 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
         publisher: client.publisher(PublisherOptions::default()),
         client,
         arguments: &arguments,
+        due_at_ms: global.zone().resolve_optional(arguments.due_at)?,
+        expires_at_ms: global.zone().resolve_optional(arguments.expires_at)?,
         output: global.output,
         is_large: body.as_ref().is_some_and(|body| body.len() > LOOKUP_BYTES_MAX),
         unconfirmed: VecDeque::new(),
@@ -148,6 +136,8 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
 
 struct Run<'a> {
     arguments: &'a PublishArguments,
+    due_at_ms: Option<i64>,
+    expires_at_ms: Option<i64>,
     client: Client,
     publisher: Publisher,
     output: OutputFormat,
@@ -167,9 +157,24 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    fn message(&self, body: Bytes) -> PublishMessage {
+        let PublishArguments { queue, message, on_conflict, max_wait, .. } = self.arguments;
+        message
+            .message(queue.as_deref(), body)
+            .set_if_some(self.due_at_ms, PublishMessage::due_at_ms)
+            .set_if_some(self.expires_at_ms, PublishMessage::expires_at_ms)
+            .set_if_some(on_conflict.map(ConflictAction::from), PublishMessage::on_conflict)
+            .set_if_some(*max_wait, PublishMessage::max_wait)
+    }
+
+    /// Returns the due time that the options request for a message published now, by the local clock.
+    fn requested_due_at_ms(&self) -> Option<i64> {
+        self.due_at_ms.or_else(|| SystemTime::now().checked_add(self.arguments.message.delay()?).map(since_epoch_ms))
+    }
+
     async fn repeat(&mut self, body: Bytes) -> anyhow::Result<()> {
         for _ in 0..self.arguments.count {
-            self.publish(self.arguments.message(body.clone())).await?;
+            self.publish(self.message(body.clone())).await?;
         }
         self.confirm_down_to(0).await
     }
@@ -186,7 +191,7 @@ impl Run<'_> {
                 line = lines.next_line() => match line.context("cannot read standard input")? {
                     Some(line) => {
                         count += 1;
-                        self.publish(self.arguments.message(line.into())).await?;
+                        self.publish(self.message(line.into())).await?;
                     }
                     None => break,
                 },
@@ -224,7 +229,7 @@ impl Run<'_> {
         if let Some(conflict) = published.conflict {
             return Some(conflict.due_at_ms);
         }
-        let requested = self.arguments.requested_due_at_ms();
+        let requested = self.requested_due_at_ms();
         if self.stored == 0
             && !self.is_large
             && let Ok(Ok(stored)) = timeout(LOOKUP_TIMEOUT, self.client.get_message(&published.handle)).await

@@ -102,7 +102,8 @@ pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::
         }
         ScheduleCommand::Preview { definition, next } => {
             let time_zone = definition.time_zone();
-            let preview = global.client()?.preview_schedule_local_times(definition.definition()?, next).await?;
+            let preview =
+                global.client()?.preview_schedule_local_times(definition.definition(global.zone())?, next).await?;
             render::print_preview(global.output, &preview, time_zone)
         }
         ScheduleCommand::Trigger { schedule } => {
@@ -128,7 +129,7 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
     let client = global.client()?;
     let body = arguments.body.read()?.unwrap_or_default();
     let message = arguments.message.message(arguments.queue.as_deref(), body);
-    let definition = arguments.definition.definition()?.message(message).paused(arguments.paused);
+    let definition = arguments.definition.definition(global.zone())?.message(message).paused(arguments.paused);
     let schedule = &arguments.schedule;
     let declared = match arguments.replace {
         true => client.replace_schedule(schedule, definition).await?,

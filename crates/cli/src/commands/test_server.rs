@@ -7,9 +7,9 @@ use clap::Args;
 use dwell_server::TestServer;
 use futures::FutureExt as _;
 
+use crate::arguments::{LocalZone, Time};
 use crate::output;
 use crate::process::signals::shutdown_signal;
-use crate::time::parse_time_ms;
 
 const SHARED_MEMORY: &str = "/dev/shm";
 /// The free space that [`SHARED_MEMORY`] must have. Containers often limit it to 64 MiB.
@@ -19,17 +19,18 @@ const SHARED_MEMORY_BYTES_MIN: u64 = 1 << 30;
 #[derive(Debug, Args)]
 pub struct TestServerArguments {
     /// Initial time of each namespace, such as 2030-01-01T00:00:00Z [default: the time when it is created]
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    start_at: Option<i64>,
+    #[arg(long, value_name = "TIME")]
+    start_at: Option<Time>,
 }
 
-pub async fn run(arguments: TestServerArguments) -> anyhow::Result<()> {
+pub async fn run(zone: LocalZone<'_>, arguments: TestServerArguments) -> anyhow::Result<()> {
+    let start_at_ms = zone.resolve_optional(arguments.start_at)?;
     // Listen for signals during startup too, so that they do not leave the directory behind.
     let stop = tokio::spawn(shutdown_signal()).map(drop).boxed();
     let parent = temporary_root();
     let directory = tempfile::Builder::new().prefix("dwell-test-").tempdir_in(&parent);
     let directory = directory.with_context(|| format!("cannot create a directory in {}", parent.display()))?;
-    let server = TestServer::start(directory.path().join("data"), arguments.start_at).await?;
+    let server = TestServer::start(directory.path().join("data"), start_at_ms).await?;
     output::line(format!("# AMQP: {}\nexport DWELL_SERVER={}", server.amqp_address, server.client_address))?;
     let served = server.serve(stop).await.context("the test server has stopped");
     // RocksDB may still be flushing. After a rename, it cannot create files that would make the deletion fail.

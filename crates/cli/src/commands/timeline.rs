@@ -7,9 +7,9 @@ use dwell_client::{Timeline, TimelineOptions};
 use dwell_http::resources;
 use serde_json::json;
 
-use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome};
+use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome, Time};
 use crate::output::{self, OutputFormat};
-use crate::time::{format_duration_ms, format_time_ms, parse_duration, parse_time_ms};
+use crate::time::{format_duration_ms, format_time_ms, parse_duration};
 
 /// The length of the longest bar, in characters.
 const BAR_WIDTH: u64 = 30;
@@ -19,8 +19,8 @@ pub struct TimelineArguments {
     /// Queue name [default: all queues]
     queue: Option<String>,
     /// Start of the time range [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    from: Option<i64>,
+    #[arg(long, value_name = "TIME")]
+    from: Option<Time>,
     /// Length of the time range, which is widened to whole buckets
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1d")]
     span: Duration,
@@ -35,7 +35,7 @@ pub async fn run(global: &GlobalArguments, arguments: TimelineArguments) -> anyh
     let options = TimelineOptions::default()
         .buckets(arguments.buckets)
         .set_if_some(arguments.queue, TimelineOptions::queue)
-        .set_if_some(arguments.from, TimelineOptions::start_at_ms);
+        .set_if_some(global.zone().resolve_optional(arguments.from)?, TimelineOptions::start_at_ms);
     let timeline = arguments.read.client(global)?.timeline(arguments.span, options).await?;
     match global.output {
         OutputFormat::Table => print_histogram(&timeline),

@@ -54,6 +54,7 @@ pub const EXAMPLES: &[Example] = &[
         "dwell publish orders --body 'check payment' --delay 30m --message-id order-42",
     ),
     ("Deliver a message at a specific time", "dwell publish orders --file order.json --due-at 2030-01-01T12:00:00Z"),
+    ("Deliver a message at a local time", "dwell publish orders --body 42 --due-at '2030-01-01 09:00 Europe/Berlin'"),
     (
         "Debounce: deliver 5 seconds after the last publish, but within a minute of the first",
         "dwell publish orders --body 42 --message-id sync --on-conflict replace --delay 5s --max-wait 1m",

@@ -15,8 +15,18 @@ const INTRODUCTION: &str = "\
 The `dwell` binary contains both the server and the client commands. Run `dwell COMMAND --help` to read this reference
 in a terminal.
 
-A `DURATION` has a unit, as in `250ms`, `5s`, `1h30m` or `7d`. A `TIME` is an RFC 3339 timestamp, such as
-`2030-01-01T12:00:00Z`, or a number of milliseconds since the Unix epoch.";
+A `DURATION` has a unit, as in `250ms`, `5s`, `1h30m` or `7d`.
+
+A `TIME` has one of these forms:
+
+| Example | Time zone |
+|---|---|
+| `2030-01-01T08:00:00Z`, `2030-01-01T09:00+01:00` | The given offset |
+| `'2030-01-01 09:00 Europe/Berlin'`, `'2030-01-01T09:00[Europe/Berlin]'` | The given zone, by the CLI's built-in database |
+| `'2030-01-01 09:00'`, `2030-01-01` (midnight) | `--time-zone`, or else this machine's zone, with a notice on standard error |
+| `1893484800000` | None: milliseconds since the Unix epoch |
+
+A local time that daylight saving time skips or repeats is refused, and the error shows two offsets to choose from.";
 
 #[test]
 fn the_cli_reference_is_up_to_date() {

@@ -8,9 +8,9 @@ use clap::{Args, Subcommand};
 use dwell_client::clock_status::Mode;
 use dwell_client::{Client, ClockStatus};
 
-use crate::arguments::GlobalArguments;
+use crate::arguments::{GlobalArguments, Time};
 use crate::output::{self, OutputFormat, json_fields};
-use crate::time::{format_duration_ms, format_time_ms, parse_duration, parse_time_ms, since_epoch_ms};
+use crate::time::{format_duration_ms, format_time_ms, parse_duration, since_epoch_ms};
 
 #[derive(Debug, Args)]
 pub struct TimeArguments {
@@ -45,11 +45,11 @@ enum TimeCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum To {
     Agreed,
-    Time(i64),
+    Time(Time),
 }
 
-fn parse_target(text: &str) -> Result<To, String> {
-    if text == "agreed" { Ok(To::Agreed) } else { parse_time_ms(text).map(To::Time) }
+fn parse_target(text: &str) -> anyhow::Result<To> {
+    if text == "agreed" { Ok(To::Agreed) } else { text.parse().map(To::Time) }
 }
 
 pub async fn run(global: &GlobalArguments, arguments: TimeArguments) -> anyhow::Result<()> {
@@ -146,13 +146,13 @@ fn span(us: i64) -> String {
 async fn set(global: &GlobalArguments, to: To, yes: bool) -> anyhow::Result<()> {
     let client = global.client()?;
     let seen = leader_clock(&client).await?;
-    if !yes {
-        confirm(&seen, to)?;
-    }
     let target = match to {
         To::Agreed => None,
-        To::Time(at_ms) => Some(at_ms),
+        To::Time(time) => Some(global.zone().resolve(time)?),
     };
+    if !yes {
+        confirm(&seen, target)?;
+    }
     let done = client.set_cluster_time(target, &seen).await?;
     let text = format!(
         "cluster time changed from {} to {}\nkept the remaining time of {}, {} and {}; recalculating due times for {}",
@@ -168,13 +168,11 @@ async fn set(global: &GlobalArguments, to: To, yes: bool) -> anyhow::Result<()> 
 }
 
 /// Prints a description of the change to standard error and prompts for confirmation. Fails unless the user confirms.
-fn confirm(seen: &ClockStatus, to: To) -> anyhow::Result<()> {
+fn confirm(seen: &ClockStatus, target_ms: Option<i64>) -> anyhow::Result<()> {
     let before_us = seen.cluster_time_us.context("cluster time is not known yet; try again")?;
-    let after_ms = match to {
-        To::Agreed => {
-            (before_us + seen.error_us.context("no majority of node clocks agrees; pass a time to --to")?) / 1000
-        }
-        To::Time(at_ms) => at_ms,
+    let after_ms = match target_ms {
+        None => (before_us + seen.error_us.context("no majority of node clocks agrees; pass a time to --to")?) / 1000,
+        Some(at_ms) => at_ms,
     };
     eprintln!("{}", announcement(before_us / 1000, after_ms));
     anyhow::ensure!(std::io::stdin().is_terminal(), "--yes is required when not running interactively");
@@ -228,8 +226,8 @@ mod tests {
 
     #[test]
     fn a_target_is_agreed_or_a_time() {
-        assert_eq!(parse_target("agreed"), Ok(To::Agreed));
-        assert_eq!(parse_target("2027-01-15T08:00:00Z"), Ok(To::Time(1_800_000_000_000)));
+        assert_eq!(parse_target("agreed").unwrap(), To::Agreed);
+        assert_eq!(parse_target("2027-01-15T08:00:00Z").unwrap(), To::Time(Time::Instant(1_800_000_000_000)));
         assert!(parse_target("now").is_err());
     }
 }

@@ -6,8 +6,8 @@ use clap::{Args, ValueEnum};
 use dwell_client::{CronDialect, ScheduleDefinition};
 
 use super::every::Every;
-use crate::arguments::SetIfSome as _;
-use crate::time::{parse_duration, parse_time_ms};
+use crate::arguments::{LocalZone, SetIfSome as _, Time};
+use crate::time::parse_duration;
 
 /// The cron syntax summary in the long help.
 pub const CRON_HELP: &str = "\
@@ -37,7 +37,8 @@ Cron expressions:
   See docs/concepts/schedules.md for details.
 
 Time formats:
-  2030-01-01T12:00:00Z, 2030-01-01T13:00:00+01:00, or Unix milliseconds";
+  '2030-01-01 09:00 Europe/Berlin', 2030-01-01T08:00:00Z, or Unix milliseconds. A time
+  without a zone is in --time-zone, or else in this machine's zone.";
 
 /// The timing options of a schedule. Exactly one of `--cron`, `--every` and `--at` is required.
 #[derive(Debug, Args)]
@@ -45,21 +46,24 @@ pub struct DefinitionArguments {
     #[command(flatten)]
     recurrence: RecurrenceArguments,
     /// Time zone for --cron, or for --every in days, weeks, months or years, such as Europe/Vienna [default: UTC]
-    #[arg(long, value_name = "ZONE", conflicts_with = "at")]
+    ///
+    /// Also applies to each TIME that has no zone or offset.
+    // This has the ID of the global option, so both get the same value.
+    #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// System that the cron expression was written for [default: dwell]
     #[arg(long, value_enum, ignore_case = true, conflicts_with_all = ["every", "at"])]
     dialect: Option<DialectArgument>,
     /// Align --every to this time; a calendar interval starts then [default: --start, or the creation time]
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
+    #[arg(long, value_name = "TIME")]
     #[arg(conflicts_with_all = ["cron", "at"])]
-    anchor: Option<i64>,
+    anchor: Option<Time>,
     /// Skip occurrences before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    start: Option<i64>,
+    #[arg(long, value_name = "TIME")]
+    start: Option<Time>,
     /// Skip occurrences at or after this time
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    end: Option<i64>,
+    #[arg(long, value_name = "TIME")]
+    end: Option<Time>,
     /// Finish after this many firings, not counting skipped ones and manual triggers
     #[arg(long, visible_alias = "count", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     firings_max: Option<u32>,
@@ -94,8 +98,8 @@ struct RecurrenceArguments {
     #[arg(long, value_name = "INTERVAL", value_parser = Every::parse)]
     every: Option<Every>,
     /// Fire at this time (repeatable)
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
-    at: Vec<i64>,
+    #[arg(long, value_name = "TIME")]
+    at: Vec<Time>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -143,26 +147,29 @@ impl From<DialectArgument> for CronDialect {
 }
 
 impl DefinitionArguments {
-    /// Returns the value of `--time-zone`.
+    /// Returns the time zone of the recurrence. A list of times has none.
     pub fn time_zone(&self) -> Option<&str> {
-        self.time_zone.as_deref()
+        self.time_zone.as_deref().filter(|_| self.recurrence.at.is_empty())
     }
 
     /// Builds the schedule definition from the timing options. The caller adds the message to publish.
-    pub fn definition(&self) -> anyhow::Result<ScheduleDefinition> {
+    pub fn definition(&self, zone: LocalZone<'_>) -> anyhow::Result<ScheduleDefinition> {
         let recurrence = &self.recurrence;
         let mut definition = match (&recurrence.cron, recurrence.every) {
             (Some(expression), _) => ScheduleDefinition::cron(expression),
             (None, Some(every)) => every.definition(self.time_zone.is_some())?,
-            (None, None) => ScheduleDefinition::dates_ms(recurrence.at.iter().copied()),
+            (None, None) => {
+                let dates: anyhow::Result<Vec<i64>> = recurrence.at.iter().map(|time| zone.resolve(*time)).collect();
+                ScheduleDefinition::dates_ms(dates?)
+            }
         };
         definition = definition
-            .set_if_some(self.time_zone.as_ref(), ScheduleDefinition::time_zone)
+            .set_if_some(self.time_zone(), ScheduleDefinition::time_zone)
             .set_if_some(self.dialect.map(CronDialect::from), ScheduleDefinition::dialect)
             .set_if_some(self.firings_max, ScheduleDefinition::firings_max)
-            .set_if_some(self.anchor, ScheduleDefinition::anchor_ms)
-            .set_if_some(self.start, ScheduleDefinition::start_at_ms)
-            .set_if_some(self.end, ScheduleDefinition::end_at_ms)
+            .set_if_some(zone.resolve_optional(self.anchor)?, ScheduleDefinition::anchor_ms)
+            .set_if_some(zone.resolve_optional(self.start)?, ScheduleDefinition::start_at_ms)
+            .set_if_some(zone.resolve_optional(self.end)?, ScheduleDefinition::end_at_ms)
             .set_if_some(self.jitter, ScheduleDefinition::jitter)
             .set_if_some(self.misfire_after, ScheduleDefinition::misfire_after);
         if self.overlap == Some(OverlapArgument::Skip) {
@@ -191,7 +198,7 @@ mod tests {
 
     fn parse(words: &[&str]) -> anyhow::Result<ScheduleDefinition> {
         let line = TestCommand::try_parse_from(std::iter::once(&"line").chain(words))?;
-        line.definition.definition()
+        line.definition.definition(LocalZone { name: line.definition.time_zone.as_deref(), ..LocalZone::default() })
     }
 
     #[test]
@@ -229,5 +236,11 @@ mod tests {
         assert_eq!(parse(&["--every", "1m", "--misfire", "all", "--misfires-max", "5"]).unwrap(), missed);
         assert!(parse(&["--every", "1m", "--misfire", "all"]).is_err());
         assert!(parse(&["--every", "1m", "--misfire", "skip"]).is_ok());
+    }
+
+    #[test]
+    fn listed_times_may_be_local() {
+        let local = parse(&["--at", "2027-01-02 09:00", "--time-zone", "Asia/Tokyo"]).unwrap();
+        assert_eq!(local, parse(&["--at", "2027-01-02T00:00:00Z"]).unwrap());
     }
 }
