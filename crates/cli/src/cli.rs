@@ -313,4 +313,13 @@ mod tests {
             assert_eq!(parse(line).unwrap().global.zone().name, Some("Asia/Tokyo"));
         }
     }
+
+    #[test]
+    fn json_output_has_short_forms() {
+        for line in ["--json queue ls", "queue ls --json", "-o json queue ls", "queue ls -o json"] {
+            let mut global = parse(line).unwrap().global;
+            global.apply_json_flag();
+            assert_eq!(global.output, OutputFormat::Json, "{line}");
+        }
+    }
 }

@@ -116,4 +116,16 @@ mod tests {
         let matches = command_line().try_get_matches_from(["dwell", "queue", "list", "--output", "json"]).unwrap();
         assert_eq!(Arguments::from_arg_matches(&matches).unwrap().global.output, OutputFormat::Json);
     }
+
+    #[test]
+    fn a_natural_guess_works_in_every_command() {
+        for (path, command) in visible_commands(&command_line(), "dwell") {
+            assert!(command.get_name() != "list" || command.get_all_aliases().any(|alias| alias == "ls"), "{path}");
+            for (name, guess) in [("message-id", "id"), ("due-at", "at"), ("span", "within")] {
+                for option in command.get_arguments().filter(|option| option.get_long() == Some(name)) {
+                    assert_eq!(option.get_all_aliases(), Some(vec![guess]), "{path}");
+                }
+            }
+        }
+    }
 }

@@ -50,10 +50,11 @@ fn main() -> ExitCode {
 #[tokio::main]
 async fn run() -> ExitCode {
     let matches = help::command_line().try_get_matches();
-    let arguments = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
+    let mut arguments = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => arguments,
         Err(error) => return ExitCode::from(report::print_usage_error(&error)),
     };
+    arguments.global.apply_json_flag();
     let global = arguments.global.clone();
     let result = match cli::run(arguments, help::command_line).await {
         Err(error) if output::is_closed(&error) => Ok(()),

@@ -90,3 +90,30 @@ async fn an_update_keeps_the_rest_of_a_limit_and_can_clear_it() {
     assert!(shell.query("queue describe jobs").await[0]["settings"]["rate_limit"].is_null());
     shell.run_failing("get jobs --message-id a", "history is disabled").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_id_is_found_with_or_without_its_queue() {
+    let (_cluster, shell) = start("--default-delay 1h").await;
+    shell.run_ok("queue declare mail").await;
+    for target in ["jobs --id a", "jobs --id b", "mail --id a"] {
+        shell.run_ok(&format!("publish {target} --body x")).await;
+    }
+    shell.run_ok("recall mail --id a").await;
+    let states: Vec<_> = shell.query("get --id a").await.iter().map(|message| message["state"].clone()).collect();
+    assert_eq!(states, ["scheduled", "recalled"]);
+    shell.run_failing("get --id c", "no record").await;
+    for (options, count) in [("--id a", 1), ("--id a --state ready", 0), ("--id c", 0)] {
+        assert_eq!(shell.query(&format!("browse jobs {options}")).await.len(), count, "{options}");
+    }
+    shell.run_failing("browse nowhere --id a", "nowhere").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pausing_and_resuming_keeps_the_other_settings() {
+    let (cluster, shell) = start("--attempts-max 3").await;
+    for (line, paused) in [("queue pause jobs", true), ("queue resume jobs", false)] {
+        shell.run_ok(line).await;
+        let settings = cluster.client().describe_queue("jobs").await.unwrap().settings.unwrap();
+        assert_eq!((settings.paused, settings.attempts_max), (paused, 3));
+    }
+}

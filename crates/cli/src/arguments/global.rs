@@ -32,8 +32,11 @@ pub struct GlobalArguments {
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "DWELL_NAMESPACE", value_name = "NAME")]
     namespace: Option<String>,
     /// Output format
-    #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value = "table")]
+    #[arg(short, long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value = "table")]
     pub output: OutputFormat,
+    /// Same as --output json
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, conflicts_with = "output")]
+    json: bool,
     /// Time zone of a TIME that has no zone or offset, such as Europe/Berlin [default: this machine's zone]
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "ZONE")]
     time_zone: Option<String>,
@@ -114,6 +117,13 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 const STREAM_DEADLINE: Duration = Duration::from_secs(30);
 
 impl GlobalArguments {
+    /// Applies `--json` to `output`. A conditional default would miss a `--json` that precedes the subcommand.
+    pub fn apply_json_flag(&mut self) {
+        if self.json {
+            self.output = OutputFormat::Json;
+        }
+    }
+
     /// Returns the namespace if one was specified explicitly.
     pub fn named_namespace(&self) -> Option<&str> {
         self.namespace.as_deref().filter(|namespace| !namespace.is_empty())

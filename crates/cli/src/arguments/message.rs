@@ -49,7 +49,7 @@ pub struct MessageArguments {
     #[arg(long)]
     content_type: Option<String>,
     /// Application-defined ID, which can be used to look up, recall or replace the message
-    #[arg(long, value_name = "ID")]
+    #[arg(long, visible_alias = "id", value_name = "ID")]
     message_id: Option<String>,
     /// ID that links a reply to its request
     #[arg(long, value_name = "ID")]

@@ -18,6 +18,7 @@ pub enum BindingCommand {
     /// The arguments must exactly match those used to add the binding.
     Remove(BindingArguments),
     /// List bindings in creation order
+    #[command(visible_alias = "ls")]
     List {
         /// List only the bindings of this exchange
         #[arg(default_value = "", hide_default_value = true)]

@@ -1,11 +1,12 @@
 //! `dwell browse` and `dwell forecast`: inspect messages without consuming them.
 
+use std::future::ready;
 use std::time::Duration;
 
 use clap::Args;
-use dwell_client::{BrowseOptions, Forecast, MessageState, StoredMessage};
+use dwell_client::{BrowseOptions, Client, Error, Forecast, MessageState, StoredMessage};
 use dwell_http::resources;
-use futures::StreamExt;
+use futures::{Stream, StreamExt, TryStreamExt as _};
 use serde_json::json;
 
 use crate::arguments::filter::{ConditionArguments, StateArgument};
@@ -26,6 +27,9 @@ pub struct BrowseArguments {
     states: Vec<StateArgument>,
     #[command(flatten)]
     conditions: ConditionArguments,
+    /// Select messages with this message ID
+    #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with = "conditions")]
+    message_id: Option<String>,
     /// Maximum number of messages to list
     #[arg(long, default_value_t = 100)]
     limit: usize,
@@ -55,7 +59,10 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
     let filter = arguments.conditions.filter(global.zone())?;
     let options = BrowseOptions::default().page_size(page).with_bodies(arguments.bodies).filter(filter);
     let browses = states.iter().map(|state| client.browse(&arguments.queue, (*state).into(), options.clone()));
-    let mut messages = futures::stream::iter(browses).flatten();
+    let mut messages = match &arguments.message_id {
+        Some(id) => with_id(&client, &arguments, id, states).await?.boxed_local(),
+        None => futures::stream::iter(browses).flatten().boxed_local(),
+    };
     let mut shown = Vec::new();
     let mut left = arguments.limit;
     while left > 0 {
@@ -75,6 +82,29 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
             if left == 0 { output::line("... there may be more; raise --limit to see them") } else { Ok(()) }
         }
     }
+}
+
+/// Returns the messages with an ID that are in one of `states`, oldest first.
+async fn with_id(
+    client: &Client,
+    arguments: &BrowseArguments,
+    id: &str,
+    states: &[StateArgument],
+) -> Result<impl Stream<Item = Result<StoredMessage, Error>>, Error> {
+    // An unknown ID gives an empty list, but an unknown queue must fail.
+    client.queue_counts(&arguments.queue).await?;
+    Ok(client
+        .messages_by_id(&arguments.queue, id)
+        .filter(|found| ready(!matches!(found, Err(Error::NotFound(_)))))
+        .try_filter(move |stored| ready(states.iter().any(|state| stored.state() == MessageState::from(*state))))
+        .map_ok(move |mut stored| {
+            if !arguments.bodies
+                && let Some(message) = &mut stored.message
+            {
+                message.body.clear();
+            }
+            stored
+        }))
 }
 
 fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comfy_table::Table {

@@ -41,6 +41,7 @@ pub enum ExchangeCommand {
         hash_property: Option<PropertyArgument>,
     },
     /// List exchanges
+    #[command(visible_alias = "ls")]
     List {
         /// List only exchanges whose names start with this prefix
         #[arg(default_value = "", hide_default_value = true)]

@@ -1,6 +1,7 @@
 //! `dwell get`: shows messages with their history, even after they have left the queue.
 
 mod render;
+mod search;
 
 use std::collections::BTreeMap;
 
@@ -20,13 +21,13 @@ Exit status:
 
 #[derive(Debug, Args)]
 pub struct GetArguments {
-    /// Queue name, or a message handle as printed by `dwell publish`
-    #[arg(value_name = "QUEUE|HANDLE")]
-    queue: String,
+    /// Queue name, or a message handle as printed by `dwell publish` [default: with --message-id, all queues]
+    #[arg(value_name = "QUEUE|HANDLE", required_unless_present = "message_id")]
+    queue: Option<String>,
     /// Sequence number of the message
     sequence: Option<String>,
     /// Show all messages with this message ID, oldest first
-    #[arg(long, value_name = "ID", conflicts_with = "sequence")]
+    #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with = "sequence")]
     message_id: Option<String>,
     #[command(flatten)]
     read: ReadArguments,
@@ -36,9 +37,19 @@ pub async fn run(global: &GlobalArguments, arguments: GetArguments) -> anyhow::R
     let client = arguments.read.client(global)?;
     let GetArguments { queue, sequence, message_id, .. } = arguments;
     if let Some(id) = &message_id {
-        return show(global, &queue, client.messages_by_id(&queue, id), client.history(&queue, id)).await;
+        let queues = match queue {
+            Some(queue) => vec![queue],
+            None => search::queues_with_id(&client, id, global.output).await?,
+        };
+        for (index, queue) in queues.iter().enumerate() {
+            if index > 0 && global.output == OutputFormat::Table {
+                output::line("")?;
+            }
+            show(global, queue, client.messages_by_id(queue, id), client.history(queue, id)).await?;
+        }
+        return Ok(());
     }
-    let handle = target::handle(global.namespace(), &queue, sequence.as_ref())?;
+    let handle = target::handle(global.namespace(), &queue.unwrap_or_default(), sequence.as_ref())?;
     let stored = stream::iter([client.get_message(&handle).await]);
     show(global, &handle.queue, stored, client.history_by_handle(&handle)).await
 }

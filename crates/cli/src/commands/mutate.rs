@@ -35,7 +35,7 @@ pub struct SelectorArguments {
     #[arg(value_name = "SEQUENCE", conflicts_with_all = ["message_id", "all", "states", "conditions"])]
     sequences: Vec<String>,
     /// Select all messages with this message ID
-    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "states", "conditions"])]
+    #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with_all = ["all", "states", "conditions"])]
     message_id: Option<String>,
     #[command(flatten)]
     filter: FilterArguments,
@@ -94,7 +94,7 @@ pub struct RetryArguments {
     /// Queue name
     queue: String,
     /// Select the failed messages with this message ID
-    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "conditions", "dry_run"])]
+    #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with_all = ["all", "conditions", "dry_run"])]
     message_id: Option<String>,
     /// Select all failed messages in the queue
     #[arg(long, conflicts_with = "conditions")]
@@ -129,7 +129,7 @@ struct TimeArguments {
     /// Due time, such as "2030-01-01 09:00 Europe/Berlin", 2030-01-01T08:00:00Z or Unix milliseconds
     ///
     /// A time without a zone is in --time-zone, or else in this machine's zone.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, visible_alias = "at", value_name = "TIME", allow_hyphen_values = true)]
     due_at: Option<Time>,
 }
 

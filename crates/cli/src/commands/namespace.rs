@@ -52,6 +52,7 @@ pub enum NamespaceCommand {
         settings: SettingsArguments,
     },
     /// List namespaces with their replica placement and resource usage
+    #[command(visible_alias = "ls")]
     List,
     /// Show the details and quotas of a namespace
     Describe {

@@ -21,6 +21,7 @@ pub enum PermissionCommand {
         patterns: PatternArguments,
     },
     /// List users and their permissions
+    #[command(visible_alias = "ls")]
     List,
     /// Revoke all of a user's permissions in the namespace
     ///

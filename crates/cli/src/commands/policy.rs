@@ -38,6 +38,7 @@ pub enum PolicyCommand {
     /// policy with the highest priority applies. In a policy, a limit of 0 does not mean unlimited.
     Set(Box<SetArguments>),
     /// List policies in order of precedence
+    #[command(visible_alias = "ls")]
     List {
         #[command(flatten)]
         read: ReadArguments,

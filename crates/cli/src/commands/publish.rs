@@ -49,7 +49,7 @@ pub struct PublishArguments {
     /// Due time, such as "2030-01-01 09:00 Europe/Berlin", 2030-01-01T08:00:00Z or Unix milliseconds
     ///
     /// A time without a zone is in --time-zone, or else in this machine's zone.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, visible_alias = "at", value_name = "TIME", allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
     due_at: Option<Time>,
     /// Expire the message at this time, which must be after its due time

@@ -8,7 +8,7 @@ mod settings;
 
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
-use dwell_client::{Client, DeclaredQueueSettings, Error};
+use dwell_client::{Client, DeclaredQueueSettings, Error, QueueSettings};
 use serde_json::json;
 
 use self::settings::SettingsArguments;
@@ -38,6 +38,7 @@ pub enum QueueCommand {
         settings: Box<SettingsArguments>,
     },
     /// List queues and their message counts
+    #[command(visible_alias = "ls")]
     List {
         /// List only queues whose names start with this prefix
         #[arg(default_value = "", hide_default_value = true)]
@@ -52,7 +53,17 @@ pub enum QueueCommand {
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Remove all ready, scheduled and retained messages from a queue
+    /// Pause delivery from a queue; it still accepts messages
+    Pause {
+        /// Queue name
+        queue: String,
+    },
+    /// Resume delivery from a paused queue
+    Resume {
+        /// Queue name
+        queue: String,
+    },
+    /// Remove all ready, scheduled, failed and retained messages from a queue
     ///
     /// Equivalent to `dwell recall QUEUE --all`.
     #[command(after_help = mutate::EXIT_STATUS)]
@@ -98,6 +109,8 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
             let queue = read.client(global)?.describe_queue(queue).await?;
             render::print_one(global.output, &queue)
         }
+        QueueCommand::Pause { queue } => set_paused(global, &queue, true).await,
+        QueueCommand::Resume { queue } => set_paused(global, &queue, false).await,
         QueueCommand::Purge(arguments) => mutate::recall(global, arguments.into()).await,
         QueueCommand::Delete { queue, if_empty, if_unused } => {
             let messages = client.delete_queue(&queue, if_empty, if_unused).await?;
@@ -105,6 +118,12 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
             output::print(global.output, text, json!({ "queue": queue, "messages": messages }))
         }
     }
+}
+
+async fn set_paused(global: &GlobalArguments, queue: &str, paused: bool) -> anyhow::Result<()> {
+    let warnings = global.client()?.update_queue(queue, QueueSettings::default().paused(paused)).await?;
+    let text = format!("queue {queue}: {}", if paused { "paused" } else { "resumed" });
+    output::print_declared(global.output, &text, json!({ "queue": queue, "paused": paused }), &warnings)
 }
 
 /// Returns the queue's own settings, without those that come from policies.

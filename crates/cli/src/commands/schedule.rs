@@ -21,6 +21,7 @@ pub enum ScheduleCommand {
     #[command(after_long_help = CRON_HELP, visible_alias = "create")]
     Declare(Box<DeclareArguments>),
     /// List schedules
+    #[command(visible_alias = "ls")]
     List {
         /// List only schedules whose names start with this prefix
         #[arg(default_value = "", hide_default_value = true)]

@@ -22,7 +22,7 @@ pub struct TimelineArguments {
     #[arg(long, value_name = "TIME")]
     from: Option<Time>,
     /// Length of the time range, which is widened to whole buckets
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1d")]
+    #[arg(long, visible_alias = "within", value_name = "DURATION", value_parser = parse_duration, default_value = "1d")]
     span: Duration,
     /// Approximate number of buckets, up to 500
     #[arg(long, value_name = "COUNT", default_value_t = 24)]

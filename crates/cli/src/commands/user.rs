@@ -34,6 +34,7 @@ pub enum UserCommand {
         auth_methods: Vec<AuthMethod>,
     },
     /// List users and their permissions
+    #[command(visible_alias = "ls")]
     List,
     /// Remove a user and close their streams
     ///

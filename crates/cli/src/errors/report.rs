@@ -40,8 +40,8 @@ pub fn print_usage_error(error: &clap::Error) -> u8 {
 /// Detects `--output json` in a command line that failed to parse.
 fn wants_json(words: impl Iterator<Item = String>) -> bool {
     let words: Vec<String> = words.collect();
-    words.iter().any(|word| word == "--output=json")
-        || words.windows(2).any(|pair| pair[0] == "--output" && pair[1] == "json")
+    words.iter().any(|word| ["--json", "--output=json", "-ojson", "-o=json"].contains(&word.as_str()))
+        || words.windows(2).any(|pair| ["--output", "-o"].contains(&pair[0].as_str()) && pair[1] == "json")
 }
 
 fn to_text(error: &anyhow::Error, similar: &[String], hint: Option<&str>) -> String {
@@ -138,6 +138,7 @@ mod tests {
     fn usage_errors_honor_json_output() {
         let wants = |line: &str| wants_json(line.split_whitespace().map(str::to_owned));
         assert!(wants("dwell --output json nonsense") && wants("dwell nonsense --output=json"));
+        assert!(wants("dwell nonsense --json") && wants("dwell nonsense -o json"));
         assert!(!wants("dwell nonsense --output table") && !wants("dwell publish json"));
     }
 

@@ -99,6 +99,8 @@ fn list_item(argument: &Arg) -> String {
         );
     }
     parts.extend(argument.get_env().map(|name| format!("Environment variable: `{}`.", name.to_string_lossy())));
+    parts.extend(argument.get_short().map(|short| format!("Short form: `-{short}`.")));
+    parts.extend(argument.get_visible_aliases().into_iter().flatten().map(|alias| format!("Alias: `--{alias}`.")));
     let mut lines = vec![format!("- `{argument}`: {}", parts.join(" "))];
     for value in argument.get_possible_values() {
         // Boolean options already show their values in the placeholder.
