@@ -77,6 +77,9 @@ pub enum Command {
     #[command(visible_alias = "cancel", after_help = mutate::EXIT_STATUS)]
     Recall(mutate::SelectorArguments),
     /// Change the due time of messages
+    ///
+    /// Prints the new due time in cluster time. It is marked as an estimate if it cannot be read from a message, as with
+    /// --delay and a filter.
     #[command(after_help = mutate::EXIT_STATUS)]
     Reschedule(mutate::RescheduleArguments),
     /// Expire messages immediately

@@ -117,3 +117,19 @@ async fn pausing_and_resuming_keeps_the_other_settings() {
         assert_eq!((settings.paused, settings.attempts_max), (paused, 3));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reschedule_reports_the_due_time_in_cluster_time() {
+    let (cluster, shell) = start("--default-delay 1h").await;
+    // This is in 2096, so a time from the local clock would be smaller.
+    let now_ms = 4_000_000_000_000_i64;
+    shell.run_ok(&format!("cluster time set --to {now_ms} --yes")).await;
+    shell.run_ok("publish jobs --body x --id a").await;
+    let stored = async || cluster.client().messages_by_id("jobs", "a").next().await.unwrap().unwrap().due_at_ms;
+    for options in ["--id a --delay 2h", "--all --at 2097-01-02T09:00 --time-zone Asia/Tokyo"] {
+        let printed = shell.query(&format!("reschedule jobs {options}")).await.pop().unwrap();
+        assert_eq!((&printed["due_at_ms"], &printed["due_at_estimated"]), (&json!(stored().await), &json!(false)));
+    }
+    let printed = shell.query("reschedule jobs --all --delay 3h").await.pop().unwrap();
+    assert!(printed["due_at_ms"].as_i64() > Some(now_ms) && printed["due_at_estimated"] == true, "{printed}");
+}

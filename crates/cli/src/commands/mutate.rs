@@ -1,15 +1,17 @@
 //! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `retry`, `redrive` and `queue purge`.
 
+mod due_time;
+mod change;
 mod progress;
 
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use dwell_client::{
-    BulkMutation, Client, Error, MessageState, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
-};
+use dwell_client::{Client, MessageState, MutationOutcome, MutationResult, Selection, Target};
 
+use self::change::Change;
+use self::due_time::{DueTime, Requested};
 use self::progress::{REDRIVEN, report};
 use crate::arguments::filter::{ConditionArguments, StateArgument};
 use crate::arguments::{GlobalArguments, LocalZone, Time, target};
@@ -134,10 +136,10 @@ struct TimeArguments {
 }
 
 impl TimeArguments {
-    fn time(&self, zone: LocalZone<'_>) -> anyhow::Result<NewTime> {
+    fn time(&self, zone: LocalZone<'_>) -> anyhow::Result<Requested> {
         Ok(match zone.resolve_optional(self.due_at)? {
-            Some(at_ms) => NewTime::at_ms(at_ms),
-            None => NewTime::after(self.delay.unwrap_or_default()),
+            Some(at_ms) => Requested::DueAt(at_ms),
+            None => Requested::Delay(self.delay.unwrap_or_default()),
         })
     }
 }
@@ -184,44 +186,6 @@ impl FilterArguments {
     }
 }
 
-/// The mutation to apply to the selected messages.
-#[derive(Debug, Clone, Copy)]
-enum Change {
-    Recall,
-    Reschedule(NewTime),
-    Retry,
-    Expire,
-}
-
-impl Change {
-    async fn named(self, client: &Client, target: Target) -> Result<Mutation, Error> {
-        match self {
-            Change::Recall => client.recall(target).await,
-            Change::Reschedule(time) => client.reschedule(target, time).await,
-            Change::Retry => client.reschedule(target, NewTime::after(Duration::ZERO)).await,
-            Change::Expire => client.expire_now(target).await,
-        }
-    }
-
-    async fn matching(self, client: &Client, selection: Selection) -> Result<BulkMutation, Error> {
-        match self {
-            Change::Recall => client.recall_matching(selection).await,
-            Change::Reschedule(time) => client.reschedule_matching(selection, time).await,
-            Change::Retry => client.reschedule_matching(selection, NewTime::after(Duration::ZERO)).await,
-            Change::Expire => client.expire_matching(selection).await,
-        }
-    }
-
-    fn done(self) -> &'static str {
-        match self {
-            Change::Recall => "recalled",
-            Change::Reschedule(_) => "rescheduled",
-            Change::Retry => "retried",
-            Change::Expire => "expired",
-        }
-    }
-}
-
 pub async fn recall(global: &GlobalArguments, arguments: SelectorArguments) -> anyhow::Result<()> {
     run(global, &arguments, Change::Recall).await
 }
@@ -260,7 +224,7 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
     let selection = if dry_run { selection.count_only() } else { selection };
     let client = global.client()?;
     let steps = client.redrive_matching(selection, to.as_deref()).await?;
-    let last = report(global.output, steps, REDRIVEN, dry_run).await?;
+    let last = report(global.output, steps, REDRIVEN, dry_run, None).await?;
     let not_redriven = last.without_origin + last.queue_missing + last.queue_full;
     if not_redriven > 0 && !dry_run {
         // The reason for skipping each message has already been printed.
@@ -295,7 +259,19 @@ async fn mutate_named(
             // The message ID is unknown, or the previous page was the last one.
             break;
         }
-        mutation.mutated.iter().try_for_each(|mutated| print(format, mutated, change))?;
+        // A page is one log entry, so its messages have the same due time.
+        let mut shared = None;
+        for mutated in &mutation.mutated {
+            let due = match (change, mutated.outcome) {
+                (_, MutationOutcome::Done) if shared.is_some() => shared,
+                (Change::Reschedule(time), MutationOutcome::Done | MutationOutcome::Revoked) => {
+                    time.read_back(client, mutated).await
+                }
+                _ => None,
+            };
+            shared = shared.or(due);
+            print(format, mutated, change, due)?;
+        }
         outcomes.extend(mutation.mutated.iter().map(|mutated| mutated.outcome));
         // A message ID can match many messages, so the results are paginated.
         match mutation.mutated.last() {
@@ -331,8 +307,12 @@ async fn mutate_matching(
     change: Change,
     dry_run: bool,
 ) -> anyhow::Result<()> {
+    let due = match change {
+        Change::Reschedule(time) => time.predict(client).await,
+        _ => None,
+    };
     let steps = change.matching(client, selection).await?;
-    let last = report(format, steps, change.done(), dry_run).await?;
+    let last = report(format, steps, change.done(), dry_run, due).await?;
     if last.leased > 0 && !dry_run {
         // Some messages were skipped because consumers are still processing them. Exit with an error, so that scripts
         // do not assume that every message was changed.
@@ -365,14 +345,18 @@ fn describe(outcome: MutationOutcome, change: Change) -> (&'static str, &'static
     }
 }
 
-fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyhow::Result<()> {
+fn print(format: OutputFormat, mutated: &MutationResult, change: Change, due: Option<DueTime>) -> anyhow::Result<()> {
     let (name, text) = describe(mutated.outcome, change);
     let handle = &mutated.handle;
-    let value = json_fields! {
+    let mut value = json_fields! {
         handle => namespace, queue, sequence;
         "outcome": name,
     };
-    output::print(format, format!("{}  {text}", handle_text(handle)), value)
+    let mut text = format!("{}  {text}", handle_text(handle));
+    if let Some(due) = due {
+        due.add_to(&mut text, &mut value);
+    }
+    output::print(format, text, value)
 }
 
 #[cfg(test)]
@@ -457,11 +441,14 @@ mod tests {
             |line: &str| TestCommand::try_parse_from(["line", "q", "7"].into_iter().chain(line.split_whitespace()));
         assert!(parse("").is_err());
         assert!(parse("--delay 1s --due-at 5").is_err());
-        assert_eq!(parse("--due-at 5").unwrap().reschedule.time.time(LocalZone::default()).unwrap(), NewTime::at_ms(5));
+        assert_eq!(
+            parse("--due-at 5").unwrap().reschedule.time.time(LocalZone::default()).unwrap(),
+            Requested::DueAt(5)
+        );
         let delay = Duration::from_secs(1);
         assert_eq!(
             parse("--delay 1s").unwrap().reschedule.time.time(LocalZone::default()).unwrap(),
-            NewTime::after(delay)
+            Requested::Delay(delay)
         );
     }
 }

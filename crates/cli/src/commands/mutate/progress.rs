@@ -4,6 +4,7 @@ use dwell_client::{BulkMutation, MutationProgress};
 use futures::StreamExt as _;
 use serde_json::Value;
 
+use super::due_time::DueTime;
 use crate::output::{self, OutputFormat, json_fields};
 
 /// The value of `done` for `dwell redrive`.
@@ -15,12 +16,17 @@ pub async fn report(
     mut steps: BulkMutation,
     done: &'static str,
     dry_run: bool,
+    due: Option<DueTime>,
 ) -> anyhow::Result<MutationProgress> {
     let mut last = MutationProgress::default();
     while let Some(progress) = steps.next().await {
         last = progress?;
-        let text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
-        output::print(format, text, progress_json(&last, dry_run))?;
+        let mut text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
+        let mut value = progress_json(&last, dry_run);
+        if let Some(due) = due.filter(|_| last.done && last.mutated > 0) {
+            due.add_to(&mut text, &mut value);
+        }
+        output::print(format, text, value)?;
     }
     Ok(last)
 }
