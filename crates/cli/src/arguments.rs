@@ -1,6 +1,7 @@
 //! Options that several commands share.
 
 mod builder;
+mod confirm;
 mod directory;
 mod size;
 mod time;
@@ -13,6 +14,7 @@ pub mod target;
 pub mod settle;
 
 pub use self::builder::SetIfSome;
+pub use self::confirm::ConfirmArguments;
 pub use self::directory::local_directory;
 pub use self::global::{GLOBAL_HEADING, GlobalArguments, ReadArguments};
 pub use self::node::NodeArguments;

@@ -185,3 +185,26 @@ async fn a_mistyped_name_gets_a_suggestion_in_text_and_json() {
     let is_named = async || shell.run("queue describe ordres").await.2.contains("did you mean `orders`?");
     until("the correct name is suggested", is_named).await;
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_terminal_is_asked_before_messages_are_lost() {
+    let (_cluster, client, shell) = cluster().await;
+    // `script` from util-linux runs the command in a pseudoterminal.
+    let at_terminal = |line: &str, answer: &str| {
+        let mut script = Command::new("sh");
+        script.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+        script.env("BINARY", dwell_command().unwrap().get_program()).env("DWELL_SERVER", shell.servers.join(","));
+        script.args(["-c", &format!("echo {answer} | script -qec '\"$BINARY\" {line}' /dev/null")]);
+        decode_output(tokio::task::block_in_place(|| script.output().unwrap()))
+    };
+    shell.run_ok("publish orders --body x --delay 1h --count 2").await;
+    for line in ["queue purge orders", "queue delete orders", "expire orders --state scheduled"] {
+        let (code, printed, error) = at_terminal(line, "n");
+        assert!(code == Some(1) && printed.contains("2 messages"), "{line}: {printed}{error}");
+    }
+    assert_eq!(client.queue_counts("orders").await.unwrap().scheduled, 2);
+    assert_eq!(at_terminal("queue purge orders", "y").0, Some(0));
+    assert_eq!(client.queue_counts("orders").await.unwrap().scheduled, 0);
+    assert_eq!(at_terminal("queue delete orders --yes", "n").0, Some(0));
+}

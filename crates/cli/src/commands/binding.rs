@@ -6,7 +6,7 @@ use dwell_http::resources;
 use serde_json::{Value, json};
 
 use crate::arguments::message::parse_header;
-use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments};
 use crate::output::{self, Listed};
 
 #[derive(Debug, Subcommand)]
@@ -16,7 +16,12 @@ pub enum BindingCommand {
     /// Remove a binding
     ///
     /// The arguments must exactly match those used to add the binding.
-    Remove(BindingArguments),
+    Remove {
+        #[command(flatten)]
+        binding: BindingArguments,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
+    },
     /// List bindings in creation order
     #[command(visible_alias = "ls")]
     List {
@@ -79,13 +84,15 @@ pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::R
             let text = format!("binding {}: {state}", describe(&binding));
             output::print_declared(global.output, &text, value, &declared.warnings)
         }
-        BindingCommand::Remove(one) => {
-            let binding = one.binding();
+        BindingCommand::Remove { binding, confirm } => {
+            let binding = binding.binding();
+            let route = describe(&binding);
+            confirm.ask(&format!("This removes the binding {route}. Messages that match no other may be lost."))?;
             let existed = client.unbind(binding.clone()).await?;
             let state = if existed { "removed" } else { "does not exist" };
             let mut value = binding.to_json();
             value["existed"] = json!(existed);
-            output::print(global.output, format!("binding {}: {state}", describe(&binding)), value)
+            output::print(global.output, format!("binding {route}: {state}"), value)
         }
         BindingCommand::List { exchange, read } => {
             output::list(global.output, &read.client(global)?.list_bindings(exchange).await?)

@@ -13,7 +13,7 @@ use clap::Subcommand;
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::arguments::GlobalArguments;
+use crate::arguments::{ConfirmArguments, GlobalArguments};
 use crate::output;
 use crate::time::parse_duration;
 
@@ -61,6 +61,8 @@ pub enum ClusterCommand {
         /// Remove an unreachable node even if a namespace would lose its quorum or its only replica (causes data loss)
         #[arg(long)]
         accept_loss: bool,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
     /// Transfer leadership to another voting member
     TransferLeader {
@@ -112,7 +114,9 @@ pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::R
         }
         ClusterCommand::Drain(arguments) => placement::drain(&global.without_namespace(), arguments).await,
         ClusterCommand::Moves => placement::moves(&global.without_namespace()).await,
-        ClusterCommand::Remove { node_id, accept_loss } => {
+        ClusterCommand::Remove { node_id, accept_loss, confirm } => {
+            let loss = if accept_loss { " Namespaces that need it for a majority will be lost." } else { "" };
+            confirm.ask(&format!("This removes node {node_id} and its replicas from the cluster for good.{loss}"))?;
             let client = global.without_namespace().client()?;
             let changed = match accept_loss {
                 true => client.remove_lost_member(node_id).await?,

@@ -5,7 +5,7 @@ use dwell_client::{Exchange, ExchangeKind, ExchangeSettings, HashProperty};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome as _};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, SetIfSome as _};
 use crate::output::{self, Listed};
 use crate::time::format_time_ms;
 
@@ -56,6 +56,8 @@ pub enum ExchangeCommand {
         /// Delete the exchange only if it has no bindings
         #[arg(long)]
         if_unused: bool,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
 }
 
@@ -133,7 +135,8 @@ pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::
         ExchangeCommand::List { prefix, read } => {
             output::list(global.output, &read.client(global)?.list_exchanges(prefix).await?)
         }
-        ExchangeCommand::Delete { exchange, if_unused } => {
+        ExchangeCommand::Delete { exchange, if_unused, confirm } => {
+            confirm.ask(&format!("This deletes exchange `{exchange}` and all bindings to and from it."))?;
             client.delete_exchange(&exchange, if_unused).await?;
             let value = json!({ "exchange": exchange, "deleted": true });
             output::print(global.output, format!("exchange {exchange}: deleted with its bindings"), value)

@@ -14,7 +14,7 @@ use self::change::Change;
 use self::due_time::{DueTime, Requested};
 use self::progress::{REDRIVEN, report};
 use crate::arguments::filter::{ConditionArguments, StateArgument};
-use crate::arguments::{GlobalArguments, LocalZone, Time, target};
+use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, target};
 use crate::errors::revoked::Revoked;
 use crate::output::render::handle_text;
 use crate::output::{self, OutputFormat, json_fields};
@@ -47,6 +47,8 @@ pub struct SelectorArguments {
     /// Count the matching messages without changing them
     #[arg(long, conflicts_with_all = ["sequences", "message_id"])]
     dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArguments,
 }
 
 #[derive(Debug, Args)]
@@ -59,12 +61,14 @@ pub struct PurgeArguments {
     /// Count the messages without removing them
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArguments,
 }
 
 impl From<PurgeArguments> for SelectorArguments {
-    fn from(PurgeArguments { queue, revoke, dry_run }: PurgeArguments) -> SelectorArguments {
+    fn from(PurgeArguments { queue, revoke, dry_run, confirm }: PurgeArguments) -> SelectorArguments {
         let filter = FilterArguments { all: true, ..FilterArguments::default() };
-        SelectorArguments { queue, filter, revoke, dry_run, ..SelectorArguments::default() }
+        SelectorArguments { queue, filter, revoke, dry_run, confirm, ..SelectorArguments::default() }
     }
 }
 
@@ -233,15 +237,22 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
     Ok(())
 }
 
-async fn run(global: &GlobalArguments, selector: &SelectorArguments, change: Change) -> anyhow::Result<()> {
-    let is_by_id = selector.message_id.is_some();
-    let (selector, dry_run) = (selector.selector(global.namespace(), global.zone())?, selector.dry_run);
+async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
+    let selector = arguments.selector(global.namespace(), global.zone())?;
     let client = global.client()?;
     match selector {
         Selector::Named(target) => {
-            conclude(&mutate_named(global.output, &client, target, change).await?, change, is_by_id)
+            let outcomes = mutate_named(global.output, &client, target, change).await?;
+            conclude(&outcomes, change, arguments.message_id.is_some())
         }
-        Selector::Matching(selection) => mutate_matching(global.output, &client, selection, change, dry_run).await,
+        Selector::Matching(selection) => {
+            if arguments.confirm.will_ask() && !arguments.dry_run {
+                let loss = change.loss(&client, selection.clone()).await?;
+                let scope = if arguments.filter.all { ", including any that are not due yet" } else { "" };
+                arguments.confirm.ask(&format!("This {loss} in queue `{}`{scope}.", arguments.queue))?;
+            }
+            mutate_matching(global.output, &client, selection, change, arguments.dry_run).await
+        }
     }
 }
 
@@ -421,7 +432,12 @@ mod tests {
         for (revoke, dry_run, line) in
             [(false, false, "q --all"), (true, false, "q --all --revoke"), (false, true, "q --all --dry-run")]
         {
-            let purge = SelectorArguments::from(PurgeArguments { queue: "q".into(), revoke, dry_run });
+            let purge = SelectorArguments::from(PurgeArguments {
+                queue: "q".into(),
+                revoke,
+                dry_run,
+                confirm: ConfirmArguments::default(),
+            });
             assert_eq!(purge.selector("default", LocalZone::default()).unwrap(), parse(line).unwrap(), "{line}");
         }
     }

@@ -9,7 +9,7 @@ use dwell_http::resources;
 use serde_json::{Value, json};
 
 use self::restore::Source;
-use crate::arguments::{GlobalArguments, parse_bytes};
+use crate::arguments::{ConfirmArguments, GlobalArguments, parse_bytes};
 use crate::output::render::{amount_text, nodes_text};
 use crate::output::{self, Listed, OutputFormat, bytes_text};
 use crate::time::format_time_ms;
@@ -65,6 +65,8 @@ pub enum NamespaceCommand {
     Delete {
         /// Namespace name
         name: String,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
 }
 
@@ -128,20 +130,21 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
         }
         NamespaceCommand::List => output::list(format, &client.list_namespaces().await?),
         NamespaceCommand::Describe { name } => print_one(format, &client.describe_namespace(name).await?),
-        NamespaceCommand::Delete { name } => delete(&client, &name, format).await,
+        NamespaceCommand::Delete { name, confirm } => delete(&client, &name, confirm, format).await,
     }
 }
 
 /// Deletes a namespace and reports what it contained. As with `queue delete`, an unknown name is an error.
-async fn delete(client: &Client, name: &str, format: OutputFormat) -> anyhow::Result<()> {
+async fn delete(client: &Client, name: &str, confirm: ConfirmArguments, format: OutputFormat) -> anyhow::Result<()> {
     let [queues, messages, _] = usage(&client.describe_namespace(name).await?);
+    let contents = queues.zip(messages).map(|(queues, messages)| {
+        format!("{} and {}", output::plural(queues, "queue"), output::plural(messages, "message"))
+    });
+    let lost = contents.as_deref().unwrap_or("an unknown number of queues and messages");
+    confirm.ask(&format!("This deletes namespace `{name}` with its exchanges, schedules, permissions, {lost}."))?;
     client.delete_namespace(name).await?;
-    let text = match queues.zip(messages) {
-        Some((queues, messages)) => format!(
-            "namespace {name}: deleted with {} and {}",
-            output::plural(queues, "queue"),
-            output::plural(messages, "message")
-        ),
+    let text = match contents {
+        Some(contents) => format!("namespace {name}: deleted with {contents}"),
         None => format!("namespace {name}: deleted (contents unknown because it had no leader)"),
     };
     output::print(format, text, json!({ "namespace": name, "deleted": true, "queues": queues, "messages": messages }))

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use dwell_client::Permission;
 use serde_json::json;
 
-use crate::arguments::GlobalArguments;
+use crate::arguments::{ConfirmArguments, GlobalArguments};
 use crate::commands::user::{PatternArguments, print_change, print_list};
 
 #[derive(Debug, Subcommand)]
@@ -29,6 +29,8 @@ pub enum PermissionCommand {
     Clear {
         /// User name
         name: String,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
 }
 
@@ -37,7 +39,11 @@ pub async fn run(global: &GlobalArguments, command: PermissionCommand) -> anyhow
     let (name, permission, what) = match command {
         PermissionCommand::List => return print_list(global.output, &client.list_users().await?),
         PermissionCommand::Set { name, patterns } => (name, patterns.permission(), "updated"),
-        PermissionCommand::Clear { name } => (name, Permission::default(), "cleared"),
+        PermissionCommand::Clear { name, confirm } => {
+            let namespace = global.namespace();
+            confirm.ask(&format!("This revokes all permissions of user `{name}` in namespace `{namespace}`."))?;
+            (name, Permission::default(), "cleared")
+        }
     };
     let unconfirmed = client.set_permission(&name, permission).await?;
     let value = json!({ "user": name, "namespace": client.namespace(), "permission_set": true });

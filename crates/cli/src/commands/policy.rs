@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use dwell_client::{AmqpOverflow, DeadLetterStrategy, Policy, PolicySettings, PolicyTarget, QueueType};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, ReadArguments, parse_bytes};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, parse_bytes};
 use crate::output::{self, Listed, json_fields};
 use crate::time::{format_duration_ms, parse_duration};
 
@@ -50,6 +50,8 @@ pub enum PolicyCommand {
         /// Delete the operator policy with this name
         #[arg(long)]
         operator: bool,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
     /// Show or set the type of durable AMQP queues that are declared without x-queue-type
     DefaultQueueType {
@@ -155,7 +157,8 @@ pub async fn run(global: &GlobalArguments, command: PolicyCommand) -> anyhow::Re
             }
             output::list(global.output, &list.policies)
         }
-        PolicyCommand::Delete { policy, operator } => {
+        PolicyCommand::Delete { policy, operator, confirm } => {
+            confirm.ask(&format!("This deletes policy `{policy}`. Queues and exchanges lose its settings."))?;
             if operator {
                 client.delete_operator_policy(&policy).await?;
             } else {

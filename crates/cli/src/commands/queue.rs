@@ -8,12 +8,12 @@ mod settings;
 
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
-use dwell_client::{Client, DeclaredQueueSettings, Error, QueueSettings};
+use dwell_client::{Client, DeclaredQueueSettings, Error, QueueCounts, QueueSettings};
 use serde_json::json;
 
 use self::settings::SettingsArguments;
 use super::mutate;
-use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments};
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -78,6 +78,8 @@ pub enum QueueCommand {
         /// Delete the queue only if it has no consumers
         #[arg(long)]
         if_unused: bool,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
 }
 
@@ -112,12 +114,26 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
         QueueCommand::Pause { queue } => set_paused(global, &queue, true).await,
         QueueCommand::Resume { queue } => set_paused(global, &queue, false).await,
         QueueCommand::Purge(arguments) => mutate::recall(global, arguments.into()).await,
-        QueueCommand::Delete { queue, if_empty, if_unused } => {
+        QueueCommand::Delete { queue, if_empty, if_unused, confirm } => {
+            if confirm.will_ask() {
+                let messages = if if_empty { "no messages".to_owned() } else { contents(&client, &queue).await? };
+                confirm.ask(&format!("This deletes queue `{queue}` with its bindings, its history and {messages}."))?;
+            }
             let messages = client.delete_queue(&queue, if_empty, if_unused).await?;
             let text = format!("queue {queue}: deleted with {}", output::plural(messages, "message"));
             output::print(global.output, text, json!({ "queue": queue, "messages": messages }))
         }
     }
+}
+
+/// Describes the messages in a queue, for a user who may lack the permission to count them.
+async fn contents(client: &Client, queue: &str) -> Result<String, Error> {
+    let QueueCounts { scheduled, ready, leased, failed, retained, .. } = match client.queue_counts(queue).await {
+        Err(Error::PermissionDenied(_)) => return Ok("all its messages".to_owned()),
+        counts => counts?,
+    };
+    let total = output::plural(scheduled + ready + leased + failed + retained, "message");
+    Ok(format!("{total} ({scheduled} scheduled, {ready} ready, {leased} leased, {failed} failed, {retained} retained)"))
 }
 
 async fn set_paused(global: &GlobalArguments, queue: &str, paused: bool) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use self::definition::{CRON_HELP, DefinitionArguments};
 use crate::arguments::message::{BodyArguments, MessageArguments};
-use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments};
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -67,6 +67,8 @@ pub enum ScheduleCommand {
     Delete {
         /// Schedule name
         schedule: String,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
 }
 
@@ -119,7 +121,8 @@ pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::
             global.client()?.resume_schedule(&schedule).await?;
             done(global, &schedule, "resumed")
         }
-        ScheduleCommand::Delete { schedule } => {
+        ScheduleCommand::Delete { schedule, confirm } => {
+            confirm.ask(&format!("This deletes schedule `{schedule}`, its message and its record of firings."))?;
             global.client()?.delete_schedule(&schedule).await?;
             done(global, &schedule, "deleted")
         }

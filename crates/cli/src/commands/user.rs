@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use dwell_client::{AuthMethods, Client, DEFAULT_NAMESPACE, Error, Permission, User, UserRemoved};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, password};
+use crate::arguments::{ConfirmArguments, GlobalArguments, password};
 use crate::errors::unconfirmed::Unconfirmed;
 use crate::output::{self, OutputFormat, add_fields, json_fields};
 use crate::time::format_time_ms;
@@ -50,6 +50,8 @@ pub enum UserCommand {
         /// Requires the configure permission on those objects. Works even if the user has already been removed.
         #[arg(long)]
         purge: bool,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
     /// Change a user's password and close their streams
     ///
@@ -150,8 +152,16 @@ pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Resu
             output::print(global.output, format!("user {name}: created"), json!({ "user": name, "created": true }))
         }
         UserCommand::List => print_list(global.output, &client.list_users().await?),
-        UserCommand::Remove { name, purge: true } => purge(&client, &name, global.output).await,
-        UserCommand::Remove { name, purge: false } => {
+        UserCommand::Remove { name, purge: true, confirm } => {
+            confirm.ask(&format!(
+                "This removes user `{name}`, and deletes the schedules, exchanges and queues that they declared in \
+                 namespace `{}`, with all their messages.",
+                global.namespace()
+            ))?;
+            purge(&client, &name, global.output).await
+        }
+        UserCommand::Remove { name, purge: false, confirm } => {
+            confirm.ask(&format!("This removes user `{name}` and their permissions, and stops their schedules."))?;
             let UserRemoved { queues, exchanges, schedules, unconfirmed_node_ids } = client.remove_user(&name).await?;
             let value = json!({
                 "user": name, "removed": true, "queues": queues, "exchanges": exchanges, "schedules": schedules

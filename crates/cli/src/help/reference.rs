@@ -26,7 +26,11 @@ A `TIME` has one of these forms:
 | `'2030-01-01 09:00'`, `2030-01-01` (midnight) | `--time-zone`, or else this machine's zone, with a notice on standard error |
 | `1893484800000` | None: milliseconds since the Unix epoch |
 
-A local time that daylight saving time skips or repeats is refused, and the error shows two offsets to choose from.";
+A local time that daylight saving time skips or repeats is refused, and the error shows two offsets to choose from.
+
+If standard input and standard error are a terminal, a destructive command says what will be lost and asks for
+confirmation, unless you pass `--yes`. Elsewhere it does not ask. `recall`, `expire` and `reschedule` ask only with
+`--all` or a filter.";
 
 #[test]
 fn the_cli_reference_is_up_to_date() {

@@ -6,7 +6,7 @@ use dwell_server::Config;
 use dwell_server::offline::salvage::{self, SurvivingNamespace, Survivor};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, NodeArguments};
+use crate::arguments::{ConfirmArguments, GlobalArguments, NodeArguments};
 use crate::output::{self, OutputFormat};
 
 /// Options for `dwell cluster salvage`. The node configuration is loaded in the same way as for `dwell server`.
@@ -20,10 +20,12 @@ pub struct SalvageArguments {
     /// node are also lost.
     #[arg(long)]
     accept_loss: bool,
+    #[command(flatten)]
+    confirm: ConfirmArguments,
 }
 
 pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyhow::Result<()> {
-    let SalvageArguments { node, accept_loss } = arguments;
+    let SalvageArguments { node, accept_loss, confirm } = arguments;
     let (file, overrides) = node.into_overrides();
     let config = Config::load(file.as_deref(), overrides).context("nothing was changed")?;
     let directory = config.data_dir.display().to_string();
@@ -38,6 +40,10 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
     let (kept, dropped, namespace_rows) = namespaces(&survivor);
     let cluster_id = match accept_loss {
         true => {
+            confirm.ask(&format!(
+                "This starts a new cluster without nodes {lost:?}. It loses the writes that this node lacks, and {}.",
+                output::plural(dropped.len(), "namespace")
+            ))?;
             let salvaged = salvage::force_new_cluster(&config, survivor).await;
             let interrupted =
                 || format!("salvage did not finish; run it again before starting the node in {directory}");

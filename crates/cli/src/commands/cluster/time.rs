@@ -1,6 +1,5 @@
 //! `dwell cluster time`: shows, sets and advances cluster time.
 
-use std::io::{BufRead as _, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -8,7 +7,7 @@ use clap::{Args, Subcommand};
 use dwell_client::clock_status::Mode;
 use dwell_client::{Client, ClockStatus};
 
-use crate::arguments::{GlobalArguments, Time};
+use crate::arguments::{ConfirmArguments, GlobalArguments, Time};
 use crate::output::{self, OutputFormat, json_fields};
 use crate::time::{format_duration_ms, format_time_ms, parse_duration, since_epoch_ms};
 
@@ -23,13 +22,14 @@ enum TimeCommand {
     /// Correct cluster time after a clock fault
     ///
     /// Due times do not change. The time remaining on leases, sessions and deduplication windows is preserved.
+    ///
+    /// Requires --yes when not run at a terminal.
     Set {
         /// New time, such as 2026-12-01T09:00:00Z, or `agreed` to match the majority of the nodes' clocks
         #[arg(long, value_name = "agreed|TIME", value_parser = parse_target)]
         to: To,
-        /// Skip the confirmation prompt
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
     /// Advance a namespace's clock on a test server
     ///
@@ -55,7 +55,7 @@ fn parse_target(text: &str) -> anyhow::Result<To> {
 pub async fn run(global: &GlobalArguments, arguments: TimeArguments) -> anyhow::Result<()> {
     match arguments.command {
         None => show(global).await,
-        Some(TimeCommand::Set { to, yes }) => set(&global.without_namespace(), to, yes).await,
+        Some(TimeCommand::Set { to, confirm }) => set(&global.without_namespace(), to, confirm).await,
         Some(TimeCommand::Advance { duration }) => advance(global, duration).await,
     }
 }
@@ -143,15 +143,17 @@ fn span(us: i64) -> String {
     }
 }
 
-async fn set(global: &GlobalArguments, to: To, yes: bool) -> anyhow::Result<()> {
+async fn set(global: &GlobalArguments, to: To, confirm: ConfirmArguments) -> anyhow::Result<()> {
     let client = global.client()?;
     let seen = leader_clock(&client).await?;
     let target = match to {
         To::Agreed => None,
         To::Time(time) => Some(global.zone().resolve(time)?),
     };
-    if !yes {
-        confirm(&seen, target)?;
+    if !confirm.yes {
+        let change = describe_change(&seen, target)?;
+        anyhow::ensure!(confirm.will_ask(), "--yes is required when not running interactively\n{change}");
+        confirm.ask(&change)?;
     }
     let done = client.set_cluster_time(target, &seen).await?;
     let text = format!(
@@ -167,20 +169,14 @@ async fn set(global: &GlobalArguments, to: To, yes: bool) -> anyhow::Result<()> 
     output::print(global.output, text, value)
 }
 
-/// Prints a description of the change to standard error and prompts for confirmation. Fails unless the user confirms.
-fn confirm(seen: &ClockStatus, target_ms: Option<i64>) -> anyhow::Result<()> {
+/// Describes a change to `target_ms`, or to the agreed time.
+fn describe_change(seen: &ClockStatus, target_ms: Option<i64>) -> anyhow::Result<String> {
     let before_us = seen.cluster_time_us.context("cluster time is not known yet; try again")?;
     let after_ms = match target_ms {
         None => (before_us + seen.error_us.context("no majority of node clocks agrees; pass a time to --to")?) / 1000,
         Some(at_ms) => at_ms,
     };
-    eprintln!("{}", announcement(before_us / 1000, after_ms));
-    anyhow::ensure!(std::io::stdin().is_terminal(), "--yes is required when not running interactively");
-    eprint!("Set cluster time? [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    anyhow::ensure!(matches!(answer.trim(), "y" | "Y" | "yes"), "cancelled; nothing was changed");
-    Ok(())
+    Ok(announcement(before_us / 1000, after_ms))
 }
 
 fn announcement(before_ms: i64, after_ms: i64) -> String {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dwell_client::{BulkMutation, Client, Error, Mutation, NewTime, Selection, Target};
 
 use super::due_time::Requested;
+use crate::output;
 
 /// The mutation to apply to the selected messages.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +33,24 @@ impl Change {
             Change::Retry => client.reschedule_matching(selection, NewTime::after(Duration::ZERO)).await,
             Change::Expire => client.expire_matching(selection).await,
         }
+    }
+
+    /// Describes what the change would do to `selection`, as in "expires 3 messages".
+    pub async fn loss(self, client: &Client, selection: Selection) -> Result<String, Error> {
+        let messages = match self.matching(client, selection.count_only()).await {
+            // A purge needs fewer permissions than its dry run.
+            Err(Error::PermissionDenied(_)) => "the selected messages".to_owned(),
+            steps => {
+                let counted = steps?.finish().await?;
+                output::plural(counted.matched.saturating_sub(counted.leased), "message")
+            }
+        };
+        let action = match self {
+            Change::Recall => "permanently removes",
+            Change::Reschedule(_) | Change::Retry => "overwrites the due time of",
+            Change::Expire => "expires",
+        };
+        Ok(format!("{action} {messages}"))
     }
 
     /// Returns the past participle that reports the change.

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 #[cfg(feature = "kubernetes")]
 use dwell_kubernetes::{Claim, HostTemplate, Quantity};
 
-use crate::arguments::local_directory;
+use crate::arguments::{ConfirmArguments, local_directory};
 use crate::process::logging::LogFormat;
 use crate::time::parse_duration;
 
@@ -35,6 +35,8 @@ pub enum PodCommand {
         /// Template for pod host names, with {ordinal} as a placeholder
         #[arg(long, value_name = "HOST")]
         host: HostTemplate,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
     /// Validate a release, create its missing Secrets and expand its volumes (Helm hook, idempotent)
     ///

@@ -23,7 +23,8 @@ pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Resul
             back_up(&global.client()?, global.named_namespace(), &directory, keep, report).await
         }
         PodCommand::Test => smoke_test(&global.streaming_client()?, report).await,
-        PodCommand::Prune { replicas, host } => {
+        PodCommand::Prune { replicas, host, confirm } => {
+            confirm.ask(&format!("This removes the nodes of pods {replicas} and above from the cluster for good."))?;
             logging::start(LogFormat::Text, "warn");
             let print = |Removed { ordinal, node_id }| {
                 let text = format!("node {node_id} (pod {ordinal}) was removed");
