@@ -108,7 +108,7 @@ pub enum Command {
     /// Manage the time zone database that schedules use
     #[command(subcommand)]
     TimeZones(time_zones::TimeZonesCommand),
-    /// Show the status of each node (same as `dwell cluster status`)
+    /// Show the cluster's health and the status of each node (same as `dwell cluster status`)
     Status,
     /// Inspect and manage the cluster
     #[command(subcommand)]

@@ -22,7 +22,10 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the role, log position and disk usage of each node
+    /// Show the cluster's health, and the role, log position and disk usage of each node
+    ///
+    /// The cluster is `healthy`, `degraded` (it has a leader, but also the listed problems) or `unavailable` (it has no
+    /// leader).
     ///
     /// If nodes are missing, lists the namespaces that have lost their majority or have no redundancy left, and the
     /// steps that restore them. Exits with status 1 if a majority is lost.

@@ -134,6 +134,7 @@ async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
     assert_eq!((code, &row["role"]), (Some(1), &json!("unreachable")));
     let lost = json!({ "namespace": "shop", "state": "majority_lost", "voter_ids": [node], "missing_ids": [node] });
     assert_eq!(row["at_risk"], json!([lost]));
+    assert_eq!(row["health"], "unavailable");
     assert_eq!(shell.query("namespace describe shop").await[0]["usage"], Value::Null);
     assert!(shell.run_ok("namespace list").await.contains("unknown"));
     let counts = async |leaderless| {

@@ -1,5 +1,6 @@
 //! `dwell cluster status`: shows the status that each node reports.
 
+mod health;
 mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +10,7 @@ use dwell_client::{ClusterStatus, DiskSpace, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use self::health::Health;
 use self::quorum::{Assessment, AtRisk};
 use crate::arguments::GlobalArguments;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
@@ -46,11 +48,14 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let down: BTreeSet<u64> =
         members.filter(|id| *id != first.node_id && nodes.get(id).is_some_and(|node| is_down(*id, node))).collect();
     let assessment = quorum::assess(global.namespace(), newest, &down);
+    let mut health = Health::assess(newest, &down, nodes.iter().map(|(id, node)| (*id, &node.status)));
+    health.warnings.extend(assessment.at_risk.iter().map(ToString::to_string));
     match global.output {
-        OutputFormat::Json => print_json(&nodes, &newest.draining_node_ids, &assessment)?,
+        OutputFormat::Json => print_json(&nodes, &health, &newest.draining_node_ids, &assessment)?,
         OutputFormat::Table => {
+            output::line(format!("{health}\n"))?;
             print(&nodes)?;
-            print_warnings(&newest.draining_node_ids, &assessment)?;
+            print_next_steps(&newest.draining_node_ids, &assessment)?;
         }
     }
     let lost = assessment.at_risk.iter().filter(|group| group.is_majority_lost);
@@ -70,11 +75,18 @@ fn is_down(id: u64, node: &Node) -> bool {
     }
 }
 
-/// Prints one line per node, which includes the affected namespaces that the node votes in.
-fn print_json(nodes: &BTreeMap<u64, Node>, draining: &[u64], assessment: &Assessment) -> anyhow::Result<()> {
+/// Prints one line per node, which includes the cluster's health and the affected namespaces that the node votes in.
+fn print_json(
+    nodes: &BTreeMap<u64, Node>,
+    health: &Health,
+    draining: &[u64],
+    assessment: &Assessment,
+) -> anyhow::Result<()> {
     for (id, node) in nodes {
         let at_risk = assessment.at_risk.iter().filter(|group| group.voter_ids.contains(id));
         let mut value = to_json(*id, node);
+        value["health"] = json!(health.name());
+        value["warnings"] = json!(health.warnings);
         value["draining"] = json!(draining.contains(id));
         value["at_risk"] = at_risk.map(AtRisk::to_json).collect();
         value["remedy"] = json!(assessment.remedy);
@@ -83,12 +95,12 @@ fn print_json(nodes: &BTreeMap<u64, Node>, draining: &[u64], assessment: &Assess
     Ok(())
 }
 
-fn print_warnings(draining: &[u64], assessment: &Assessment) -> anyhow::Result<()> {
+fn print_next_steps(draining: &[u64], assessment: &Assessment) -> anyhow::Result<()> {
     let draining = draining.iter().map(|id| {
         format!("node {id} is draining; see `dwell cluster moves`, or keep it with `dwell cluster drain {id} --cancel`")
     });
-    let warnings: Vec<String> = draining.chain(assessment.at_risk.iter().map(ToString::to_string)).collect();
-    for lines in [&warnings, &assessment.remedy] {
+    let draining: Vec<String> = draining.collect();
+    for lines in [&draining, &assessment.remedy] {
         if !lines.is_empty() {
             output::line(format!("\n{}", lines.join("\n")))?;
         }
@@ -137,14 +149,7 @@ fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
     output::print_table(&table)?;
     output::line("")?;
     let statuses = nodes.iter().filter_map(|(id, node)| Some((*id, node.status.as_ref().ok()?.disk.as_ref()?)));
-    output::print_table(&disk_table(statuses))?;
-    for (id, node) in nodes {
-        let problems = node.status.iter().flat_map(|status| [&status.exhausted, &status.replication_fault]);
-        for problem in problems.filter(|problem| !problem.is_empty()) {
-            output::line(format!("node {id}: {problem}"))?;
-        }
-    }
-    Ok(())
+    output::print_table(&disk_table(statuses))
 }
 
 fn role(id: u64, node: &Node) -> &'static str {
