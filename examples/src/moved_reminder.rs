@@ -21,7 +21,7 @@ pub async fn run(server: &str) -> anyhow::Result<Duration> {
     let handle = client.publish_one(reminder).await?.handle;
     println!("scheduled reminder {} for one hour from now", handle.sequence);
 
-    let tomorrow = NewTime::at(SystemTime::now() + 24 * HOUR);
+    let tomorrow = NewTime::due_at(SystemTime::now() + 24 * HOUR);
     let moved = client.reschedule(Target::handle(&handle), tomorrow).await?;
     ensure!(moved.mutated[0].outcome == MutationOutcome::Done, "the reminder was not rescheduled");
     let stored = client.get_message(&handle).await?;
@@ -29,7 +29,7 @@ pub async fn run(server: &str) -> anyhow::Result<Duration> {
     println!("moved to tomorrow: due at {}", stored.due_at_ms);
 
     let moved_at = Instant::now();
-    client.reschedule(Target::handle(&handle), NewTime::after(SOON)).await?;
+    client.reschedule(Target::handle(&handle), NewTime::delay(SOON)).await?;
     println!("moved to {SOON:?} from now");
 
     let deliveries = client.receive(QUEUE, 10, Duration::from_secs(60)).await?;
@@ -41,7 +41,7 @@ pub async fn run(server: &str) -> anyhow::Result<Duration> {
     // Allow for the cluster's clock running slightly faster than the local one.
     ensure!(waited > SOON * 9 / 10, "the reminder arrived too early, after {waited:?}");
 
-    let too_late = client.reschedule(Target::handle(&handle), NewTime::after(HOUR)).await?;
+    let too_late = client.reschedule(Target::handle(&handle), NewTime::delay(HOUR)).await?;
     ensure!(too_late.mutated[0].outcome == MutationOutcome::Leased, "a leased message should not be rescheduled");
     println!("cannot move the reminder again: it has already been delivered");
     delivery.ack().await?;

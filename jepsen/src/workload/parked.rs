@@ -23,7 +23,7 @@ pub(super) async fn declare(client: &Client) -> Result<(), Error> {
 /// date that is already set, and therefore change nothing.
 pub(super) async fn reschedule(actor: &mut Actor) {
     let Ok(forecast) = actor.client.forecast(PARKED, &[]).await else { return };
-    let time = NewTime::at_ms((forecast.now_ms / DAY_MS + actor.random.random_range(2..4)) * DAY_MS);
+    let time = NewTime::due_at_ms((forecast.now_ms / DAY_MS + actor.random.random_range(2..4)) * DAY_MS);
     let max_wait = actor.max_wait();
     let moving = async { actor.client.reschedule_matching(Selection::all(PARKED), time).await?.finish().await };
     let call = Call::RescheduleAll { messages: MESSAGES };

@@ -159,8 +159,8 @@ async fn mutate(
     if arguments.flag("revoke")? {
         target = target.revoke();
     }
-    let delay = arguments.duration("delay")?.map(NewTime::after);
-    let time = delay.or(arguments.find("due_at")?.map(NewTime::at_ms));
+    let delay = arguments.duration("delay")?.map(NewTime::delay);
+    let time = delay.or(arguments.find("due_at")?.map(NewTime::due_at_ms));
     arguments.end()?;
     let mutation = match method {
         "recall" => client.recall(target).await?,

@@ -126,7 +126,7 @@ impl Actor {
                 Mutation::Recall => self.client.recall(target).await,
                 Mutation::Expire => self.client.expire_now(target).await,
                 Mutation::Reschedule { delay_ms } => {
-                    let time = dwell_client::NewTime::after(Duration::from_millis(delay_ms));
+                    let time = dwell_client::NewTime::delay(Duration::from_millis(delay_ms));
                     self.client.reschedule(target, time).await
                 }
             }

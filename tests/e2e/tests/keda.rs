@@ -103,7 +103,7 @@ async fn a_follower_reports_work_before_it_is_due() {
     // that are still busy.
     let sequences = soon.iter().map(|published| published.handle.as_ref().unwrap().sequence);
     let planner = cluster.client();
-    planner.reschedule(Target::sequences(QUEUE, sequences), NewTime::after(Duration::ZERO)).await.unwrap();
+    planner.reschedule(Target::sequences(QUEUE, sequences), NewTime::delay(Duration::ZERO)).await.unwrap();
     let receive = ReceiveRequest { queue: QUEUE.into(), messages_max: 20, wait_ms: 30_000, ..Default::default() };
     let mut held = Vec::new();
     while held.len() < 20 {

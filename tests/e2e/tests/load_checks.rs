@@ -21,7 +21,7 @@ async fn a_load_reports_a_lost_and_an_early_message() {
     let scheduled = client.browse(load.queue, MessageState::Scheduled, BrowseOptions::default());
     let handles: Vec<_> = scheduled.map_ok(|stored| stored.handle.unwrap()).try_collect().await.unwrap();
     client.recall(Target::handle(&handles[0])).await.unwrap();
-    client.reschedule(Target::handle(&handles[1]), NewTime::after(Duration::ZERO)).await.unwrap();
+    client.reschedule(Target::handle(&handles[1]), NewTime::delay(Duration::ZERO)).await.unwrap();
 
     let report = running.finish().await.unwrap_err().to_string();
     for invariant in [Invariant::Loss, Invariant::Early] {

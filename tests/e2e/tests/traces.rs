@@ -87,7 +87,7 @@ async fn a_trace_survives_a_delay_and_a_failover() {
 
     // Reschedule the message instead of waiting an hour.
     let planner = cluster.client();
-    planner.reschedule(Target::sequences(QUEUE, [handle.sequence]), NewTime::after(Duration::ZERO)).await.unwrap();
+    planner.reschedule(Target::sequences(QUEUE, [handle.sequence]), NewTime::delay(Duration::ZERO)).await.unwrap();
     let delivery = receive(&mut client).await;
     let headers = &delivery.message.as_ref().unwrap().headers;
     assert_eq!(headers, &published.message.as_ref().unwrap().headers, "the headers should be unchanged");

@@ -91,7 +91,7 @@ impl Inventory {
 
     /// Reschedules each message with a separate request.
     pub async fn reschedule(&self, outcome: &mut Outcome, messages: &[Seen]) -> anyhow::Result<()> {
-        let time = NewTime::after(RESCHEDULED_AFTER);
+        let time = NewTime::delay(RESCHEDULED_AFTER);
         let reschedule = async |seen: &Seen| done(&self.client.reschedule(self.target(*seen), time).await?);
         let calls = Calls::make(messages, CONCURRENCY, reschedule).await?;
         outcome.set("reschedules_per_second", calls.per_second());

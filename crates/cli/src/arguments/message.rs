@@ -18,8 +18,8 @@ pub struct MessageArguments {
     #[arg(long)]
     exchange: Option<String>,
     /// Routing key to use with --exchange
-    #[arg(long, requires = "exchange")]
-    key: Option<String>,
+    #[arg(long, visible_alias = "key", value_name = "KEY", requires = "exchange")]
+    routing_key: Option<String>,
     /// Fail if the message cannot be routed to any queue
     #[arg(long)]
     mandatory: bool,
@@ -86,7 +86,7 @@ impl BodyArguments {
 impl MessageArguments {
     /// Builds a message addressed to the specified exchange, or to `queue` if no exchange was specified.
     pub fn message(&self, queue: Option<&str>, body: Bytes) -> PublishMessage {
-        let key = self.key.as_deref().or(queue).unwrap_or_default();
+        let key = self.routing_key.as_deref().or(queue).unwrap_or_default();
         let mut message = PublishMessage::new(key, body)
             .priority(self.priority)
             .set_if_some(self.exchange.as_ref(), PublishMessage::exchange);

@@ -44,8 +44,8 @@ pub struct BindingArguments {
     #[arg(long, value_name = "EXCHANGE")]
     to_exchange: Option<String>,
     /// Routing key, topic pattern (`*` matches one word, `#` zero or more) or consistent-hash weight
-    #[arg(long, default_value = "", hide_default_value = true)]
-    key: String,
+    #[arg(long, visible_alias = "key", value_name = "KEY", default_value = "", hide_default_value = true)]
+    routing_key: String,
     /// Header that a message must have to match (headers exchanges only; repeatable)
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
@@ -64,7 +64,7 @@ impl BindingArguments {
             Some(to) => Binding::to_exchange(self.exchange, to),
             None => Binding::to_queue(self.exchange, self.queue.unwrap_or_default()),
         };
-        binding.routing_key = self.key;
+        binding.routing_key = self.routing_key;
         binding.headers = self.headers.into_iter().collect();
         binding.header_types = self.header_types.into_iter().collect();
         binding.match_any = self.match_any;

@@ -77,26 +77,26 @@ pub struct SettingsArguments {
     replicas: Option<u32>,
     /// Maximum number of queues [default: 0, unlimited]
     #[arg(long, value_name = "COUNT")]
-    max_queues: Option<u64>,
+    queues_max: Option<u64>,
     /// Maximum number of messages across all queues [default: 0, unlimited]
     #[arg(long, value_name = "COUNT")]
-    max_messages: Option<u64>,
+    messages_max: Option<u64>,
     /// Maximum total size of message bodies and headers [default: 0, unlimited]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    max_bytes: Option<u64>,
+    bytes_max: Option<u64>,
     /// Maximum number of AMQP connections per node [default: 0, unlimited]
     #[arg(long, value_name = "COUNT")]
-    max_connections: Option<u64>,
+    connections_max: Option<u64>,
 }
 
 impl SettingsArguments {
     fn settings(self) -> NamespaceSettings {
         let mut settings = NamespaceSettings::default();
         settings.replicas = self.replicas;
-        settings.queues_max = self.max_queues;
-        settings.messages_max = self.max_messages;
-        settings.bytes_max = self.max_bytes;
-        settings.connections_max = self.max_connections;
+        settings.queues_max = self.queues_max;
+        settings.messages_max = self.messages_max;
+        settings.bytes_max = self.bytes_max;
+        settings.connections_max = self.connections_max;
         settings
     }
 }

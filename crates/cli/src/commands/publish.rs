@@ -37,7 +37,7 @@ const LOOKUP_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Args)]
 pub struct PublishArguments {
     /// Queue to publish to
-    #[arg(required_unless_present = "exchange", conflicts_with_all = ["exchange", "key"])]
+    #[arg(required_unless_present = "exchange", conflicts_with_all = ["exchange", "routing_key"])]
     queue: Option<String>,
     #[command(flatten)]
     body: BodyArguments,

@@ -79,7 +79,7 @@ pub struct DeclareArguments {
     #[command(flatten)]
     definition: DefinitionArguments,
     /// Queue to publish to
-    #[arg(long, required_unless_present = "exchange", conflicts_with_all = ["exchange", "key"])]
+    #[arg(long, required_unless_present = "exchange", conflicts_with_all = ["exchange", "routing_key"])]
     queue: Option<String>,
     #[command(flatten)]
     body: BodyArguments,

@@ -45,7 +45,7 @@ pub enum Quota {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{} blocked: namespace `{namespace}` has reached its quota of {name} ({used} used, limit {limit}); {remedy}, \
-     or raise the quota with `dwell namespace update --max-{name}`",
+     or raise the quota with `dwell namespace update --{name}-max`",
     .quota.refuses(),
     name = .quota.name(),
     remedy = .quota.remedy()
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(
             refused,
             "publishing blocked: namespace `shop` has reached its quota of messages (10 used, limit 10); consume or \
-             recall messages (failed ones count too), or raise the quota with `dwell namespace update --max-messages`"
+             recall messages (failed ones count too), or raise the quota with `dwell namespace update --messages-max`"
         );
         assert_eq!(holding(9, 99), Ok(()));
         assert_eq!(holding(1, 120).unwrap_err().quota, Quota::Bytes);
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(
             refused,
             "queue creation blocked: namespace `shop` has reached its quota of queues (2 used, limit 2); delete \
-             queues, or raise the quota with `dwell namespace update --max-queues`"
+             queues, or raise the quota with `dwell namespace update --queues-max`"
         );
         assert_eq!(Namespace::default().admit_queue(&with(u64::MAX)), Ok(()));
     }

@@ -39,7 +39,7 @@ fn after_an_hour() -> BasicProperties {
 /// Waits until the exchange `later` holds the message of [`after_an_hour`], and makes that message due.
 async fn skip_the_hour(client: &Client) {
     until("the message is delayed", async || client.queue_counts("later@delayed").await.unwrap().scheduled == 1).await;
-    client.reschedule(Target::message_id("later@delayed", "job"), NewTime::after(Duration::ZERO)).await.unwrap();
+    client.reschedule(Target::message_id("later@delayed", "job"), NewTime::delay(Duration::ZERO)).await.unwrap();
 }
 
 async fn publish_delays(channel: &Channel, exchange: &str, delays_ms: &[i64]) {
@@ -116,7 +116,7 @@ async fn delayed_messages_are_counted_recallable_and_routed_when_due() {
     bind(&channel, "later", "later", "", &[]).await;
     let recalled = client.recall(Target::message_id("later@delayed", "unwanted")).await.unwrap();
     assert_eq!(recalled.mutated[0].outcome, MutationOutcome::Done);
-    client.reschedule(Target::message_id("later@delayed", "wanted"), NewTime::after(Duration::ZERO)).await.unwrap();
+    client.reschedule(Target::message_id("later@delayed", "wanted"), NewTime::delay(Duration::ZERO)).await.unwrap();
     assert_eq!(take(&channel, "later", 1).await[0].data, b"wanted");
     assert_eq!(client.queue_counts("later@delayed").await.unwrap().scheduled, 0);
 }

@@ -24,7 +24,7 @@ async fn next(consumer: &mut lapin::Consumer) -> Delivery {
 }
 
 async fn make_due(client: &Client, id: &str) {
-    client.reschedule(Target::message_id("jobs", id), NewTime::after(Duration::ZERO)).await.unwrap();
+    client.reschedule(Target::message_id("jobs", id), NewTime::delay(Duration::ZERO)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -34,7 +34,7 @@ async fn cluster(nodes: usize) -> (TestCluster, Shell) {
 async fn a_namespace_can_be_created_used_updated_and_deleted() {
     let (_cluster, shell) = cluster(3).await;
     shell.run_failing("namespace create shop --replicas 2", "replicas").await;
-    assert!(shell.run_ok("namespace create shop --replicas 3 --max-queues 7").await.contains("shop: created"));
+    assert!(shell.run_ok("namespace create shop --replicas 3 --queues-max 7").await.contains("shop: created"));
     assert_eq!(shell.query("namespace create shop --replicas 3").await[0]["created"], false);
     let names: Vec<Value> = shell.query("namespace list").await.iter().map(|one| one["name"].clone()).collect();
     assert_eq!(names, ["default", "shop"]);
@@ -49,7 +49,7 @@ async fn a_namespace_can_be_created_used_updated_and_deleted() {
     assert!(shell.run_ok(&format!("get {handle} --namespace shop")).await.contains("one"));
     shell.run_ok("cluster digest --namespace shop").await;
 
-    shell.run_ok("namespace update shop --max-messages 100").await;
+    shell.run_ok("namespace update shop --messages-max 100").await;
     let quotas = json!({ "queues": 7, "messages": 100, "bytes": null, "connections": null });
     assert_eq!(shell.query("namespace describe shop").await[0]["quotas"], quotas);
     assert!(shell.run_ok("namespace describe shop").await.contains("(limit 100)"));

@@ -21,7 +21,7 @@ impl Change {
         match self {
             Change::Recall => client.recall(target).await,
             Change::Reschedule(time) => client.reschedule(target, time.into()).await,
-            Change::Retry => client.reschedule(target, NewTime::after(Duration::ZERO)).await,
+            Change::Retry => client.reschedule(target, NewTime::delay(Duration::ZERO)).await,
             Change::Expire => client.expire_now(target).await,
         }
     }
@@ -30,7 +30,7 @@ impl Change {
         match self {
             Change::Recall => client.recall_matching(selection).await,
             Change::Reschedule(time) => client.reschedule_matching(selection, time.into()).await,
-            Change::Retry => client.reschedule_matching(selection, NewTime::after(Duration::ZERO)).await,
+            Change::Retry => client.reschedule_matching(selection, NewTime::delay(Duration::ZERO)).await,
             Change::Expire => client.expire_matching(selection).await,
         }
     }

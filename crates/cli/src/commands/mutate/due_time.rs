@@ -21,8 +21,8 @@ pub enum Requested {
 impl From<Requested> for NewTime {
     fn from(requested: Requested) -> NewTime {
         match requested {
-            Requested::Delay(delay) => NewTime::after(delay),
-            Requested::DueAt(at_ms) => NewTime::at_ms(at_ms),
+            Requested::Delay(delay) => NewTime::delay(delay),
+            Requested::DueAt(at_ms) => NewTime::due_at_ms(at_ms),
         }
     }
 }

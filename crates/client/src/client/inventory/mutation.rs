@@ -127,7 +127,7 @@ impl Client {
     ///
     /// Returns the same errors as [`Client::recall`].
     pub async fn retry(&self, queue: impl Into<String>, message_id: impl Into<String>) -> Result<Mutation, Error> {
-        self.reschedule(Target::message_id(queue, message_id).only_failed(), NewTime::after(Duration::ZERO)).await
+        self.reschedule(Target::message_id(queue, message_id).only_failed(), NewTime::delay(Duration::ZERO)).await
     }
 
     /// Expires messages immediately.

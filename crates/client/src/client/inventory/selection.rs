@@ -177,18 +177,18 @@ pub struct NewTime(Visible);
 impl NewTime {
     /// Reschedules the message with the given delay, counted from when the change is committed. The delay has
     /// millisecond resolution and must be at most ten years.
-    pub fn after(delay: Duration) -> NewTime {
+    pub fn delay(delay: Duration) -> NewTime {
         NewTime(Visible::DelayMs(milliseconds(delay)))
     }
 
     /// Reschedules the message for the time `at`, which must be within ten years of now. A time in the past makes the
     /// message due immediately.
-    pub fn at(at: SystemTime) -> NewTime {
-        NewTime::at_ms(since_epoch_ms(at))
+    pub fn due_at(at: SystemTime) -> NewTime {
+        NewTime::due_at_ms(since_epoch_ms(at))
     }
 
     /// Reschedules the message for `at_ms`, in milliseconds since the Unix epoch.
-    pub fn at_ms(at_ms: i64) -> NewTime {
+    pub fn due_at_ms(at_ms: i64) -> NewTime {
         NewTime(Visible::DueAtMs(at_ms))
     }
 
