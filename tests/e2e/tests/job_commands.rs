@@ -1,4 +1,4 @@
-//! The CLI's options for jobs: replacing by ID, delivery limits, history, snoozing and revocation.
+//! The CLI's options for jobs: replacing by ID, rate and concurrency limits, history, snoozing and revocation.
 
 use dwell_test_support::environment::TestCluster;
 use futures::StreamExt as _;

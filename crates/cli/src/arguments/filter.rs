@@ -14,10 +14,10 @@ pub struct ConditionArguments {
     /// Select messages with this header (repeatable)
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
-    /// Select messages whose due time or ready time is at or after TIME
+    /// Select messages whose due time is at or after TIME
     #[arg(long, value_name = "TIME")]
     due_from: Option<Time>,
-    /// Select messages whose due time or ready time is before TIME
+    /// Select messages whose due time is before TIME
     #[arg(long, value_name = "TIME")]
     due_before: Option<Time>,
     /// Select messages with at least this priority

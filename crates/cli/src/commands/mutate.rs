@@ -349,7 +349,7 @@ fn describe(outcome: MutationOutcome, change: Change) -> (&'static str, &'static
         MutationOutcome::Recalled => ("recalled", "already recalled"),
         MutationOutcome::Acknowledged => ("acknowledged", "already acknowledged by a consumer"),
         MutationOutcome::Expired => ("expired", "already expired"),
-        MutationOutcome::Discarded => ("discarded", "already discarded (rejected, delivery limit or overflow)"),
+        MutationOutcome::Discarded => ("discarded", "already discarded (rejected, out of attempts or overflow)"),
         MutationOutcome::DoneOrGone => {
             ("done_or_gone", "no longer in the queue (possibly removed by this command, whose first response was lost)")
         }

@@ -191,7 +191,7 @@ impl Delivery {
     /// Returns the message to the queue for redelivery after `delay`.
     ///
     /// With a zero delay, the message immediately returns to its original position in the queue. `None` applies the
-    /// queue's backoff, if any. A message that exceeds the queue's delivery limit is dead-lettered instead.
+    /// queue's backoff, if any. A message that has no attempts left is dead-lettered instead.
     ///
     /// # Errors
     ///

@@ -78,7 +78,7 @@ pub enum MutationOutcome {
     Acknowledged,
     /// The message had already expired before this call.
     Expired,
-    /// The message was rejected, exceeded the delivery limit, or was dropped from a full queue.
+    /// The message was rejected, ran out of attempts, or was dropped from a full queue.
     Discarded,
     /// The message is no longer in the queue. An earlier attempt of this call may have removed it, but the response to
     /// that attempt was lost. This outcome occurs only if the server rejected the call's producer sequence number and

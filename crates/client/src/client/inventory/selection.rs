@@ -95,14 +95,13 @@ impl Filter {
         self
     }
 
-    /// Matches messages whose due time, or the time they became ready, is `at_ms` or later (in milliseconds since the
-    /// Unix epoch).
+    /// Matches messages whose due time is `at_ms` or later (in milliseconds since the Unix epoch).
     pub fn due_from_ms(mut self, at_ms: i64) -> Filter {
         self.0.due_from_ms = Some(at_ms);
         self
     }
 
-    /// Matches messages whose due time or ready time is before `at_ms` (milliseconds since the Unix epoch).
+    /// Matches messages whose due time is before `at_ms` (milliseconds since the Unix epoch).
     pub fn due_before_ms(mut self, at_ms: i64) -> Filter {
         self.0.due_before_ms = Some(at_ms);
         self
