@@ -16,6 +16,12 @@ def outcomes(response):
     return [result["outcome"] for result in response["results"]]
 
 
+def test_an_id_in_place_of_a_sequence_number_is_explained(api, queue):
+    response = api.request("GET", f"/queues/{queue}/messages/job-1")
+    assert response.status_code == 400
+    assert "`?id=`" in response.json()["detail"]
+
+
 def test_properties_are_stored(api, queue):
     properties = {"id": "a", "body": "Grüße\n", "content_type": "text/plain", "headers": {"k": "v"}, "priority": 7}
     properties |= {"group": "g", "correlation_id": "c", "reply_to": "r"}

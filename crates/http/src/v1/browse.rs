@@ -127,9 +127,13 @@ async fn find_by_id(
 /// Get a message
 #[utoipa::path(
     get, path = "/queues/{queue}/messages/{sequence}", tag = "Messages",
+    params(("queue" = String, Path), ("sequence" = u64, Path)),
     responses((status = 200, body = Message))
 )]
-async fn get_message(caller: Caller, Path((queue, sequence)): Path<(String, u64)>) -> Result<Json<Message>> {
+async fn get_message(caller: Caller, Path((queue, sequence)): Path<(String, String)>) -> Result<Json<Message>> {
+    let sequence = sequence.parse().map_err(|_| {
+        Problem::invalid(format!("`sequence` must be a number (got `{sequence}`); for a message ID, use `?id=`"))
+    })?;
     let found = caller.read(v1::GetMessageRequest { queue, sequence, ..Default::default() }).await?;
     Ok(Json(found.message.unwrap_or_default().into()))
 }
