@@ -78,8 +78,8 @@ pub enum Command {
     Recall(mutate::SelectorArguments),
     /// Change the due time of messages
     ///
-    /// Prints the new due time in cluster time. It is marked as an estimate if it cannot be read from a message, as with
-    /// --delay and a filter.
+    /// Prints the new due time in cluster time. It is marked as an estimate if it cannot be read from a message, as
+    /// with --delay and a filter.
     #[command(after_help = mutate::EXIT_STATUS)]
     Reschedule(mutate::RescheduleArguments),
     /// Expire messages immediately

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use clap::Args;
-use dwell_client::{BrowseOptions, Client, Error, Forecast, MessageState, StoredMessage};
+use dwell_client::{BrowseOptions, Client, Error, ErrorReason, Forecast, MessageState, StoredMessage};
 use dwell_http::resources;
 use futures::{Stream, StreamExt, TryStreamExt as _};
 use serde_json::json;
@@ -60,7 +60,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
     let options = BrowseOptions::default().page_size(page).with_bodies(arguments.bodies).filter(filter);
     let browses = states.iter().map(|state| client.browse(&arguments.queue, (*state).into(), options.clone()));
     let mut messages = match &arguments.message_id {
-        Some(id) => with_id(&client, &arguments, id, states).await?.boxed_local(),
+        Some(id) => with_id(&client, &arguments, id, states).boxed_local(),
         None => futures::stream::iter(browses).flatten().boxed_local(),
     };
     let mut shown = Vec::new();
@@ -85,17 +85,15 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
 }
 
 /// Returns the messages with an ID that are in one of `states`, oldest first.
-async fn with_id(
+fn with_id(
     client: &Client,
     arguments: &BrowseArguments,
     id: &str,
     states: &[StateArgument],
-) -> Result<impl Stream<Item = Result<StoredMessage, Error>>, Error> {
-    // An unknown ID gives an empty list, but an unknown queue must fail.
-    client.queue_counts(&arguments.queue).await?;
-    Ok(client
+) -> impl Stream<Item = Result<StoredMessage, Error>> {
+    client
         .messages_by_id(&arguments.queue, id)
-        .filter(|found| ready(!matches!(found, Err(Error::NotFound(_)))))
+        .filter(|found| ready(!matches!(found, Err(error) if error.reason() == Some(ErrorReason::MessageNotFound))))
         .try_filter(move |stored| ready(states.iter().any(|state| stored.state() == MessageState::from(*state))))
         .map_ok(move |mut stored| {
             if !arguments.bodies
@@ -104,7 +102,7 @@ async fn with_id(
                 message.body.clear();
             }
             stored
-        }))
+        })
 }
 
 fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comfy_table::Table {

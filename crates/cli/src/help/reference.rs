@@ -22,8 +22,8 @@ A `TIME` has one of these forms:
 | Example | Time zone |
 |---|---|
 | `2030-01-01T08:00:00Z`, `2030-01-01T09:00+01:00` | The given offset |
-| `'2030-01-01 09:00 Europe/Berlin'`, `'2030-01-01T09:00[Europe/Berlin]'` | The given zone, by the CLI's built-in database |
-| `'2030-01-01 09:00'`, `2030-01-01` (midnight) | `--time-zone`, or else this machine's zone, with a notice on standard error |
+| `'2030-01-01 09:00 Europe/Berlin'`, `'2030-01-01T09:00[Europe/Berlin]'` | The given zone, by built-in rules |
+| `'2030-01-01 09:00'`, `2030-01-01` (midnight) | `--time-zone`, or else this machine's zone, with a notice |
 | `1893484800000` | None: milliseconds since the Unix epoch |
 
 A local time that daylight saving time skips or repeats is refused, and the error shows two offsets to choose from.

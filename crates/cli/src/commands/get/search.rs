@@ -1,6 +1,6 @@
 //! Finds the queues that know a message ID. There is no index across queues, so each one is asked.
 
-use dwell_client::{Client, Error};
+use dwell_client::{Client, Error, ErrorReason, Failure};
 use futures::{StreamExt as _, stream};
 
 use crate::output::{self, OutputFormat};
@@ -28,7 +28,7 @@ pub async fn queues_with_id(client: &Client, id: &str, format: OutputFormat) -> 
     }
     if found.is_empty() {
         let text = format!("found no record of message ID `{id}`; name a queue to see what period its history covers");
-        return Err(Error::NotFound(text));
+        return Err(Error::NotFound(Failure::new(ErrorReason::MessageNotFound, text)));
     }
     Ok(found)
 }
