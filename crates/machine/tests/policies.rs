@@ -124,7 +124,7 @@ fn zero_is_a_limit_and_a_delivery_limit_excludes_classic_queues() {
     let zeros = PolicySettings { messages_max: Some(0), delivery_limit: Some(0), ..ttl(0) };
     let found = effective(amqp(QueueType::Quorum), zeros.clone());
     assert!(found.amqp.is_some_and(|amqp| amqp.zero_ttl && amqp.zero_length));
-    assert_eq!(found.delivery_limit, QueueSettings::TRIED_ONCE);
+    assert_eq!(found.attempts_max, 1);
     assert_eq!(effective(classic(), zeros), classic());
 }
 

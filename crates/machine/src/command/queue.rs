@@ -29,10 +29,9 @@ pub struct QueueSettings {
     /// The maximum time that a delivered message may remain unacknowledged.
     #[prost(uint64, tag = "1")]
     pub lease_timeout_ms: u64,
-    /// The maximum number of redeliveries of a message. 0 means unlimited, and [`QueueSettings::TRIED_ONCE`] disables
-    /// redelivery.
+    /// The maximum number of delivery attempts of a message, including the first. 0 means unlimited.
     #[prost(uint32, tag = "2")]
-    pub delivery_limit: u32,
+    pub attempts_max: u32,
     /// The default delay, used for messages that specify neither a delay nor a delivery time.
     #[prost(uint64, tag = "3")]
     pub default_delay_ms: u64,
@@ -123,9 +122,6 @@ pub struct QueueSettings {
 }
 
 impl QueueSettings {
-    /// The `delivery_limit` value that disables redelivery. A sentinel is needed because 0 means unlimited.
-    pub const TRIED_ONCE: u32 = u32::MAX;
-
     /// Returns whether the queue has a length or size limit.
     pub(crate) fn has_limit(&self) -> bool {
         self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
@@ -225,11 +221,7 @@ impl QueueSettings {
 
     /// Returns the maximum number of redeliveries of a message, or `None` if there is no limit.
     pub(crate) fn returns_max(&self) -> Option<u32> {
-        match self.delivery_limit {
-            0 => None,
-            QueueSettings::TRIED_ONCE => Some(0),
-            limit => Some(limit),
-        }
+        self.attempts_max.checked_sub(1)
     }
 }
 
@@ -426,7 +418,7 @@ macro_rules! settings_by_name {
 }
 
 settings_by_name! {
-    lease_timeout_ms, delivery_limit, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
+    lease_timeout_ms, attempts_max, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
     dead_letter, priority_max, dedupe_window_ms, single_active_consumer, paused, backoff, aging_ms, work_timeout_ms,
     auto_delete, idle_discards, limits_ready, ready_bytes_max, rate_limit, concurrency_max, group_rate_limit,
     group_concurrency_max, round_robin, history, failed

@@ -99,7 +99,7 @@ impl Inspector<'_> {
         // Only AMQP queues discard failures without being asked to.
         let settings = &queue.settings;
         let discards = settings.amqp.is_some() && settings.failed.is_none() && settings.dead_letter.is_none();
-        let drops_exhausted = settings.delivery_limit != 0 && discards;
+        let drops_exhausted = settings.attempts_max != 0 && discards;
         let exhausted = drops_exhausted.then_some(Problem::ExhaustedLost);
         self.dead_letter_route(queue).into_iter().chain(exhausted).chain(retained).collect()
     }
@@ -292,9 +292,9 @@ mod tests {
 
     #[test]
     fn an_attempt_limit_without_a_dead_letter_target_is_reported() {
-        for delivery_limit in [QueueSettings::TRIED_ONCE, 2] {
+        for attempts_max in [1, 3] {
             let mut namespace = Namespace::new();
-            let limited = QueueSettings { delivery_limit, ..QueueSettings::default() };
+            let limited = QueueSettings { attempts_max, ..QueueSettings::default() };
             let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
             namespace.declare("dead", QueueSettings::default());
             namespace.declare("native", limited.clone());

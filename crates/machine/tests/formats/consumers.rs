@@ -57,8 +57,8 @@ fn leases_match_the_recorded_files() {
 
 /// Returns a log in which a consumer starts processing only some of its messages before its session expires.
 fn delivery_counts_log() -> Vec<(u64, Vec<Command>)> {
-    let settings = QueueSettings { lease_timeout_ms: 30_000, delivery_limit: 3, ..QueueSettings::default() };
-    let once = QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, ..settings.clone() };
+    let settings = QueueSettings { lease_timeout_ms: 30_000, attempts_max: 4, ..QueueSettings::default() };
+    let once = QueueSettings { attempts_max: 1, ..settings.clone() };
     let declare = |queue: &str, settings| {
         Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() })
     };

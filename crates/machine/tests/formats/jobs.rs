@@ -111,7 +111,7 @@ fn history_matches_the_recorded_files() {
 #[test]
 fn suspects_and_failed_messages_match_the_recorded_files() {
     let failed = Some(FailedSettings { discard: false, retention_ms: 600_000, bytes_max: 65_536 });
-    let settings = QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, failed, ..QueueSettings::default() };
+    let settings = QueueSettings { attempts_max: 1, failed, ..QueueSettings::default() };
     let nack = |sequence, abandoned| {
         let leases = vec![Lease { sequence, token: sequence }];
         Command::Nack(Nack { queue: orders(), leases, abandoned, ..Default::default() })

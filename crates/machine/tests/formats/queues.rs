@@ -9,7 +9,7 @@ use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, messag
 /// Returns a log that publishes, delivers and settles messages.
 fn basic_log() -> Vec<(u64, Vec<Command>)> {
     let queue = || "orders".to_owned();
-    let settings = QueueSettings { lease_timeout_ms: 30_000, delivery_limit: 3, ..QueueSettings::default() };
+    let settings = QueueSettings { lease_timeout_ms: 30_000, attempts_max: 4, ..QueueSettings::default() };
     let producer = Some(ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() });
     let messages = vec![
         message("first"),

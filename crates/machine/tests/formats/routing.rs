@@ -9,7 +9,7 @@ use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, messag
 fn full_settings() -> QueueSettings {
     QueueSettings {
         lease_timeout_ms: 30_000,
-        delivery_limit: 3,
+        attempts_max: 4,
         default_delay_ms: 0,
         message_ttl_ms: 3_600_000,
         idle_ttl_ms: 7_200_000,

@@ -12,7 +12,7 @@ fn debounced(body: &str, delay_ms: u64, max_wait_ms: u64) -> PublishMessage {
 
 /// Returns a queue with five retries, whose consumer is running `A` and has room for another message.
 fn running() -> Node {
-    let mut node = Node::new(QueueSettings { delivery_limit: 5, ..Default::default() });
+    let mut node = Node::new(QueueSettings { attempts_max: 6, ..Default::default() });
     node.attach(1, 2);
     node.upsert(replacing("A", 0));
     node

@@ -5,7 +5,7 @@ use dwell_machine::*;
 use crate::jobs::fixture::{HOUR_MS, Node, job, rate};
 
 fn timed(work_timeout_ms: u64, attempts: u32) -> QueueSettings {
-    QueueSettings { work_timeout_ms, delivery_limit: attempts - 1, ..Default::default() }
+    QueueSettings { work_timeout_ms, attempts_max: attempts, ..Default::default() }
 }
 
 fn backlog(settings: QueueSettings, count: usize) -> Node {

@@ -5,7 +5,7 @@ use dwell_machine::*;
 use super::fixture::*;
 
 fn with_one_attempt(settings: QueueSettings) -> Node {
-    let mut node = Node::new(QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, ..settings });
+    let mut node = Node::new(QueueSettings { attempts_max: 1, ..settings });
     node.attach(1, 10);
     node
 }

@@ -75,8 +75,7 @@ fn history_lists_each_attempt_and_the_ending() {
 #[test]
 fn history_covers_every_message_with_an_id() {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
-    let mut node =
-        Node::new(QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, dead_letter, ..Default::default() });
+    let mut node = Node::new(QueueSettings { attempts_max: 1, dead_letter, ..Default::default() });
     node.publish([replacing("A", 0), replacing("B", 0), named("other")]);
     node.receive(1);
     node.fail(0, 0);

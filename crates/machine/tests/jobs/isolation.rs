@@ -5,8 +5,7 @@ use dwell_machine::*;
 use super::fixture::*;
 
 fn with_attempts(attempts: u32) -> Node {
-    let delivery_limit = if attempts == 1 { QueueSettings::TRIED_ONCE } else { attempts - 1 };
-    Node::new(QueueSettings { delivery_limit, ..QueueSettings::default() })
+    Node::new(QueueSettings { attempts_max: attempts, ..QueueSettings::default() })
 }
 
 /// Returns a queue in which `suspect` has lost consumer 1, while consumer 2 runs another job.

@@ -48,7 +48,7 @@ fn a_message_that_expires_before_it_is_due_is_not_kept() {
 #[test]
 fn a_rejection_or_last_attempt_is_not_hidden_by_a_successor() {
     for (reject, expected) in [(true, (1, 0, 0)), (false, (0, 1, 0))] {
-        let mut node = Node::new(QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, ..Default::default() });
+        let mut node = Node::new(QueueSettings { attempts_max: 1, ..Default::default() });
         node.attach(1, 10);
         node.publish([replacing("A", 0), replacing("B", 0)]);
         node.nack(0, Nack { reject, ..Nack::default() });

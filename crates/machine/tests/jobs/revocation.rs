@@ -127,9 +127,9 @@ fn history_records_every_revocation() {
 
 #[test]
 fn a_recall_by_id_does_not_succeed_while_the_handler_of_an_older_body_may_run() {
-    for (replaced_at_ms, delivery_limit) in [(0, 0), (HOUR_MS, 0), (HOUR_MS, QueueSettings::TRIED_ONCE)] {
+    for (replaced_at_ms, attempts_max) in [(0, 0), (HOUR_MS, 0), (HOUR_MS, 1)] {
         let amqp = Some(AmqpSettings::default());
-        let mut node = Node::new(QueueSettings { delivery_limit, amqp, ..QueueSettings::default() });
+        let mut node = Node::new(QueueSettings { attempts_max, amqp, ..QueueSettings::default() });
         node.publish([named("key")]);
         node.receive(1);
         node.run_until(replaced_at_ms);

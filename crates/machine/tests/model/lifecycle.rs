@@ -137,9 +137,8 @@ impl Reference {
         self.totals(queue).returned += 1;
         self.totals(queue).snoozed += u64::from(matches!(how, Return::Uncounted { .. }));
         self.totals(queue).requeued += u64::from(!is_try);
-        let delivery_limit = self.queue(queue).settings.delivery_limit;
-        let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
-        let mut is_exhausted = is_try && delivery_limit > 0 && delivery_count >= tries_max;
+        let attempts_max = self.queue(queue).settings.attempts_max;
+        let mut is_exhausted = is_try && attempts_max > 0 && delivery_count >= attempts_max;
         let message = self.message(sequence);
         message.lease_lost |= how == Return::Timeout;
         message.debounced_since_ms = 0;
@@ -147,9 +146,9 @@ impl Reference {
             (is_exhausted, message.alone) = (false, true);
             (message.delivery_count, message.requeued) = (delivery_count - 1, message.requeued + 1);
         }
-        let is_next_last = is_try && delivery_count + 1 == tries_max;
+        let is_next_last = is_try && delivery_count + 1 == attempts_max;
         let affects_others = if how == Return::Close { delivery_count > 1 } else { message.is_shared };
-        message.alone |= delivery_limit > 0 && (how == Return::Death || is_next_last && affects_others);
+        message.alone |= attempts_max > 0 && (how == Return::Death || is_next_last && affects_others);
         let delay_ms = match how {
             Return::Nack { delay_ms: delay_ms @ 1.., .. } | Return::Uncounted { delay_ms } => delay_ms,
             Return::Nack { immediate: true, .. } | Return::Close | Return::InOrder => 0,

@@ -15,7 +15,7 @@ use crate::model::retention::retains;
 fn listed(settings: &QueueSettings) -> [(&'static str, String); 21] {
     [
         ("lease_timeout_ms", settings.lease_timeout_ms.to_string()),
-        ("delivery_limit", settings.delivery_limit.to_string()),
+        ("attempts_max", settings.attempts_max.to_string()),
         ("default_delay_ms", settings.default_delay_ms.to_string()),
         ("message_ttl_ms", settings.message_ttl_ms.to_string()),
         ("idle_ttl_ms", settings.idle_ttl_ms.to_string()),
@@ -105,7 +105,7 @@ impl Reference {
         for field in &update.fields {
             match field.as_str() {
                 "lease_timeout_ms" => settings.lease_timeout_ms = new.lease_timeout_ms,
-                "delivery_limit" => settings.delivery_limit = new.delivery_limit,
+                "attempts_max" => settings.attempts_max = new.attempts_max,
                 "default_delay_ms" => settings.default_delay_ms = new.default_delay_ms,
                 "message_ttl_ms" => settings.message_ttl_ms = new.message_ttl_ms,
                 "idle_ttl_ms" => settings.idle_ttl_ms = new.idle_ttl_ms,

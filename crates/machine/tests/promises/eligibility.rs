@@ -28,7 +28,7 @@ impl Eligibility {
             if let Some((_, nack)) = step.nacked().filter(|it| it.0 == old.sequence) {
                 // A plain requeue does not show that a handler has survived the message.
                 self.suspects.retain(|it| *it != old.sequence || nack.skip_attempt_count && nack.delay_ms == 0);
-            } else if old.state == MessageState::Leased && step.view.settings.delivery_limit != 0 {
+            } else if old.state == MessageState::Leased && step.view.settings.attempts_max != 0 {
                 self.suspects.insert(old.sequence);
             }
             if self.retries.contains(&old.sequence) && !step.has_job(old.job) && step.acked() != Some(old.sequence) {

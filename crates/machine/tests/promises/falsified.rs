@@ -49,10 +49,10 @@ fn a_broker_that_ignores_a_setting_is_detected() {
 #[test]
 fn a_broker_that_drops_or_blames_a_job_is_detected() {
     let failed = Some(FailedSettings { discard: true, ..Default::default() });
-    let settings = QueueSettings { failed, delivery_limit: QueueSettings::TRIED_ONCE, ..Default::default() };
+    let settings = QueueSettings { failed, attempts_max: 1, ..Default::default() };
     let trace = run(settings, &[Job::default()], &[Op::Finish(0, Verdict::Fail(0))]);
     assert_detects(never_lost::check, trace.clone(), each_step(|it| it.view.settings.failed = None));
-    assert_detects(attempts::check, trace.clone(), each_step(|it| it.view.settings.delivery_limit = 1));
+    assert_detects(attempts::check, trace.clone(), each_step(|it| it.view.settings.attempts_max = 2));
     assert_detects(attempts::check, trace, each_step(|it| it.victims = [1].into()));
 }
 

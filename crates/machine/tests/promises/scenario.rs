@@ -13,7 +13,7 @@ pub const QUEUE: &str = "jobs";
 pub const WAIT: &str = "wait";
 pub const EXCHANGE: &str = "later";
 const IDS: [&str; 3] = ["x", "y", "z"];
-const UPDATABLE: &str = "delivery_limit default_delay_ms message_ttl_ms messages_max bytes_max overflow paused \
+const UPDATABLE: &str = "attempts_max default_delay_ms message_ttl_ms messages_max bytes_max overflow paused \
     backoff aging_ms work_timeout_ms rate_limit concurrency_max group_rate_limit group_concurrency_max round_robin failed";
 
 #[derive(Debug, Clone)]
@@ -104,7 +104,7 @@ fn delivery_settings() -> impl Strategy<Value = QueueSettings> {
 fn settings() -> impl Strategy<Value = QueueSettings> {
     let backoffs = [(0, 0), (1, 0), (2, 50)]
         .map(|(kind, jitter_percent)| Some(Backoff { kind, base_ms: 400, cap_ms: 3000, jitter_percent }));
-    let retries = (select(vec![0, QueueSettings::TRIED_ONCE, 1, 2]), sometimes(&backoffs), sometimes(&[1000]));
+    let retries = (select(vec![0, 1, 2, 3]), sometimes(&backoffs), sometimes(&[1000]));
     let targets = [WAIT, WAIT, WAIT, "missing"]
         .map(|queue| Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) }));
     let failed = [(true, 0, 0), (false, 2000, 0), (false, 0, 4096)]
@@ -113,7 +113,7 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
     let length = (sometimes(&[2, 6]), sometimes(&[0, 0, 40]), sometimes(&[0, 0, 24]), 0..3, weighted(0.2));
     let amqp = (sometimes(&[QueueType::Classic, QueueType::Quorum]), weighted(0.3), any::<bool>());
     (delivery_settings(), retries, failures, length, amqp).prop_map(|(mut it, retries, failures, length, amqp)| {
-        (it.delivery_limit, it.backoff, it.work_timeout_ms) = retries;
+        (it.attempts_max, it.backoff, it.work_timeout_ms) = retries;
         (it.dead_letter, it.dead_letter_strategy, it.failed, it.message_ttl_ms) = failures;
         it.failed = it.failed.filter(|_| it.dead_letter.is_none());
         (it.messages_max, it.bytes_max, it.ready_bytes_max, it.overflow, it.limits_ready) = length;

@@ -172,10 +172,9 @@ impl Step {
     }
 
     pub fn attempts_max(&self) -> usize {
-        match self.view.settings.delivery_limit {
+        match self.view.settings.attempts_max {
             0 => usize::MAX,
-            QueueSettings::TRIED_ONCE => 1,
-            limit => limit as usize + 1,
+            limit => limit as usize,
         }
     }
 }

@@ -126,7 +126,7 @@ fn lease(text: &str) -> Result<Lease, String> {
 /// Parses one of these commands:
 ///
 /// - `declare QUEUE [SETTING...] [with=WORD]`, where `with` sets `declared_with`. The settings are `lease_timeout=MS`,
-///   `delivery_limit=N`, `tried_once`, `default_delay=MS`, `ttl=MS`, `idle=MS`, `messages_max=N`, `bytes_max=N`,
+///   `attempts_max=N`, `default_delay=MS`, `ttl=MS`, `idle=MS`, `messages_max=N`, `bytes_max=N`,
 ///   `overflow=reject|drop|dead-letter`, `dead_letter=[EXCHANGE]/[KEY]`, `priority_max=N`, `dedupe=MS`,
 ///   `backoff=fixed|linear|exponential/BASE/CAP`, `aging=MS`, `single`, `paused`, `auto_delete`, `idle_discards`,
 ///   `limits_ready`, `ready_bytes_max=N`, `strategy=at-least-once|at-most-once` and `amqp=classic|quorum
@@ -242,10 +242,7 @@ fn settings(words: &mut Words) -> Result<QueueSettings, String> {
     let priority_max = words.pairs.remove("priority_max").map(number);
     Ok(QueueSettings {
         lease_timeout_ms: words.number("lease_timeout", 1000)?,
-        delivery_limit: match words.flag("tried_once") {
-            true => QueueSettings::TRIED_ONCE,
-            false => words.number("delivery_limit", 0)?,
-        },
+        attempts_max: words.number("attempts_max", 0)?,
         default_delay_ms: words.number("default_delay", 0)?,
         message_ttl_ms: words.number("ttl", 0)?,
         idle_ttl_ms: words.number("idle", 0)?,

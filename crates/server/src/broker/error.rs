@@ -228,13 +228,7 @@ impl RequestError {
 }
 
 impl From<RequestError> for Status {
-    fn from(mut error: RequestError) -> Self {
-        // The state machine stores `attempts_max` as a limit on redeliveries, which clients do not know.
-        if let RequestError::Refused(Refusal::QueueDiffers { field, .. }) = &mut error
-            && *field == "delivery_limit"
-        {
-            *field = "attempts_max";
-        }
+    fn from(error: RequestError) -> Self {
         let new = |reason| Failure::new(reason, &error);
         let failure = match &error {
             RequestError::Status(status) => return status.clone(),

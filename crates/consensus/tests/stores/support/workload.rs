@@ -122,7 +122,7 @@ impl Writer {
         match self.random.below(100) {
             0..10 => Command::DeclareQueue(DeclareQueue {
                 queue,
-                settings: QueueSettings { lease_timeout_ms: 200, delivery_limit: 3, ..QueueSettings::default() },
+                settings: QueueSettings { lease_timeout_ms: 200, attempts_max: 4, ..QueueSettings::default() },
                 ..Default::default()
             }),
             10 => Command::DeleteQueue(DeleteQueue { queue, ..Default::default() }),

@@ -40,10 +40,9 @@ pub fn resolve(own: &QueueSettings, queue_type: Option<QueueType>, policy: &Poli
         limits_ready: own.limits_ready || (queue_type.is_some() && policy.messages_max.is_some()),
         ready_bytes_max: lower_limit(own.ready_bytes_max, policy.ready_bytes_max),
         work_timeout_ms: lower_limit(own.work_timeout_ms, policy.work_timeout_ms),
-        delivery_limit: match lower(own.returns_max(), policy.delivery_limit).or(default_limit) {
-            Some(0) => QueueSettings::TRIED_ONCE,
-            limit => limit.unwrap_or(0),
-        },
+        attempts_max: lower(own.returns_max(), policy.delivery_limit)
+            .or(default_limit)
+            .map_or(0, |returns| returns.saturating_add(1)),
         dead_letter: dead_letter(own.dead_letter.as_ref(), policy),
         dead_letter_strategy: match own.dead_letter_strategy() {
             DeadLetterStrategy::Unspecified => policy.dead_letter_strategy,

@@ -9,7 +9,7 @@ use super::{CONSUMERS, Clock, LeasePick, LeasePicks, Op, Step, clocks};
 /// Generates workloads that overflow a queue's cache and make more timers due than one log entry can process. Timers
 /// are processed only by [`Step::Settle`], because the reference model cannot represent a partially processed backlog.
 pub fn floods() -> impl Strategy<Value = Vec<Step>> {
-    let settings = QueueSettings { lease_timeout_ms: 150, delivery_limit: 3, ..super::strategies::modeled_defaults() };
+    let settings = QueueSettings { lease_timeout_ms: 150, attempts_max: 4, ..super::strategies::modeled_defaults() };
     let declare = move |queue| Op::Declare { declared_with: "", queue, settings: settings.clone() };
     let begin = Step::Entry { clock: Clock::Forward(0), ops: vec![declare(0), declare(1)] };
     let newest = || (1_usize..200).prop_map(|count| LeasePicks { queue: None, picks: vec![LeasePick::Newest(count)] });

@@ -16,7 +16,7 @@ const KEYS: [&str; 6] = ["a", "a.b", "b.a.b", "a.*", "#.b", "#"];
 /// Queue setting names, including immutable and unknown ones.
 const FIELDS: [&str; 21] = [
     "lease_timeout_ms",
-    "delivery_limit",
+    "attempts_max",
     "default_delay_ms",
     "message_ttl_ms",
     "idle_ttl_ms",
@@ -140,9 +140,9 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
         rarely(&[100]),
         rarely(&[90]),
     );
-    let delivery_limit = prop_oneof![8 => 0_u32..3, 1 => Just(QueueSettings::TRIED_ONCE)];
+    let attempts_max = prop_oneof![3 => Just(0_u32), 5 => 2_u32..4, 1 => Just(1)];
     let limits =
-        (delivery_limit, rarely(&[1, 2, 4]), rarely(&[2, 5]), 0_i32..3, prop_oneof![9 => Just(0_u64), 1 => 2_u64..6]);
+        (attempts_max, rarely(&[1, 2, 4]), rarely(&[2, 5]), 0_i32..3, prop_oneof![9 => Just(0_u64), 1 => 2_u64..6]);
     let priorities = (prop_oneof![3 => Just(None), 1 => Just(Some(0_u32)), 1 => Just(Some(10))], rarely(&[30]));
     let strategy = prop_oneof![
         12 => Just(DeadLetterStrategy::Unspecified),
@@ -156,10 +156,10 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
         |(times, limits, priorities, letters, delivery, ends)| {
             let (lease_timeout_ms, default_delay_ms, message_ttl_ms, idle_ttl_ms, dedupe_window_ms, work_timeout_ms) =
                 times;
-            let (delivery_limit, messages_max, bytes_max, overflow, ready_bytes_max) = limits;
+            let (attempts_max, messages_max, bytes_max, overflow, ready_bytes_max) = limits;
             QueueSettings {
                 lease_timeout_ms,
-                delivery_limit,
+                attempts_max,
                 default_delay_ms,
                 message_ttl_ms,
                 idle_ttl_ms,

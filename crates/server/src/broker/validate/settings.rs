@@ -35,9 +35,7 @@ pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQ
             return invalid(&format!("fields[{position}]"), format!("must name a queue setting (got `{field}`)"));
         }
     }
-    let machine_name = |field: String| if field == "attempts_max" { "delivery_limit".to_owned() } else { field };
-    let fields = request.fields.into_iter().map(machine_name).collect();
-    Ok(machine::UpdateQueue { queue: request.queue, settings: under("settings", all(named))?, fields })
+    Ok(machine::UpdateQueue { queue: request.queue, settings: under("settings", all(named))?, fields: request.fields })
 }
 
 /// Copies the setting named `field`. Returns `false` if there is no such setting.
@@ -80,7 +78,7 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
     let is_amqp = settings.amqp.is_some();
     Ok(machine::QueueSettings {
         lease_timeout_ms: timeout("lease_timeout_ms", settings.lease_timeout_ms, LEASE_TIMEOUT_MS_DEFAULT)?,
-        delivery_limit: delivery_limit(settings.attempts_max)?,
+        attempts_max: attempts_max(settings.attempts_max)?,
         default_delay_ms: within("default_delay_ms", settings.default_delay_ms, 0, HORIZON_MS)?,
         message_ttl_ms: within("message_ttl_ms", settings.message_ttl_ms, 0, HORIZON_MS)?,
         idle_ttl_ms: within("idle_ttl_ms", settings.idle_ttl_ms, 0, HORIZON_MS)?,
@@ -117,16 +115,8 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
     })
 }
 
-/// Converts `attempts_max` to the state machine's limit, which counts only redeliveries.
-fn delivery_limit(attempts_max: u32) -> Checked<u32> {
-    let Some(returns_max) = attempts_max.checked_sub(1) else { return Ok(0) };
-    if returns_max > DELIVERY_LIMIT_MAX {
-        return invalid(
-            "attempts_max",
-            format!("must be between 0 and {} (got {attempts_max})", DELIVERY_LIMIT_MAX + 1),
-        );
-    }
-    Ok(if returns_max == 0 { machine::QueueSettings::TRIED_ONCE } else { returns_max })
+fn attempts_max(max: u32) -> Checked<u32> {
+    within("attempts_max", max.into(), 0, u64::from(DELIVERY_LIMIT_MAX) + 1).map(|_| max)
 }
 
 fn overflow(overflow: i32) -> Checked<machine::Overflow> {
@@ -309,16 +299,6 @@ mod tests {
         ] {
             assert_eq!(problem(settings), expected);
         }
-    }
-
-    #[test]
-    fn attempts_max_is_the_delivery_limit_plus_one() {
-        let limit =
-            |attempts_max| declared(v1::QueueSettings { attempts_max, ..Default::default() }).unwrap().delivery_limit;
-        assert_eq!([limit(0), limit(3)], [0, 2]);
-        assert_eq!(limit(1), machine::QueueSettings::TRIED_ONCE);
-        let update = updated(v1::QueueSettings { attempts_max: 3, ..Default::default() }, &["attempts_max"]).unwrap();
-        assert_eq!((update.settings.delivery_limit, update.fields), (2, vec!["delivery_limit".to_owned()]));
     }
 
     #[test]

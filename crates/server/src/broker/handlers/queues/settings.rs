@@ -12,11 +12,6 @@ use crate::broker::convert::signed;
 pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
     let overflow = overflow_to_proto(settings.overflow()).into();
     let dead_letter_strategy = strategy_to_proto(settings.dead_letter_strategy()).into();
-    let attempts_max = match settings.delivery_limit {
-        0 => 0,
-        QueueSettings::TRIED_ONCE => 1,
-        limit => limit.saturating_add(1),
-    };
     v1::QueueSettings {
         lease_timeout_ms: signed(settings.lease_timeout_ms),
         default_delay_ms: signed(settings.default_delay_ms),
@@ -33,7 +28,7 @@ pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
         backoff: settings.backoff.map(|backoff| backoff_to_proto(&backoff)),
         aging_ms: signed(settings.aging_ms),
         work_timeout_ms: signed(settings.work_timeout_ms),
-        attempts_max,
+        attempts_max: settings.attempts_max,
         auto_delete: settings.auto_delete,
         idle_discards: settings.idle_discards,
         limits_ready: settings.limits_ready,
@@ -201,13 +196,5 @@ mod tests {
         let failed = Some(v1::FailedSettings { discard: true, retention_ms: 2500, bytes_max: 26_000 });
         assert!(queue_settings(Some(v1::QueueSettings { failed, ..settings.clone() })).is_err());
         assert_eq!(shown_as_declared(v1::QueueSettings { failed, dead_letter: None, ..settings }).failed, failed);
-    }
-
-    #[test]
-    fn attempts_max_is_reported_as_declared() {
-        for attempts_max in [0, 1, 3] {
-            let shown = shown_as_declared(v1::QueueSettings { attempts_max, ..Default::default() });
-            assert_eq!(shown.attempts_max, attempts_max);
-        }
     }
 }
