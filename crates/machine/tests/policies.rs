@@ -223,22 +223,18 @@ fn the_number_of_policies_is_limited() {
 }
 
 #[test]
-fn the_default_queue_type_applies_only_to_new_durable_queues() {
+fn the_default_queue_type_applies_only_to_new_untyped_queues() {
     let mut node = Replicas::new();
-    let untyped = |queue: &str, durable: bool| {
-        let (queue, settings) = (queue.into(), amqp(QueueType::Unspecified));
-        let declared_with = format!("exclusive=false durable={durable} x-queue-type=classic");
-        Command::DeclareQueue(DeclareQueue { queue, settings, declared_with, ..Default::default() })
-    };
-    node.run(untyped("old", true));
+    let untyped = |queue: &str| declare(queue, amqp(QueueType::Unspecified));
+    node.run(untyped("old"));
     node.run(Command::SetDefaultQueueType(SetDefaultQueueType { queue_type: QueueType::Quorum.into() }));
     node.run(set(Policy { apply_to: PolicyTarget::QuorumQueues.into(), ..policy("p", "", ttl(1)) }));
-    node.run_all(vec![untyped("new", true), untyped("transient", false), declare("typed", classic())]);
+    node.run_all(vec![untyped("new"), declare("typed", classic())]);
     for queue in ["old", "new"] {
-        assert_eq!(node.run(untyped(queue, true)), Reply::QueueDeclared { created: false });
+        assert_eq!(node.run(untyped(queue)), Reply::QueueDeclared { created: false });
     }
-    let is_quorum = ["old", "new", "transient", "typed"].map(|queue| node.queue(queue).policies.is_some());
-    assert_eq!(is_quorum, [false, true, false, false]);
+    let is_quorum = ["old", "new", "typed"].map(|queue| node.queue(queue).policies.is_some());
+    assert_eq!(is_quorum, [false, true, false]);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Reconstructs the AMQP declaration of an existing queue.
 
-use dwell_client::{DeclaredQueueSettings, Queue, QueueType};
+use dwell_client::{DeclaredQueueSettings, Queue};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::equivalence::{RETRY_TYPE, is_exclusive, queue_terms, signature_value};
+use super::equivalence::{RETRY_TYPE, is_exclusive, queue_terms, signature_value, type_name};
 use super::extensions;
 use super::queue::EXCLUSIVE_IDLE_TTL;
 
@@ -22,9 +22,7 @@ impl From<&Queue> for QueueDeclaration {
     fn from(queue: &Queue) -> QueueDeclaration {
         let defaults = DeclaredQueueSettings::default();
         let settings = queue.own_settings.as_ref().or(queue.settings.as_ref()).unwrap_or(&defaults);
-        let is_quorum = signature_value(&queue.declared_with, "x-queue-type") == Some("quorum")
-            || settings.amqp.is_some_and(|amqp| amqp.queue_type() == QueueType::Quorum);
-        let r#type = if is_quorum { "quorum" } else { "classic" };
+        let r#type = type_name(settings);
         let mut arguments = arguments(queue, settings);
         arguments.insert("x-queue-type".to_owned(), r#type.into());
         QueueDeclaration {

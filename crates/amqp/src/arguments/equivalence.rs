@@ -5,11 +5,13 @@
 //! Dwell versions. Queues and exchanges that were imported or created through the gRPC API have no signature, so only
 //! their settings are compared.
 
-use dwell_client::{DeclaredQueueSettings, Exchange, ExchangeKind, ExclusiveOwner, Overflow, Queue, QueueSettings};
+use dwell_client::{
+    DeclaredQueueSettings, Exchange, ExchangeKind, ExclusiveOwner, Overflow, Queue, QueueSettings, QueueType,
+};
 
 use super::exchange::ExchangeFlags;
 use super::extensions;
-use super::queue::{DEAD_LETTER_STRATEGIES, OVERFLOWS, QueueFlags, is_quorum};
+use super::queue::{DEAD_LETTER_STRATEGIES, OVERFLOWS, QueueFlags};
 use super::reader::text_argument;
 use crate::codec::Table;
 use crate::error::{Failure, locked};
@@ -25,9 +27,8 @@ type Term = (&'static str, Option<String>);
 pub fn queue_signature(flags: QueueFlags, arguments: &Table) -> String {
     // RabbitMQ ignores `durable` on exclusive queues, which never survive a restart.
     let (durable, exclusive) = (flags.durable && !flags.exclusive, flags.exclusive);
-    let kind = if is_quorum(arguments) { "quorum" } else { "classic" };
     let retry = text_argument(arguments, RETRY_TYPE).map(|kind| format!(" {RETRY_TYPE}={kind}"));
-    format!("{EXCLUSIVE}={exclusive} durable={durable} x-queue-type={kind}{}", retry.unwrap_or_default())
+    format!("{EXCLUSIVE}={exclusive} durable={durable}{}", retry.unwrap_or_default())
 }
 
 /// Encodes the type and flags of an exchange as `NAME=VALUE` pairs, which are used to detect conflicting
@@ -48,6 +49,11 @@ pub fn is_exclusive(queue: &Queue) -> bool {
         || signature_value(&queue.declared_with, EXCLUSIVE) == Some("true")
 }
 
+/// Returns the `x-queue-type` of a queue.
+pub fn type_name(settings: &DeclaredQueueSettings) -> &'static str {
+    if settings.amqp.is_some_and(|amqp| amqp.queue_type() == QueueType::Quorum) { "quorum" } else { "classic" }
+}
+
 /// Compares a queue declaration with the existing queue. Returns an error if any AMQP flag or argument differs, and
 /// `None` otherwise.
 pub fn queue_mismatch(existing: &Queue, signature: &str, requested: &QueueSettings) -> Option<Failure> {
@@ -60,7 +66,8 @@ pub fn queue_mismatch(existing: &Queue, signature: &str, requested: &QueueSettin
     let terms = signature_terms(&names, signature, &existing.declared_with).chain(received.into_iter().zip(current));
     let terms = terms.chain(extensions::terms(requested.values()).into_iter().zip(extensions::terms(declared)));
     // The type is compared last, because the cluster may have replaced it with the namespace's default queue type.
-    let terms = terms.chain(signature_terms(&["x-queue-type"], signature, &existing.declared_with));
+    let type_term = |settings| ("x-queue-type", Some(type_name(settings).to_owned()));
+    let terms = terms.chain(declared.amqp.map(|_| (type_term(requested.values()), type_term(declared))));
     first_difference(&format!("queue '{}'", existing.name), terms)
 }
 
@@ -153,7 +160,7 @@ mod tests {
 
     #[test]
     fn signatures_are_stable() {
-        assert_eq!(queue_signature(DURABLE, &Table::default()), "exclusive=false durable=true x-queue-type=classic");
+        assert_eq!(queue_signature(DURABLE, &Table::default()), "exclusive=false durable=true");
         let flags = ExchangeFlags { internal: true, ..ExchangeFlags::default() };
         assert_eq!(exchange_signature("topic", flags), "type=topic durable=false auto_delete=false internal=true");
     }

@@ -66,7 +66,7 @@ pub fn check_quorum(queue: &str, flags: QueueFlags, arguments: &Table) -> Result
 /// Returns `PRECONDITION_FAILED` if an argument is invalid. The error names the argument.
 pub fn queue_settings(queue: &str, flags: QueueFlags, arguments: &Table) -> Result<QueueSettings, Failure> {
     let arguments = Arguments { subject: format!("queue '{queue}' in vhost '/'"), table: arguments };
-    let amqp = amqp_settings(&arguments)?;
+    let amqp = amqp_settings(flags, &arguments)?;
     let mut settings = QueueSettings::default().amqp(amqp);
     if flags.auto_delete {
         settings = settings.auto_delete(true);
@@ -120,10 +120,11 @@ pub fn queue_settings(queue: &str, flags: QueueFlags, arguments: &Table) -> Resu
     extensions::apply(delayed_retry(settings, &arguments)?, &arguments)
 }
 
-fn amqp_settings(arguments: &Arguments<'_>) -> Result<AmqpSettings, Failure> {
+fn amqp_settings(flags: QueueFlags, arguments: &Arguments<'_>) -> Result<AmqpSettings, Failure> {
     let queue_type = match arguments.text("x-queue-type")?.as_deref() {
-        None | Some("" | "undefined") => QueueType::Unspecified,
-        Some("classic") => QueueType::Classic,
+        // The namespace's default type applies only to a queue that could be a quorum queue.
+        None | Some("" | "undefined") if flags.durable && !flags.exclusive => QueueType::Unspecified,
+        None | Some("" | "undefined" | "classic") => QueueType::Classic,
         Some("quorum") => QueueType::Quorum,
         Some(other) => {
             return Err(Failure::precondition(format!(
@@ -188,6 +189,14 @@ mod tests {
 
     fn plain() -> QueueSettings {
         QueueSettings::default().amqp(AmqpSettings { ignores_priority: true, ..AmqpSettings::default() })
+    }
+
+    #[test]
+    fn a_transient_or_exclusive_queue_without_a_type_is_classic() {
+        for flags in [QueueFlags { durable: false, ..PLAIN }, QueueFlags { exclusive: true, ..PLAIN }] {
+            let settings = queue_settings("q", flags, &Table::default()).unwrap();
+            assert_eq!(settings.values().amqp.unwrap().queue_type(), QueueType::Classic);
+        }
     }
 
     fn of(write: impl FnOnce(&mut TableWriter)) -> Result<QueueSettings, String> {

@@ -6,7 +6,6 @@ use dwell_client::{Client, Delivery, Error, Queue, QueueType};
 
 use crate::arguments::consumer::ConsumerArguments;
 use crate::arguments::delayed_retry::DelayedRetry;
-use crate::arguments::equivalence::signature_value;
 
 /// The longest TTL with which a message is likely to expire while its consumer waits for credit.
 const SHORT_TTL_MS: i64 = 1000;
@@ -44,10 +43,7 @@ impl SourceQueue {
                 || settings.ready_bytes_max > 0
                 || (1..=SHORT_TTL_MS).contains(&settings.message_ttl_ms),
             attempts_max: settings.attempts_max,
-            is_classic: match &settings.amqp {
-                Some(amqp) => amqp.queue_type() != QueueType::Quorum,
-                None => signature_value(&queue.declared_with, "x-queue-type") == Some("classic"),
-            },
+            is_classic: settings.amqp.is_some_and(|amqp| amqp.queue_type() != QueueType::Quorum),
         }
     }
 

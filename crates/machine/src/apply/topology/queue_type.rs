@@ -4,11 +4,6 @@ use crate::apply::step::Step;
 use crate::command::{DeclareQueue, QueueType};
 use crate::state::Queue;
 
-// The words that the AMQP gateway writes to `declared_with`. An exclusive queue is always marked as transient.
-const CLASSIC: &str = "x-queue-type=classic";
-const QUORUM: &str = "x-queue-type=quorum";
-const TRANSIENT: &str = "durable=false";
-
 /// Returns `Classic` or `Quorum` for an AMQP queue, and `None` for any other queue.
 pub fn of(queue: &Queue) -> Option<QueueType> {
     let is_quorum = queue.settings().amqp?.queue_type() == QueueType::Quorum;
@@ -18,15 +13,13 @@ pub fn of(queue: &Queue) -> Option<QueueType> {
 /// Adds the namespace's default queue type to an AMQP declaration that has no type. The redeclaration of a classic
 /// queue is left unchanged, so that a new default does not break the applications that use the queue.
 pub fn apply_default<S>(step: &Step<'_, S>, command: &mut DeclareQueue) {
-    let DeclareQueue { queue, settings, declared_with, .. } = command;
+    let DeclareQueue { queue, settings, .. } = command;
     if step.meta.row().default_queue_type() == QueueType::Quorum
         && !settings.auto_delete
-        && !declared_with.contains(TRANSIENT)
         && step.queues.find(queue).is_none_or(|existing| of(existing) == Some(QueueType::Quorum))
         && let Some(amqp) = &mut settings.amqp
         && amqp.queue_type() == QueueType::Unspecified
     {
         amqp.set_queue_type(QueueType::Quorum);
-        *declared_with = declared_with.replace(CLASSIC, QUORUM);
     }
 }
