@@ -1,5 +1,8 @@
 //! Generates Rust code from `proto/`. Uses protox, a pure Rust protobuf compiler, so `protoc` is not required.
 
+#[path = "build/settings.rs"]
+mod settings;
+
 use std::path::PathBuf;
 
 use prost::Message as _;
@@ -28,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    std::fs::write(out.join("settings.rs"), settings::generate(descriptors.clone())?)?;
     let mut types = tonic_prost_build::Config::new();
     types.enable_type_names();
     tonic_prost_build::configure()

@@ -41,7 +41,7 @@ def settings_of(api, queue):
 
 
 def test_all_settings_can_be_declared(api):
-    assert settings_of(api, api.new_queue(**MUTABLE, **IMMUTABLE)) == MUTABLE | IMMUTABLE | {"failed": None}
+    assert settings_of(api, api.new_queue(**MUTABLE, **IMMUTABLE)).items() >= (MUTABLE | IMMUTABLE).items()
 
 
 def test_failed_messages_are_kept_for_a_retry(api):

@@ -87,18 +87,17 @@ pub use dwell_proto::duration;
 pub use dwell_proto::limits;
 pub use dwell_proto::rate;
 pub use dwell_proto::v1::{
-    AmqpOverflow, AmqpSettings, AuthMethods, BackoffKind, BackupBegin, BackupChunk,
-    BrowseMessagesResponse as BrowsePage, ClockStatus, CreateNamespaceResponse as NamespaceCreated, DeadLetterStrategy,
-    Death, DeathReason, DegradedNamespace, DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime,
-    Exchange, ExchangeKind, ExclusiveOwner, Firing, FiringOutcome, ForecastResponse as Forecast,
-    GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,
-    GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest, GetTimeZonesResponse as TimeZones,
-    Handle, HashProperty, HeaderType, LoadTimeZonesResponse as TimeZonesLoaded, Member, Message, MessageState, Misfire,
-    Move, MovedSchedule, MutationProgress, Namespace, OriginalState, Overflow, Permission, PlacedNode,
-    PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts, QueueSettings as DeclaredQueueSettings,
-    QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved, Schedule,
-    ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules, TimeZoneSource,
-    User, clock_status, schedule_definition::Recurrence,
+    AmqpOverflow, AmqpSettings, AuthMethods, BackupBegin, BackupChunk, BrowseMessagesResponse as BrowsePage,
+    ClockStatus, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,
+    DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, Exchange, ExchangeKind, ExclusiveOwner,
+    Firing, FiringOutcome, ForecastResponse as Forecast, GetClusterStatusResponse as ClusterStatus,
+    GetPlacementResponse as Placement, GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest,
+    GetTimeZonesResponse as TimeZones, Handle, HashProperty, HeaderType, LoadTimeZonesResponse as TimeZonesLoaded,
+    Member, Message, MessageState, Misfire, Move, MovedSchedule, MutationProgress, Namespace, OriginalState,
+    Permission, PlacedNode, PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts,
+    QueueSettings as DeclaredQueueSettings, QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved,
+    Schedule, ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules,
+    TimeZoneSource, User, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,
@@ -117,4 +116,4 @@ pub use types::declared::Declared;
 pub use types::error::Error;
 pub use types::message::PublishMessage;
 pub use types::published::{PublishOutcome, Published, StoredCopy};
-pub use types::settings::{Backoff, QueueSettings, RateLimit};
+pub use types::settings::*;

@@ -9,6 +9,7 @@ pub mod duration;
 pub mod limits;
 pub mod rate;
 pub mod request;
+pub mod settings;
 pub mod trace_context;
 
 pub use request::FILE_DESCRIPTOR_SET;

@@ -105,7 +105,7 @@ pub fn queue_settings(queue: &str, flags: QueueFlags, arguments: &Table) -> Resu
     };
     settings = length_limits(settings, &arguments, overflow)?;
     if let Some(max) = arguments.integer("x-max-priority", 0, u8::MAX.into())? {
-        settings = settings.priority_max(u8::try_from(max).unwrap_or(u8::MAX));
+        settings = settings.priority_max(u8::try_from(max).unwrap_or(u8::MAX).into());
     }
     settings = match arguments.integer("x-delivery-limit", -1, i64::MAX)? {
         None | Some(-1) => settings,

@@ -4,6 +4,7 @@ mod failed;
 mod history;
 mod limits;
 mod render;
+mod scalars;
 mod settings;
 
 use anyhow::{Context as _, bail};
@@ -30,7 +31,7 @@ pub enum QueueCommand {
     },
     /// Update the settings of a queue
     ///
-    /// Omitted settings are left unchanged.
+    /// Omitted settings are left unchanged. A value of 0 removes a limit or restores the default.
     Update {
         /// Queue name
         queue: String,

@@ -1,7 +1,7 @@
-//! Command-line options for a queue's rate and concurrency limits.
+//! Command-line options for a queue's rate limits.
 
 use anyhow::bail;
-use clap::{ArgAction, Args};
+use clap::Args;
 use dwell_client::rate::{self, RateError};
 use dwell_client::{DeclaredQueueSettings, DeclaredRateLimit, QueueSettings, RateLimit};
 
@@ -15,22 +15,12 @@ pub struct LimitArguments {
     /// Deliveries that --rate-limit allows at once after an idle period [default: 1]
     #[arg(long, value_name = "COUNT")]
     rate_burst: Option<u32>,
-    /// Maximum number of leased messages across all consumers [default: 0, unlimited]
-    #[arg(long, value_name = "MESSAGES")]
-    concurrency_max: Option<u32>,
     /// Maximum deliveries per interval for each message group [default: none]
     #[arg(long, value_name = "RATE|none", value_parser = parse_rate)]
     group_rate_limit: Option<RateArgument>,
     /// Deliveries that --group-rate-limit allows at once after an idle period [default: 1]
     #[arg(long, value_name = "COUNT")]
     group_rate_burst: Option<u32>,
-    /// Maximum number of leased messages for each message group [default: 1, which keeps a group in order]
-    #[arg(long, value_name = "MESSAGES")]
-    group_concurrency_max: Option<u32>,
-    /// Serve message groups in turn, instead of delivering the oldest message first
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(value_name = "true|false")]
-    round_robin: Option<bool>,
 }
 
 /// A rate, or `None` to remove the limit.
@@ -63,10 +53,7 @@ impl LimitArguments {
                 None => settings.without_group_rate_limit(),
             };
         }
-        Ok(settings
-            .set_if_some(self.concurrency_max, QueueSettings::concurrency_max)
-            .set_if_some(self.group_concurrency_max, QueueSettings::group_concurrency_max)
-            .set_if_some(self.round_robin, QueueSettings::round_robin))
+        Ok(settings)
     }
 }
 

@@ -1,14 +1,11 @@
 //! Table and JSON output for queues.
 
-use dwell_client::{
-    AmqpOverflow, BackoffKind, DeadLetterStrategy, DeclaredQueueSettings, DeclaredRateLimit, ExclusiveOwner, Overflow,
-    Queue, QueueType, rate,
-};
+use dwell_client::{AmqpOverflow, ExclusiveOwner, Queue, QueueType, rate};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
 use crate::output::{self, Listed, OutputFormat};
-use crate::time::{format_duration_ms, format_time_ms};
+use crate::time::format_time_ms;
 
 /// The largest valid backoff cap (10 years). A queue with this cap is displayed as having no cap.
 const CAP_MS_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
@@ -44,7 +41,7 @@ pub fn print_one(format: OutputFormat, queue: &Queue) -> anyhow::Result<()> {
     output::record(format, &rows(queue), queue.to_json())
 }
 
-fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
+fn rows(queue: &Queue) -> Vec<(String, String)> {
     let counts = queue.counts.unwrap_or_default();
     let mut rows = vec![
         ("queue", queue.name.clone()),
@@ -66,10 +63,10 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
     rows.extend((!queue.policy.is_empty()).then(|| ("policy", queue.policy.clone())));
     rows.extend((!queue.operator_policy.is_empty()).then(|| ("operator policy", queue.operator_policy.clone())));
     rows.extend(queue.problems.iter().map(|problem| ("problem", problem.clone())));
-    rows.extend(settings_rows(&queue.settings.clone().unwrap_or_default()));
-    rows.extend(queue.settings.iter().flat_map(failed_rows));
-    rows.extend(limit_rows(queue));
-    rows.extend(history_rows(queue));
+    rows.extend((queue.deliverable != counts.ready).then(|| ("deliverable", queue.deliverable.to_string())));
+    rows.extend((queue.history_bytes != 0).then(|| ("history bytes", queue.history_bytes.to_string())));
+    let mut rows: Vec<_> = rows.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    add_settings(&mut rows, "", &shown_settings(queue));
     let totals = queue.totals.unwrap_or_default();
     let totals = [
         ("published", totals.published),
@@ -95,116 +92,74 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("unroutable", totals.unroutable),
         ("delays ignored", totals.delays_ignored),
     ];
-    rows.extend(totals.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name, count.to_string())));
+    rows.extend(
+        totals.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name.to_owned(), count.to_string())),
+    );
     rows
 }
 
-/// Returns a table row for each of the queue's active settings.
-fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)> {
-    let duration = |milliseconds: i64| (milliseconds != 0).then(|| format_duration_ms(milliseconds));
-    let number = |number: u64| (number != 0).then(|| number.to_string());
-    let flag = |set: bool| set.then(|| "yes".to_owned());
-    let limited = settings.messages_max > 0 || settings.bytes_max > 0 || settings.ready_bytes_max > 0;
-    let attempts = number(settings.attempts_max.into()).unwrap_or_else(|| "unlimited".to_owned());
-    let dead_letter = settings.dead_letter.as_ref().map(|dead_letter| {
-        match (dead_letter.exchange.as_str(), dead_letter.routing_key.as_deref()) {
-            ("", Some(queue)) => format!("queue {queue}"),
-            ("", None) => "the queue named by their routing key".to_owned(),
-            (exchange, Some(key)) => format!("exchange {exchange}, key {key}"),
-            (exchange, None) => format!("exchange {exchange}"),
-        }
-    });
-    let backoff = settings.backoff.map(|backoff| {
-        let cap = duration(backoff.cap_ms)
-            .filter(|_| backoff.cap_ms < CAP_MS_MAX)
-            .map(|cap| format!(", at most {cap}"))
-            .unwrap_or_default();
-        let jitter = number(backoff.jitter_percent.into()).map(|jitter| format!(", {jitter}% jitter"));
-        let base = format_duration_ms(backoff.base_ms);
-        format!("{} from {base}{cap}{}", backoff_name(backoff.kind()), jitter.unwrap_or_default())
-    });
-    let amqp = settings.amqp.unwrap_or_default();
-    // A limit of 0 is stored as a placeholder value and a flag, because 0 means unlimited.
-    let length = |limit: u64| if amqp.zero_length && limit == 1 { Some("0".to_owned()) } else { number(limit) };
-    let message_ttl = if amqp.zero_ttl { Some("0s".to_owned()) } else { duration(settings.message_ttl_ms) };
-    let rows = [
-        ("queue type", queue_type_name(amqp.queue_type()).map(str::to_owned)),
-        ("lease timeout", duration(settings.lease_timeout_ms)),
-        ("work timeout", duration(settings.work_timeout_ms)),
-        ("max attempts", Some(attempts)),
-        ("backoff", backoff),
-        ("dead letters to", dead_letter),
-        ("dead-letter strategy", settings.dead_letter.is_some().then(|| strategy_name(settings).to_owned())),
-        ("default delay", duration(settings.default_delay_ms)),
-        ("message TTL", message_ttl),
-        ("idle TTL", duration(settings.idle_ttl_ms)),
-        ("idle discards", flag(settings.idle_discards)),
-        ("auto-delete", flag(settings.auto_delete)),
-        ("max messages", length(settings.messages_max)),
-        ("limit ready only", flag(settings.limits_ready)),
-        ("max bytes", number(settings.bytes_max)),
-        ("max ready bytes", length(settings.ready_bytes_max)),
-        ("overflow", limited.then(|| overflow_name(settings.overflow()).to_owned())),
-        ("AMQP overflow", amqp_overflow_name(amqp.overflow()).map(str::to_owned)),
-        ("ignores priority", flag(amqp.ignores_priority)),
-        ("max priority", settings.priority_max.filter(|max| *max < 255).map(|max| max.to_string())),
-        ("dedupe window", duration(settings.dedupe_window_ms)),
-        ("aging", duration(settings.aging_ms)),
-        ("single consumer", flag(settings.single_active_consumer)),
-        ("paused", flag(settings.paused)),
-    ];
-    rows.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
-}
-
-/// Returns a table row for the handling of failed messages, and one for each limit that differs from its default.
-fn failed_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)> {
-    let discards = settings.failed.map_or(settings.amqp.is_some(), |failed| failed.discard);
-    let (action, failed) = (if discards { "discard" } else { "keep" }, settings.failed.unwrap_or_default());
-    let rows = [
-        settings.dead_letter.is_none().then(|| ("on failure", action.to_owned())),
-        (failed.retention_ms != 0).then(|| ("failed retention", format_duration_ms(failed.retention_ms))),
-        (failed.bytes_max != 0).then(|| ("max failed bytes", failed.bytes_max.to_string())),
-    ];
-    rows.into_iter().flatten().collect()
-}
-
-/// Returns a table row for each delivery limit, and one for the number of ready messages that the limits let start.
-fn limit_rows(queue: &Queue) -> Vec<(&'static str, String)> {
-    let Some(settings) = &queue.settings else { return Vec::new() };
-    let rate_text = |limit: DeclaredRateLimit| format!("{}, burst {}", rate::format(limit), limit.burst);
-    let number = |number: u32| (number != 0).then(|| number.to_string());
-    let rows = [
-        ("rate limit", settings.rate_limit.map(rate_text)),
-        ("max concurrency", number(settings.concurrency_max)),
-        ("group rate limit", settings.group_rate_limit.map(rate_text)),
-        ("max group concurrency", number(settings.group_concurrency_max)),
-        ("round-robin", settings.round_robin.then(|| "yes".to_owned())),
-    ];
-    let mut rows: Vec<_> = rows.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    if !rows.is_empty() {
-        rows.push(("deliverable", queue.deliverable.to_string()));
+/// Returns the JSON form of a queue's settings, with the defaults that matter filled in and the others removed.
+fn shown_settings(queue: &Queue) -> Value {
+    let (mut shown, settings) = (queue.to_json()["settings"].take(), queue.settings.clone().unwrap_or_default());
+    if settings.attempts_max == 0 {
+        shown["attempts_max"] = json!("unlimited");
     }
-    rows
+    if settings.messages_max == 0 && settings.bytes_max == 0 && settings.ready_bytes_max == 0 {
+        shown["overflow"].take();
+    }
+    if settings.priority_max == Some(u8::MAX.into()) {
+        shown["priority_max"].take();
+    }
+    if settings.backoff.is_some_and(|backoff| backoff.cap_ms >= CAP_MS_MAX) {
+        shown["backoff"]["cap"].take();
+    }
+    for (name, limit) in [("rate_limit", settings.rate_limit), ("group_rate_limit", settings.group_rate_limit)] {
+        shown[name] = json!(limit.map(|limit| format!("{}, burst {}", rate::format(limit), limit.burst)));
+    }
+    if let Some(to) = &settings.dead_letter {
+        shown["dead_letter"] = json!(match (to.exchange.as_str(), &to.routing_key) {
+            ("", Some(queue)) => format!("queue {queue}"),
+            ("", None) => "the queue named by the message's routing key".to_owned(),
+            (exchange, Some(key)) => format!("exchange {exchange}, routing key {key}"),
+            (exchange, None) => format!("exchange {exchange}"),
+        });
+        if settings.dead_letter_strategy == 0 {
+            shown["dead_letter_strategy"] = json!(settings.amqp.map_or("at_least_once", |_| "at_most_once"));
+        }
+    } else {
+        let discards = settings.failed.map_or(settings.amqp.is_some(), |failed| failed.discard);
+        shown["failed"]["discard"] = json!(if discards { "yes" } else { "no" });
+    }
+    if let Some(amqp) = settings.amqp {
+        shown["amqp"] = json!({
+            "queue_type": queue_type_name(amqp.queue_type()),
+            "overflow": amqp_overflow_name(amqp.overflow()),
+            "ignores_priority": amqp.ignores_priority,
+        });
+        // A limit of 0 is stored as a placeholder value and a flag, because 0 means unlimited.
+        if amqp.zero_ttl {
+            shown["message_ttl"] = json!("0s");
+        }
+        for name in ["messages_max", "ready_bytes_max"] {
+            if amqp.zero_length && shown[name] == 1 {
+                shown[name] = json!(0);
+            }
+        }
+    }
+    shown
 }
 
-/// Returns a table row for each history setting that differs from its default, and one for the size of the history.
-fn history_rows(queue: &Queue) -> Vec<(&'static str, String)> {
-    let history = queue.settings.as_ref().and_then(|settings| settings.history).unwrap_or_default();
-    let rows = [
-        history.disabled.then(|| ("history", "disabled".to_owned())),
-        history.all_messages.then(|| ("history", "all messages".to_owned())),
-        (history.retention_ms != 0).then(|| ("history retention", format_duration_ms(history.retention_ms))),
-        (history.bytes_max != 0).then(|| ("max history bytes", history.bytes_max.to_string())),
-        (queue.history_bytes != 0).then(|| ("history bytes", queue.history_bytes.to_string())),
-    ];
-    rows.into_iter().flatten().collect()
-}
-
-fn backoff_name(kind: BackoffKind) -> &'static str {
-    match kind {
-        BackoffKind::Fixed | BackoffKind::Unspecified => "fixed",
-        BackoffKind::Linear => "linear",
-        BackoffKind::Exponential => "exponential",
+/// Adds a row for each value that is set, labeled with its path, such as `backoff.base`.
+fn add_settings(rows: &mut Vec<(String, String)>, prefix: &str, settings: &Value) {
+    for (name, value) in settings.as_object().into_iter().flatten() {
+        let path = format!("{prefix}{name}");
+        match value {
+            Value::Null | Value::Bool(false) => {}
+            Value::Bool(true) => rows.push((path, "yes".to_owned())),
+            Value::Object(_) => add_settings(rows, &format!("{path}."), value),
+            Value::String(text) => rows.push((path, text.clone())),
+            other => rows.push((path, other.to_string())),
+        }
     }
 }
 
@@ -213,22 +168,6 @@ fn exclusive_owner_name(queue: &Queue) -> Option<&'static str> {
         ExclusiveOwner::Unspecified => None,
         ExclusiveOwner::Attached => Some("attached"),
         ExclusiveOwner::Detached => Some("away"),
-    }
-}
-
-fn overflow_name(overflow: Overflow) -> &'static str {
-    match overflow {
-        Overflow::Reject | Overflow::Unspecified => "reject",
-        Overflow::DropHead => "drop-head",
-        Overflow::DeadLetterHead => "dead-letter-head",
-    }
-}
-
-/// Returns the name of the dead-letter strategy that is in effect.
-fn strategy_name(settings: &DeclaredQueueSettings) -> &'static str {
-    match (settings.dead_letter_strategy(), settings.amqp) {
-        (DeadLetterStrategy::AtLeastOnce, _) | (DeadLetterStrategy::Unspecified, None) => "at-least-once",
-        (DeadLetterStrategy::AtMostOnce, _) | (DeadLetterStrategy::Unspecified, Some(_)) => "at-most-once",
     }
 }
 
@@ -258,16 +197,17 @@ mod tests {
         let amqp =
             dwell_client::AmqpSettings { queue_type: QueueType::Quorum.into(), zero_ttl: true, ..Default::default() };
         let settings = dwell_client::QueueSettings::default().dead_letter_queue("failed").amqp(amqp);
-        let rows = settings_rows(settings.values());
-        for (name, value) in [("queue type", "quorum"), ("message TTL", "0s"), ("dead-letter strategy", "at-most-once")]
+        let rows = rows(&Queue { settings: Some(settings.values().clone()), ..Default::default() });
+        for (name, value) in
+            [("amqp.queue_type", "quorum"), ("message_ttl", "0s"), ("dead_letter_strategy", "at_most_once")]
         {
-            assert!(rows.contains(&(name, value.to_owned())), "{rows:?}");
+            assert!(rows.contains(&(name.to_owned(), value.to_owned())), "{rows:?}");
         }
     }
 
     #[test]
     fn describe_omits_unset_settings() {
-        let settings = DeclaredQueueSettings {
+        let settings = dwell_client::DeclaredQueueSettings {
             lease_timeout_ms: 30_000,
             attempts_max: 4,
             priority_max: Some(255),
@@ -277,11 +217,13 @@ mod tests {
         let problems = vec!["its dead letters are lost".to_owned()];
         let queue = Queue { name: "q".into(), settings: Some(settings), problems, ..Default::default() };
         let rows = rows(&queue);
-        assert!(rows.contains(&("problem", "its dead letters are lost".to_owned())));
-        assert!(rows.contains(&("lease timeout", "30s".to_owned())));
-        assert!(rows.contains(&("max attempts", "4".to_owned())));
-        assert!(rows.contains(&("paused", "yes".to_owned())));
-        assert!(rows.iter().all(|(name, _)| !["overflow", "max priority", "backoff", "published"].contains(name)));
+        assert!(rows.contains(&("problem".to_owned(), "its dead letters are lost".to_owned())));
+        assert!(rows.contains(&("lease_timeout".to_owned(), "30s".to_owned())));
+        assert!(rows.contains(&("attempts_max".to_owned(), "4".to_owned())));
+        assert!(rows.contains(&("paused".to_owned(), "yes".to_owned())));
+        assert!(
+            rows.iter().all(|(name, _)| !["overflow", "priority_max", "backoff", "published"].contains(&name.as_str()))
+        );
         assert_eq!(queue.to_json()["settings"]["attempts_max"], 4);
     }
 }

@@ -2,91 +2,31 @@
 
 use std::time::Duration;
 
-use clap::{ArgAction, Args, ValueEnum};
-use dwell_client::{Backoff, DeadLetterStrategy, DeclaredQueueSettings, Overflow, QueueSettings};
+use clap::{Args, ValueEnum};
+use dwell_client::{Backoff, DeclaredQueueSettings, QueueSettings};
 
 use super::failed::FailedArguments;
 use super::history::HistoryArguments;
 use super::limits::LimitArguments;
-use crate::arguments::{SetIfSome as _, parse_bytes};
+use super::scalars::ScalarArguments;
+use crate::arguments::SetIfSome as _;
 use crate::time::parse_duration;
 
 /// Queue settings. If a setting is omitted, `queue declare` uses the default and `queue update` leaves the setting
 /// unchanged.
 #[derive(Debug, Default, Args)]
 pub struct SettingsArguments {
-    /// Redeliver a message fetched with `receive` if it is not acknowledged within this time (100ms to 24h) [server
-    /// default: 30s]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    lease_timeout: Option<Duration>,
-    /// Redeliver a message if a streaming consumer holds it for longer than this (at least 100ms) [default: 0, unlimited]
-    ///
-    /// Dwell's clients do not prefetch from such a queue. For AMQP clients, time in the prefetch buffer counts.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    work_timeout: Option<Duration>,
-    /// Maximum delivery attempts, including the first, before a message fails for good [default: 0, unlimited]
-    #[arg(long, value_name = "COUNT")]
-    attempts_max: Option<u32>,
-    /// Default delay for messages that do not specify their own delay or delivery time
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    default_delay: Option<Duration>,
-    /// Time to live for messages, measured from when they become ready for delivery [default: 0, unlimited]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    message_ttl: Option<Duration>,
-    /// Delete the queue after it has been empty and unused for this duration [default: 0, never]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    idle_ttl: Option<Duration>,
-    /// With --idle-ttl, delete an idle queue even if it has messages; publishing does not reset the idle timer
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(value_name = "true|false")]
-    idle_discards: Option<bool>,
-    /// Delete the queue and its messages when its last consumer unsubscribes
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(value_name = "true|false")]
-    auto_delete: Option<bool>,
-    /// Maximum number of messages in the queue [default: 0, unlimited]
-    #[arg(long, value_name = "MESSAGES")]
-    messages_max: Option<u64>,
-    /// Count only ready messages toward --messages-max
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(value_name = "true|false")]
-    limits_ready: Option<bool>,
-    /// Maximum total body size of ready messages [default: 0, unlimited]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    ready_bytes_max: Option<u64>,
-    /// Maximum total size of message bodies and headers, such as 10MB or 16MiB [default: 0, unlimited]
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
-    bytes_max: Option<u64>,
-    /// Action to take when the queue is full [default: reject]
-    #[arg(long, value_enum)]
-    overflow: Option<OverflowArgument>,
+    #[command(flatten)]
+    scalars: ScalarArguments,
     /// Name of the dead-letter queue, or the routing key if --dead-letter-exchange is set
     #[arg(long, value_name = "QUEUE")]
     dead_letter_key: Option<String>,
     /// Exchange to send dead letters to
     #[arg(long, value_name = "EXCHANGE")]
     dead_letter_exchange: Option<String>,
-    /// Action to take when a dead letter cannot be routed [default: at-least-once, or at-most-once for a queue declared
-    /// over AMQP]
-    #[arg(long, value_enum, value_name = "STRATEGY")]
-    dead_letter_strategy: Option<StrategyArgument>,
     /// Remove the dead-letter target
     #[arg(long, conflicts_with_all = ["dead_letter_key", "dead_letter_exchange"])]
-    no_dead_letters: bool,
-    /// Cap message priorities at this value; cannot be changed later [default: 255]
-    #[arg(long, value_name = "PRIORITY")]
-    priority_max: Option<u8>,
-    /// Time window for detecting duplicate messages by dedupe ID (up to 7d) [server default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    dedupe_window: Option<Duration>,
-    /// Deliver to only one consumer at a time, with failover to the next consumer; cannot be changed later
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(value_name = "true|false")]
-    single_active_consumer: Option<bool>,
-    /// Pause delivery to consumers
-    #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
-    #[arg(value_name = "true|false")]
-    paused: Option<bool>,
+    no_dead_letter: bool,
     /// Backoff strategy for retries [default: none]
     #[arg(long, value_enum)]
     #[arg(requires_ifs = [("fixed", "backoff_base"), ("linear", "backoff_base"), ("exponential", "backoff_base")])]
@@ -100,33 +40,12 @@ pub struct SettingsArguments {
     /// Shorten each retry delay by a random amount, up to this percentage (0 to 100)
     #[arg(long, value_name = "PERCENT", requires = "backoff")]
     backoff_jitter: Option<u32>,
-    /// Waiting time that is worth one priority level [default: 0, no aging]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    aging: Option<Duration>,
     #[command(flatten)]
     failed: FailedArguments,
     #[command(flatten)]
     limits: LimitArguments,
     #[command(flatten)]
     history: HistoryArguments,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum OverflowArgument {
-    /// Reject the new message
-    Reject,
-    /// Drop the oldest ready message of the lowest priority
-    DropHead,
-    /// Dead-letter the oldest of the lowest-priority ready messages
-    DeadLetterHead,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum StrategyArgument {
-    /// Retain the dead letter in this queue until it can be routed
-    AtLeastOnce,
-    /// Drop the dead letter
-    AtMostOnce,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -154,26 +73,10 @@ impl SettingsArguments {
 
     /// Returns the settings specified on the command line. Omitted parts of compound settings are taken from `current`.
     pub fn settings(&self, current: &DeclaredQueueSettings) -> anyhow::Result<QueueSettings> {
-        let settings = QueueSettings::default()
-            .set_if_some(self.lease_timeout, QueueSettings::lease_timeout)
-            .set_if_some(self.work_timeout, QueueSettings::work_timeout)
-            .set_if_some(self.attempts_max, QueueSettings::attempts_max)
-            .set_if_some(self.default_delay, QueueSettings::default_delay)
-            .set_if_some(self.message_ttl, QueueSettings::message_ttl)
-            .set_if_some(self.idle_ttl, QueueSettings::idle_ttl)
-            .set_if_some(self.idle_discards, QueueSettings::idle_discards)
-            .set_if_some(self.auto_delete, QueueSettings::auto_delete)
-            .set_if_some(self.messages_max, QueueSettings::messages_max)
-            .set_if_some(self.limits_ready, QueueSettings::limits_ready)
-            .set_if_some(self.ready_bytes_max, QueueSettings::ready_bytes_max)
-            .set_if_some(self.bytes_max, QueueSettings::bytes_max)
-            .set_if_some(self.overflow.map(Overflow::from), QueueSettings::overflow)
-            .set_if_some(self.dead_letter_strategy.map(DeadLetterStrategy::from), QueueSettings::dead_letter_strategy)
-            .set_if_some(self.priority_max, QueueSettings::priority_max)
-            .set_if_some(self.dedupe_window, QueueSettings::dedupe_window)
-            .set_if_some(self.single_active_consumer, QueueSettings::single_active_consumer)
-            .set_if_some(self.paused, QueueSettings::paused)
-            .set_if_some(self.aging, QueueSettings::aging)
+        let settings = self
+            .scalars
+            .0
+            .clone()
             .set_if_some(self.failed.merge(current.failed.unwrap_or_default()), QueueSettings::failed)
             .set_if_some(self.history.merge(current.history.unwrap_or_default())?, QueueSettings::history);
         self.limits.apply(self.backoff(self.dead_letters(settings), current), current)
@@ -184,7 +87,7 @@ impl SettingsArguments {
             (Some(exchange), Some(key)) => settings.dead_letter_exchange_with_key(exchange, key),
             (Some(exchange), None) => settings.dead_letter_exchange(exchange),
             (None, Some(queue)) => settings.dead_letter_queue(queue),
-            (None, None) if self.no_dead_letters => settings.without_dead_letters(),
+            (None, None) if self.no_dead_letter => settings.without_dead_letters(),
             (None, None) => settings,
         }
     }
@@ -210,28 +113,10 @@ impl SettingsArguments {
     }
 }
 
-impl From<OverflowArgument> for Overflow {
-    fn from(overflow: OverflowArgument) -> Overflow {
-        match overflow {
-            OverflowArgument::Reject => Overflow::Reject,
-            OverflowArgument::DropHead => Overflow::DropHead,
-            OverflowArgument::DeadLetterHead => Overflow::DeadLetterHead,
-        }
-    }
-}
-
-impl From<StrategyArgument> for DeadLetterStrategy {
-    fn from(strategy: StrategyArgument) -> DeadLetterStrategy {
-        match strategy {
-            StrategyArgument::AtLeastOnce => DeadLetterStrategy::AtLeastOnce,
-            StrategyArgument::AtMostOnce => DeadLetterStrategy::AtMostOnce,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use dwell_client::DeadLetterStrategy;
 
     use super::*;
 
@@ -273,6 +158,22 @@ mod tests {
     }
 
     #[test]
+    fn every_setting_has_a_flag() {
+        let command = <TestCommand as clap::CommandFactory>::command();
+        for field in dwell_proto::settings::FIELDS {
+            let name = field.trim_end_matches("_ms").replace('_', "-");
+            assert!(command.get_arguments().filter_map(|it| it.get_long()).any(|it| it.starts_with(&name)), "{name}");
+        }
+    }
+
+    #[test]
+    fn parses_durations_and_sizes_with_units() {
+        let expected = QueueSettings::default().idle_ttl(Duration::from_secs(120)).messages_max(7).bytes_max(2048);
+        assert_eq!(parse("--idle-ttl 2m --messages-max 7 --bytes-max 2KiB").unwrap(), expected);
+        assert!(parse("--messages-max 2KiB").is_err());
+    }
+
+    #[test]
     fn omitted_flags_set_nothing() {
         assert!(parse("").unwrap().is_empty());
     }
@@ -297,7 +198,7 @@ mod tests {
         assert_eq!(parse("--paused").unwrap(), QueueSettings::default().paused(true));
         assert_eq!(parse("--paused=false").unwrap(), QueueSettings::default().paused(false));
         let expected = QueueSettings::default().without_dead_letters().without_backoff();
-        assert_eq!(parse("--no-dead-letters --backoff none").unwrap(), expected);
+        assert_eq!(parse("--no-dead-letter --backoff none").unwrap(), expected);
         let expected = QueueSettings::default().without_rate_limit().without_group_rate_limit();
         assert_eq!(parse("--rate-limit none --group-rate-limit none").unwrap(), expected);
     }
@@ -309,6 +210,6 @@ mod tests {
         assert!(parse("--history none --history-retention 1d").is_err());
         assert!(parse("--backoff linear").is_err());
         assert!(parse("--backoff-base 1s").is_err());
-        assert!(parse("--no-dead-letters --dead-letter-key failed").is_err());
+        assert!(parse("--no-dead-letter --dead-letter-key failed").is_err());
     }
 }

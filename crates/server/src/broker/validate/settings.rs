@@ -5,15 +5,13 @@ use dwell_machine::limits::{
     AGING_MS_MIN, DEDUPE_WINDOW_MS_DEFAULT, DEDUPE_WINDOW_MS_MAX, DELIVERY_LIMIT_MAX, HORIZON_MS,
     LEASE_TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MIN,
 };
+use dwell_proto::settings::{FIELDS, copy};
 use dwell_proto::v1;
 
 use super::delivery_limits::{concurrency, group_concurrency, rate_limit};
 use super::failed::{failed_in, failed_settings};
 use super::history::history_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
-
-/// The number of queue settings that an update can name.
-const SETTINGS: usize = 28;
 
 /// Validates queue settings and fills in the defaults.
 pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::QueueSettings> {
@@ -24,7 +22,7 @@ pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::Q
 /// Validates a queue update and converts it to a command. Settings that are not listed in `fields` are ignored.
 pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQueue> {
     name("queue", &request.queue)?;
-    count("fields", request.fields.len(), 1, SETTINGS)?;
+    count("fields", request.fields.len(), 1, FIELDS.len())?;
     let given = request.settings.unwrap_or_default();
     let mut named = v1::QueueSettings::default();
     for (position, field) in request.fields.iter().enumerate() {
@@ -36,42 +34,6 @@ pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQ
         }
     }
     Ok(machine::UpdateQueue { queue: request.queue, settings: under("settings", all(named))?, fields: request.fields })
-}
-
-/// Copies the setting named `field`. Returns `false` if there is no such setting.
-fn copy(field: &str, from: &v1::QueueSettings, to: &mut v1::QueueSettings) -> bool {
-    match field {
-        "lease_timeout_ms" => to.lease_timeout_ms = from.lease_timeout_ms,
-        "default_delay_ms" => to.default_delay_ms = from.default_delay_ms,
-        "message_ttl_ms" => to.message_ttl_ms = from.message_ttl_ms,
-        "idle_ttl_ms" => to.idle_ttl_ms = from.idle_ttl_ms,
-        "messages_max" => to.messages_max = from.messages_max,
-        "bytes_max" => to.bytes_max = from.bytes_max,
-        "overflow" => to.overflow = from.overflow,
-        "dead_letter" => to.dead_letter = from.dead_letter.clone(),
-        "priority_max" => to.priority_max = from.priority_max,
-        "dedupe_window_ms" => to.dedupe_window_ms = from.dedupe_window_ms,
-        "single_active_consumer" => to.single_active_consumer = from.single_active_consumer,
-        "paused" => to.paused = from.paused,
-        "backoff" => to.backoff = from.backoff,
-        "aging_ms" => to.aging_ms = from.aging_ms,
-        "work_timeout_ms" => to.work_timeout_ms = from.work_timeout_ms,
-        "attempts_max" => to.attempts_max = from.attempts_max,
-        "auto_delete" => to.auto_delete = from.auto_delete,
-        "idle_discards" => to.idle_discards = from.idle_discards,
-        "limits_ready" => to.limits_ready = from.limits_ready,
-        "ready_bytes_max" => to.ready_bytes_max = from.ready_bytes_max,
-        "dead_letter_strategy" => to.dead_letter_strategy = from.dead_letter_strategy,
-        "rate_limit" => to.rate_limit = from.rate_limit,
-        "concurrency_max" => to.concurrency_max = from.concurrency_max,
-        "group_rate_limit" => to.group_rate_limit = from.group_rate_limit,
-        "group_concurrency_max" => to.group_concurrency_max = from.group_concurrency_max,
-        "round_robin" => to.round_robin = from.round_robin,
-        "history" => to.history = from.history,
-        "failed" => to.failed = from.failed,
-        _ => return false,
-    }
-    true
 }
 
 fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
@@ -365,7 +327,10 @@ mod tests {
     #[test]
     fn an_update_rejects_an_empty_field_list_and_unknown_fields() {
         let none = v1::QueueSettings::default;
-        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 28 entries (got 0)");
+        assert_eq!(
+            updated(none(), &[]).unwrap_err(),
+            format!("`fields` must have 1 to {} entries (got 0)", FIELDS.len())
+        );
         assert_eq!(
             updated(none(), &["paused", "color"]).unwrap_err(),
             "`fields[1]` must name a queue setting (got `color`)"

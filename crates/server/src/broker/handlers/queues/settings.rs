@@ -2,46 +2,53 @@
 
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
 use dwell_machine::{
-    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, DeadLetterStrategy, FailedSettings, HistorySettings,
-    Overflow, QueueSettings, QueueType, RateLimit,
+    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, FailedSettings, HistorySettings, Overflow,
+    QueueSettings, QueueType, RateLimit,
 };
 use dwell_proto::v1;
 
 use crate::broker::convert::signed;
 
+/// A stored value that the API reports as a `P`.
+trait Reported<P> {
+    fn reported(self) -> P;
+}
+
+impl<P> Reported<P> for P {
+    fn reported(self) -> P {
+        self
+    }
+}
+
+impl Reported<i64> for u64 {
+    fn reported(self) -> i64 {
+        signed(self)
+    }
+}
+
+macro_rules! scalars {
+    ($($_doc:tt $_flag:tt $_name:ident = $field:ident: $_type:ty;)*) => {
+        /// Copies the scalar settings as they are stored, including the numbers of enum values.
+        fn scalars(settings: QueueSettings) -> v1::QueueSettings {
+            v1::QueueSettings { $($field: settings.$field.reported(),)* ..Default::default() }
+        }
+    };
+}
+dwell_proto::settings_scalars!(scalars);
+
 pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
-    let overflow = overflow_to_proto(settings.overflow()).into();
-    let dead_letter_strategy = strategy_to_proto(settings.dead_letter_strategy()).into();
     v1::QueueSettings {
-        lease_timeout_ms: signed(settings.lease_timeout_ms),
-        default_delay_ms: signed(settings.default_delay_ms),
-        message_ttl_ms: signed(settings.message_ttl_ms),
-        idle_ttl_ms: signed(settings.idle_ttl_ms),
-        messages_max: settings.messages_max,
-        bytes_max: settings.bytes_max,
-        overflow,
-        dead_letter: settings.dead_letter.map(dead_letter_to_proto),
+        overflow: overflow_to_proto(settings.overflow()).into(),
         priority_max: Some(settings.priority_max.unwrap_or(u8::MAX.into())),
         dedupe_window_ms: signed(or_default(settings.dedupe_window_ms, DEDUPE_WINDOW_MS_DEFAULT)),
-        single_active_consumer: settings.single_active_consumer,
-        paused: settings.paused,
-        backoff: settings.backoff.map(|backoff| backoff_to_proto(&backoff)),
-        aging_ms: signed(settings.aging_ms),
-        work_timeout_ms: signed(settings.work_timeout_ms),
-        attempts_max: settings.attempts_max,
-        auto_delete: settings.auto_delete,
-        idle_discards: settings.idle_discards,
-        limits_ready: settings.limits_ready,
-        ready_bytes_max: settings.ready_bytes_max,
-        dead_letter_strategy,
+        dead_letter: settings.dead_letter.clone().map(dead_letter_to_proto),
+        backoff: settings.backoff.as_ref().map(backoff_to_proto),
         amqp: settings.amqp.as_ref().map(amqp_to_proto),
         rate_limit: settings.rate_limit.map(rate_limit_to_proto),
-        concurrency_max: settings.concurrency_max,
         group_rate_limit: settings.group_rate_limit.map(rate_limit_to_proto),
-        group_concurrency_max: settings.group_concurrency_max,
-        round_robin: settings.round_robin,
         history: settings.history.map(history_to_proto),
         failed: settings.failed.map(failed_to_proto),
+        ..scalars(settings)
     }
 }
 
@@ -60,14 +67,6 @@ fn overflow_to_proto(overflow: Overflow) -> v1::Overflow {
 
 fn dead_letter_to_proto(to: DeadLetter) -> v1::DeadLetter {
     v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key }
-}
-
-fn strategy_to_proto(strategy: DeadLetterStrategy) -> v1::DeadLetterStrategy {
-    match strategy {
-        DeadLetterStrategy::Unspecified => v1::DeadLetterStrategy::Unspecified,
-        DeadLetterStrategy::AtLeastOnce => v1::DeadLetterStrategy::AtLeastOnce,
-        DeadLetterStrategy::AtMostOnce => v1::DeadLetterStrategy::AtMostOnce,
-    }
 }
 
 fn amqp_to_proto(amqp: &AmqpSettings) -> v1::AmqpSettings {
@@ -122,6 +121,9 @@ fn failed_to_proto(failed: FailedSettings) -> v1::FailedSettings {
 
 #[cfg(test)]
 mod tests {
+    use dwell_proto::settings::{FIELDS, copy};
+    use prost::encoding::{WireType, encode_key, encode_varint};
+
     use super::*;
     use crate::broker::validate::queue_settings;
 
@@ -140,6 +142,36 @@ mod tests {
         assert_eq!((shown.lease_timeout_ms, shown.dedupe_window_ms), (30_000, 300_000));
         assert_eq!((shown.priority_max, shown.overflow()), (Some(255), v1::Overflow::Reject));
         assert_eq!((shown.dead_letter, shown.backoff), (None, None));
+    }
+
+    /// Tries values on the wire, so that a new setting is covered without a change to this test.
+    #[test]
+    fn every_setting_is_stored_and_reported() {
+        let defaults = shown_as_declared(v1::QueueSettings::default());
+        let only = |field: &str, from: &v1::QueueSettings| {
+            let mut settings = defaults.clone();
+            copy(field, from, &mut settings);
+            settings
+        };
+        // Numbers, then a string, then messages.
+        let numbers = [1, 2, 3, 1000, 60_000, 1 << 24].map(|number| (WireType::Varint, number, &b""[..]));
+        let texts = [&b"a"[..], b"\x0a\x01a", b"\x08\x01", b"\x08\x01\x10\x64"];
+        let texts = texts.map(|text| (WireType::LengthDelimited, text.len() as u64, text));
+        let mut missing = FIELDS.to_vec();
+        for tag in 1..200 {
+            for (wire_type, number, rest) in numbers.into_iter().chain(texts) {
+                let mut wire = Vec::new();
+                encode_key(tag, wire_type, &mut wire);
+                encode_varint(number, &mut wire);
+                wire.extend(rest);
+                let Ok(given) = <v1::QueueSettings as prost::Message>::decode(&wire[..]) else { continue };
+                if queue_settings(Some(given.clone())).is_ok() {
+                    let shown = shown_as_declared(given);
+                    missing.retain(|field| only(field, &shown) == defaults);
+                }
+            }
+        }
+        assert!(missing.is_empty(), "no value of {missing:?} is reported");
     }
 
     #[test]
@@ -190,7 +222,7 @@ mod tests {
                 bytes_max: 24_000,
                 all_messages: true,
             }),
-            failed: None,
+            ..Default::default()
         };
         assert_eq!(shown_as_declared(settings.clone()), settings);
         let failed = Some(v1::FailedSettings { discard: true, retention_ms: 2500, bytes_max: 26_000 });
