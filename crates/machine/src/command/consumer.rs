@@ -78,16 +78,16 @@ pub struct Detach {
     #[prost(bool, tag = "3")]
     pub close: bool,
     /// Whether the client or the leader closed the stream gracefully. If so, unacknowledged deliveries do not count
-    /// toward the delivery limit.
+    /// toward `attempts_max`.
     #[prost(bool, tag = "4")]
     pub in_order: bool,
     /// The lease token of the newest message that the client had started processing before it disconnected, or 0 if
     /// there is no such message. `None` means that the client does not report its progress, so all unacknowledged
-    /// deliveries count toward the delivery limit.
+    /// deliveries count toward `attempts_max`.
     #[prost(uint64, optional, tag = "5")]
     pub started: Option<u64>,
     /// The lease token of the first delivery that was never sent in full, or 0 if none is known. The client cannot have
-    /// started it or any later one, so they do not count toward the delivery limit.
+    /// started it or any later one, so they do not count toward `attempts_max`.
     #[prost(uint64, tag = "6")]
     pub unsent: u64,
 }
@@ -216,6 +216,6 @@ pub struct Release {
 }
 
 /// A command that detaches all consumers after a leader change and starts their session timeouts. The consumers are not
-/// at fault, so their unacknowledged deliveries do not count toward the delivery limit.
+/// at fault, so their unacknowledged deliveries do not count toward `attempts_max`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DetachAll {}

@@ -144,7 +144,7 @@ pub enum DeathReason {
     Expired = 0,
     /// A consumer rejected the message.
     Rejected = 1,
-    /// The message exceeded the queue's delivery limit.
+    /// The message ran out of attempts.
     Exhausted = 2,
     /// The message was evicted from a full queue.
     Overflow = 3,
@@ -300,7 +300,7 @@ pub(crate) enum EndingKind {
     Acknowledged = 0,
     Recalled = 1,
     Expired = 2,
-    /// The message was rejected, exceeded the delivery limit, or was evicted from a full queue.
+    /// The message was rejected, ran out of attempts, or was evicted from a full queue.
     Discarded = 3,
     Revoked = 4,
     Replaced = 5,

@@ -358,7 +358,7 @@ pub struct Totals {
     /// The number of messages that expired.
     #[prost(uint64, tag = "5")]
     pub expired: u64,
-    /// The number of messages that reached the delivery limit.
+    /// The number of messages that ran out of attempts.
     #[prost(uint64, tag = "6")]
     pub exhausted: u64,
     /// Messages that a consumer rejected.
@@ -370,7 +370,7 @@ pub struct Totals {
     /// Messages that were recalled.
     #[prost(uint64, tag = "9")]
     pub recalled: u64,
-    /// Messages that were dead-lettered because of expiry, the delivery limit, rejection or overflow.
+    /// Messages that were dead-lettered because of expiry, exhaustion, rejection or overflow.
     #[prost(uint64, tag = "10")]
     pub dead_lettered: u64,
     /// Publishes that were refused because the queue was full.

@@ -262,7 +262,7 @@ pub enum MutationOutcome {
     Acknowledged = 5,
     /// The message has already expired.
     Expired = 6,
-    /// The message was rejected, reached the delivery limit, or was evicted from a full queue.
+    /// The message was rejected, ran out of attempts, or was evicted from a full queue.
     Discarded = 7,
     /// The message was changed as requested, or was already recalled, but its lease had to be revoked. The consumer may
     /// have processed it.

@@ -564,8 +564,8 @@ groups:
         annotations:
           summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is dead-lettering many messages
           description: >-
-            {{ $value | humanize }} messages were dead-lettered in the last 15 minutes because of expiry, rejection, the
-            delivery limit or overflow.
+            {{ $value | humanize }} messages were dead-lettered in the last 15 minutes because of expiry, rejection,
+            exhaustion or overflow.
           runbook_url: docs/operations/runbooks.md#dwelldeadlettersrise
 
       - alert: DwellDeadLettersLost
@@ -628,7 +628,7 @@ groups:
           summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is dropping messages
           description: >-
             {{ $value | humanize }} messages were dropped without dead-lettering in the last 15 minutes because of
-            expiry, rejection, the delivery limit or overflow.
+            expiry, rejection, exhaustion or overflow.
           runbook_url: docs/operations/runbooks.md#dwellmessagesdropped
 
       - alert: DwellQueueFull

@@ -26,7 +26,7 @@ pub fn attach(step: &mut Step<'_, impl Store>, command: &Attach) -> ApplyResult 
     let resumed = existing.is_some();
     let displaced = existing.filter(|it| it.is_attached()).map(|it| it.row.attachment);
     let consumer = existing.map_or_else(|| step.meta.next(Counter::Consumer), |it| it.key);
-    // A crash counts as a delivery attempt. Otherwise a poison message would never reach the delivery limit if its
+    // A crash counts as a delivery attempt. Otherwise a poison message would never run out of attempts if its
     // consumer always restarted within the session timeout.
     let has_crashed = command.is_new_client
         && existing.is_some_and(|it| !it.is_attached() && !it.row.detached_cleanly)

@@ -23,7 +23,7 @@ pub(crate) enum Requeue {
     SessionExpired,
 }
 
-/// Requeues a message, or removes it if it has expired, exceeded the delivery limit or has a successor. `failure` is
+/// Requeues a message, or removes it if it has expired, run out of attempts or has a successor. `failure` is
 /// the history event to record if the delivery counts as an attempt. The caller must trigger delivery afterward.
 pub fn requeue(
     step: &mut Step<'_, impl Store>,
