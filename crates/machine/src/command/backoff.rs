@@ -4,7 +4,7 @@ use std::hash::Hasher as _;
 
 use siphasher::sip::SipHasher13;
 
-use super::queue::{Backoff, BackoffKind};
+use super::queue_settings::{Backoff, BackoffKind};
 use crate::limits::HORIZON_MS;
 
 impl Backoff {

@@ -1,7 +1,7 @@
 //! Commands for policies and the default queue type.
 
 use super::amqp::{AmqpOverflow, QueueType};
-use super::queue::DeadLetterStrategy;
+use super::queue_settings::DeadLetterStrategy;
 
 /// A rule that applies settings to the queues and exchanges whose names match a pattern. As a command, it creates or
 /// replaces the policy.

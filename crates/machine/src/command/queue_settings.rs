@@ -1,0 +1,374 @@
+//! The settings of a queue.
+
+use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
+use crate::limits::{
+    FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT,
+};
+
+/// A queue's settings, with defaults filled in by the server. A value of 0 or `None` disables a setting.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct QueueSettings {
+    /// The maximum time that a delivered message may remain unacknowledged.
+    #[prost(uint64, tag = "1")]
+    pub lease_timeout_ms: u64,
+    /// The maximum number of delivery attempts of a message, including the first. 0 means unlimited.
+    #[prost(uint32, tag = "2")]
+    pub attempts_max: u32,
+    /// The default delay, used for messages that specify neither a delay nor a delivery time.
+    #[prost(uint64, tag = "3")]
+    pub default_delay_ms: u64,
+    /// The maximum time to live of a message, measured from when it becomes ready. A shorter per-message TTL takes
+    /// precedence.
+    #[prost(uint64, tag = "4")]
+    pub message_ttl_ms: u64,
+    /// How long the queue can remain unused before it is deleted.
+    #[prost(uint64, tag = "5")]
+    pub idle_ttl_ms: u64,
+    /// The maximum number of messages in the queue, regardless of their state. See also `limits_ready`.
+    #[prost(uint64, tag = "6")]
+    pub messages_max: u64,
+    /// The maximum total size of all message bodies and headers, in bytes. Messages in every state count toward this
+    /// limit.
+    #[prost(uint64, tag = "7")]
+    pub bytes_max: u64,
+    /// The policy that applies when the queue is full.
+    #[prost(enumeration = "Overflow", tag = "8")]
+    pub overflow: i32,
+    /// The dead-letter target. Without one, see `failed`.
+    #[prost(message, optional, tag = "9")]
+    pub dead_letter: Option<DeadLetter>,
+    /// The maximum message priority. Higher priorities are clamped to this value. Defaults to 255.
+    #[prost(uint32, optional, tag = "10")]
+    pub priority_max: Option<u32>,
+    /// The length of the deduplication window. A message that repeats a `dedupe_id` within this window is treated as a
+    /// duplicate.
+    #[prost(uint64, tag = "11")]
+    pub dedupe_window_ms: u64,
+    /// Whether messages are delivered to only one consumer at a time. That consumer stays active until its session
+    /// closes.
+    #[prost(bool, tag = "12")]
+    pub single_active_consumer: bool,
+    /// Whether delivery is paused.
+    #[prost(bool, tag = "13")]
+    pub paused: bool,
+    /// The backoff policy for requeued messages. If `None`, messages immediately return to their previous positions in
+    /// the queue.
+    #[prost(message, optional, tag = "14")]
+    pub backoff: Option<Backoff>,
+    /// The priority aging interval. A ready message gains one priority level for each interval that it waits.
+    #[prost(uint64, tag = "15")]
+    pub aging_ms: u64,
+    /// The maximum time that a message delivered on a consumer stream may remain unsettled. If 0, there is no limit
+    /// while the stream is open.
+    #[prost(uint64, tag = "16")]
+    pub work_timeout_ms: u64,
+    /// Whether to delete the queue and its messages when its last consumer unsubscribes.
+    #[prost(bool, tag = "17")]
+    pub auto_delete: bool,
+    /// Whether to delete an idle queue even if it holds messages or is still receiving them.
+    #[prost(bool, tag = "18")]
+    pub idle_discards: bool,
+    /// Whether `messages_max` counts only ready messages.
+    #[prost(bool, tag = "19")]
+    pub limits_ready: bool,
+    /// The maximum total size of the bodies of ready messages, in bytes.
+    #[prost(uint64, tag = "20")]
+    pub ready_bytes_max: u64,
+    /// Whether unroutable dead letters are retained or dropped.
+    #[prost(enumeration = "DeadLetterStrategy", tag = "21")]
+    pub dead_letter_strategy: i32,
+    /// The AMQP options. If they are set, the queue follows RabbitMQ's semantics.
+    #[prost(message, optional, tag = "22")]
+    pub amqp: Option<AmqpSettings>,
+    /// The maximum delivery rate, across all consumers.
+    #[prost(message, optional, tag = "23")]
+    pub rate_limit: Option<RateLimit>,
+    /// The maximum number of leased messages, across all consumers.
+    #[prost(uint32, tag = "24")]
+    pub concurrency_max: u32,
+    /// The maximum delivery rate of each group.
+    #[prost(message, optional, tag = "25")]
+    pub group_rate_limit: Option<RateLimit>,
+    /// The maximum number of leased messages in each group. 0 means 1, which keeps each group in order.
+    #[prost(uint32, tag = "26")]
+    pub group_concurrency_max: u32,
+    /// Whether a group moves to the back of the queue after each delivery.
+    #[prost(bool, tag = "27")]
+    pub round_robin: bool,
+    /// The settings of the message history, or `None` for the defaults.
+    #[prost(message, optional, tag = "28")]
+    pub history: Option<HistorySettings>,
+    /// The handling of failed messages. If `None`, an AMQP queue discards them, and any other queue keeps them.
+    #[prost(message, optional, tag = "29")]
+    pub failed: Option<FailedSettings>,
+}
+
+impl QueueSettings {
+    /// Returns whether the queue has a length or size limit.
+    pub(crate) fn has_limit(&self) -> bool {
+        self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
+    }
+
+    /// Returns a key that sorts more urgent messages first. With aging, one priority level is worth `aging_ms` of
+    /// waiting, so the order of two messages never changes.
+    pub(crate) fn urgency(&self, priority: u32, due_at_ms: u64) -> i128 {
+        match self.aging_ms {
+            0 => -i128::from(priority),
+            aging_ms => i128::from(due_at_ms) - i128::from(priority) * i128::from(aging_ms),
+        }
+    }
+
+    /// Returns whether the queue as a whole has a rate or concurrency limit.
+    #[inline]
+    pub(crate) fn throttles(&self) -> bool {
+        self.rate_limit.is_some() || self.concurrency_max > 0
+    }
+
+    /// Returns whether a prefetched message would use up a work timeout or a limit before its processing starts.
+    pub(crate) fn delivers_on_demand(&self) -> bool {
+        self.work_timeout_ms > 0
+            || self.throttles()
+            || self.group_rate_limit.is_some()
+            || self.group_concurrency_max > 1
+    }
+
+    /// Returns whether a message that is rejected or out of attempts stays in the queue as failed.
+    pub fn keeps_failed(&self) -> bool {
+        self.dead_letter.is_none() && self.failed.map_or(self.amqp.is_none(), |failed| !failed.discard)
+    }
+
+    /// Returns whether unroutable dead letters stay in the queue.
+    pub(crate) fn retains_dead_letters(&self) -> bool {
+        match self.dead_letter_strategy() {
+            DeadLetterStrategy::Unspecified => self.amqp.is_none(),
+            strategy => strategy == DeadLetterStrategy::AtLeastOnce,
+        }
+    }
+
+    /// Returns whether the queue tracks the size of its ready messages. An AMQP queue always does, because a policy may
+    /// limit it later.
+    pub(crate) fn tracks_ready_bytes(&self) -> bool {
+        self.ready_bytes_max > 0 || self.amqp.is_some()
+    }
+
+    /// Returns whether the queue emulates a quorum queue.
+    pub(crate) fn is_quorum(&self) -> bool {
+        self.amqp.is_some_and(|amqp| amqp.queue_type() == QueueType::Quorum)
+    }
+
+    /// Returns whether the queue accepts every message and then drops from its front, like RabbitMQ's `drop-head`.
+    pub(crate) fn trims_front(&self) -> bool {
+        self.amqp.is_some() && self.has_limit() && self.overflow() != Overflow::Reject
+    }
+
+    /// Returns whether a message that the full queue rejects is also dead-lettered.
+    pub(crate) fn dead_letters_rejected(&self) -> bool {
+        self.amqp.is_some_and(|amqp| amqp.overflow() == AmqpOverflow::RejectPublishDlx) && self.dead_letter.is_some()
+    }
+
+    /// Returns the name of the first setting that conflicts with a redeclaration. The AMQP options are compared only
+    /// if both sides have them, so that gRPC and AMQP clients can declare the same queue.
+    pub fn conflict_with(&self, requested: &QueueSettings) -> Option<&'static str> {
+        let is_explicit = requested.dead_letter_strategy() != DeadLetterStrategy::Unspecified;
+        // An AMQP client's strategy does not conflict with a queue that was declared over gRPC without one.
+        let is_unknown = requested.amqp.is_some() && self.amqp.is_none() && self.dead_letter_strategy == 0;
+        if is_explicit && !is_unknown && requested.retains_dead_letters() != self.retains_dead_letters() {
+            return Some("dead_letter_strategy");
+        }
+        let comparable = |settings: &QueueSettings| {
+            settings.amqp.map(|amqp| (settings.is_quorum(), AmqpSettings { queue_type: 0, ..amqp }))
+        };
+        let differs = comparable(self).zip(comparable(requested)).is_some_and(|(one, other)| one != other);
+        self.first_difference(requested).or(differs.then_some("amqp"))
+    }
+
+    /// Copies one setting from `other`, and resets the AMQP option that refines it. Returns `false` if there is no
+    /// setting with this name.
+    pub(crate) fn copy_field(&mut self, other: &QueueSettings, name: &str) -> bool {
+        match (name, &mut self.amqp) {
+            ("dead_letter_strategy", _) => {
+                self.dead_letter_strategy = other.dead_letter_strategy;
+                return true;
+            }
+            ("message_ttl_ms", Some(amqp)) => amqp.zero_ttl = false,
+            ("messages_max" | "ready_bytes_max", Some(amqp)) => amqp.zero_length = false,
+            ("overflow", Some(amqp)) => amqp.set_overflow(match other.overflow() {
+                Overflow::Reject => AmqpOverflow::RejectPublish,
+                Overflow::DropHead | Overflow::DeadLetterHead => AmqpOverflow::DropHead,
+            }),
+            _ => {}
+        }
+        self.copy_by_name(other, name)
+    }
+
+    /// Returns the maximum number of redeliveries of a message, or `None` if there is no limit.
+    pub(crate) fn returns_max(&self) -> Option<u32> {
+        self.attempts_max.checked_sub(1)
+    }
+}
+
+/// A limit on the delivery rate. No window of `interval_ms` contains more than `count + burst - 1` deliveries.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RateLimit {
+    /// The number of deliveries per interval. They are spaced evenly.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    /// The length of the interval.
+    #[prost(uint64, tag = "2")]
+    pub interval_ms: u64,
+    /// The number of messages that can be delivered at once after a pause. 0 means 1.
+    #[prost(uint32, tag = "3")]
+    pub burst: u32,
+}
+
+/// The handling of messages that are rejected or run out of attempts in a queue without a dead-letter target.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct FailedSettings {
+    /// Whether to drop such messages instead of keeping them. Messages that have already failed are unaffected.
+    #[prost(bool, tag = "1")]
+    pub discard: bool,
+    /// The time after its failure at which a message is dropped, or 0 for the default.
+    #[prost(uint64, tag = "2")]
+    pub retention_ms: u64,
+    /// The total size above which the oldest failed messages are dropped, or 0 for the default.
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+}
+
+impl FailedSettings {
+    /// Returns the retention period, with the default filled in.
+    pub fn effective_retention_ms(&self) -> u64 {
+        if self.retention_ms == 0 { FAILED_RETENTION_MS_DEFAULT } else { self.retention_ms }
+    }
+
+    /// Returns the size limit, with the default filled in.
+    pub fn effective_bytes_max(&self) -> u64 {
+        if self.bytes_max == 0 { FAILED_BYTES_DEFAULT } else { self.bytes_max }
+    }
+}
+
+/// The scope and retention of a queue's message history.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct HistorySettings {
+    /// Whether to record nothing and delete the existing history.
+    #[prost(bool, tag = "1")]
+    pub disabled: bool,
+    /// The age at which events are deleted, or 0 for the default.
+    #[prost(uint64, tag = "2")]
+    pub retention_ms: u64,
+    /// The size above which the oldest events are deleted, or 0 for the default.
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+    /// Whether to record every event of messages that have no ID, instead of only failures that have a reason.
+    #[prost(bool, tag = "4")]
+    pub all_messages: bool,
+}
+
+impl HistorySettings {
+    pub(crate) fn effective_retention_ms(&self) -> u64 {
+        if self.retention_ms == 0 { HISTORY_RETENTION_MS_DEFAULT } else { self.retention_ms }
+    }
+
+    pub(crate) fn effective_bytes_max(&self) -> u64 {
+        match self.bytes_max {
+            _ if self.disabled => 0,
+            0 => HISTORY_BYTES_DEFAULT,
+            bytes => bytes,
+        }
+    }
+}
+
+/// The policy that applies when a message arrives at a full queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Overflow {
+    /// Rejects the new message.
+    Reject = 0,
+    /// Drops the first ready message at the lowest priority level.
+    DropHead = 1,
+    /// Dead-letters the first ready message among those with the lowest priority.
+    DeadLetterHead = 2,
+}
+
+/// The handling of dead letters that match no queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum DeadLetterStrategy {
+    /// `AtMostOnce` for a queue that was declared over AMQP, and `AtLeastOnce` for any other queue.
+    Unspecified = 0,
+    /// Retains the dead letter in its source queue until it can be routed.
+    AtLeastOnce = 1,
+    /// Drops the dead letter.
+    AtMostOnce = 2,
+}
+
+/// The destination of a queue's dead letters.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DeadLetter {
+    /// The dead-letter exchange, or empty for the default exchange.
+    #[prost(string, tag = "1")]
+    pub exchange: String,
+    /// The routing key for dead letters, or `None` to keep each message's original key.
+    #[prost(string, optional, tag = "2")]
+    pub routing_key: Option<String>,
+}
+
+/// A retry policy that delays a requeued message based on its delivery count.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Backoff {
+    /// The backoff strategy: fixed, linear or exponential.
+    #[prost(enumeration = "BackoffKind", tag = "1")]
+    pub kind: i32,
+    /// The delay before the first retry.
+    #[prost(uint64, tag = "2")]
+    pub base_ms: u64,
+    /// The maximum delay. 0 means ten years.
+    #[prost(uint64, tag = "3")]
+    pub cap_ms: u64,
+    /// The maximum percentage by which each delay is randomly shortened.
+    #[prost(uint32, tag = "4")]
+    pub jitter_percent: u32,
+}
+
+/// The strategy that determines how the delay grows with each retry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum BackoffKind {
+    /// The delay is always `base_ms`.
+    Fixed = 0,
+    /// The delay increases by `base_ms` with each retry.
+    Linear = 1,
+    /// The delay starts at `base_ms` and doubles with each retry.
+    Exponential = 2,
+}
+
+/// Implements access to the settings by field name.
+macro_rules! settings_by_name {
+    ($($field:ident),*) => {
+        impl QueueSettings {
+            /// Returns the name of the first setting that differs.
+            pub(crate) fn first_difference(&self, other: &QueueSettings) -> Option<&'static str> {
+                $(if self.$field != other.$field {
+                    return Some(stringify!($field));
+                })*
+                None
+            }
+
+            /// Copies one setting from `other`. Returns `false` if there is no setting with this name.
+            fn copy_by_name(&mut self, other: &QueueSettings, name: &str) -> bool {
+                match name {
+                    $(stringify!($field) => self.$field.clone_from(&other.$field),)*
+                    _ => return false,
+                }
+                true
+            }
+        }
+    };
+}
+
+settings_by_name! {
+    lease_timeout_ms, attempts_max, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
+    dead_letter, priority_max, dedupe_window_ms, single_active_consumer, paused, backoff, aging_ms, work_timeout_ms,
+    auto_delete, idle_discards, limits_ready, ready_bytes_max, rate_limit, concurrency_max, group_rate_limit,
+    group_concurrency_max, round_robin, history, failed
+}
