@@ -86,6 +86,13 @@ def test_a_conflicting_declaration_names_the_setting(api, queue, name):
     assert f"`{name}`" in api.fails(409, "already_exists", "PUT", f"/queues/{queue}", {name: MUTABLE[name]})
 
 
+def test_the_declaration_with_the_highest_version_applies(api, queue):
+    assert api.call("PUT", f"/queues/{queue}", {"attempts_max": 5}, version=2, status=200)["updated"]
+    assert api.call("PUT", f"/queues/{queue}", {"attempts_max": 3}, version=1, status=200)["superseded"]
+    described = api.get(f"/queues/{queue}")
+    assert (described["version"], described["settings"]["attempts_max"]) == (2, 5)
+
+
 def test_statistics(api, queue):
     api.publish_all(queue, [{}, {}, {}, {"delay": "1h"}])
     api.receive(queue, messages_max=2)

@@ -143,15 +143,20 @@ impl Client {
 
     /// Creates a queue, or does nothing if it already exists with the same settings.
     ///
+    /// A higher [version](QueueSettings::version) than the queue's applies the settings that differ from the previous
+    /// declaration. A lower version succeeds and changes nothing, so old and new instances of a service can run together.
+    ///
     /// # Errors
     ///
-    /// Returns [`Error::AlreadyExists`] if the queue exists with different settings.
+    /// - [`Error::AlreadyExists`] if the queue exists with the same version and different settings.
+    /// - [`Error::FailedPrecondition`] if an immutable setting differs.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
-        let declared_with = settings.declared_with.clone();
+        let (declared_with, version) = (settings.declared_with.clone(), settings.version);
         let settings = Some(settings.into_proto().0);
-        let message = v1::DeclareQueueRequest { queue: queue.into(), settings, declared_with };
-        let v1::DeclareQueueResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
-        Ok(Declared { created, warnings })
+        let message = v1::DeclareQueueRequest { queue: queue.into(), settings, declared_with, version };
+        let v1::DeclareQueueResponse { created, warnings, updated, superseded } =
+            self.core.call(Policy::DECLARE, message).await.result?;
+        Ok(Declared { created, warnings, updated, superseded })
     }
 
     /// Updates a queue's settings. Any value that is not specified in `settings` is left unchanged.

@@ -313,7 +313,7 @@ impl Queues for Service {
         self.check()?;
         self.check_cluster(&request)?;
         self.script.lock().declared.push(request.into_inner().queue);
-        self.respond(v1::DeclareQueueResponse { created: true, warnings: Vec::new() })
+        self.respond(v1::DeclareQueueResponse { created: true, ..Default::default() })
     }
 
     async fn update_queue(

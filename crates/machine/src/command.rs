@@ -9,6 +9,7 @@ mod message;
 mod exchange;
 mod namespace;
 mod amqp;
+mod setting_text;
 mod queue_settings;
 mod queue;
 mod policy;

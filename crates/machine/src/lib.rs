@@ -65,7 +65,7 @@ pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version,
 pub use recurrence::{meets_transition, preview};
 pub use reply::{
     Applied, CloseReason, Delivery, Effect, NotRedriven, OriginalState, PublishResult, Refusal, Released, Reply,
-    RevokeReason, RoutedCopy, TimeSet,
+    RevokeReason, RoutedCopy, SettingDifference, TimeSet,
 };
 pub use state::catalog::{Catalog, read_catalog};
 pub use state::message_records::{read_delivered, read_message};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::command::Lease;
+use crate::command::{DeclareAction, Lease};
 use crate::record::{
     ConflictResult, FiringOutcome, FiringRecord, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord,
 };
@@ -33,6 +33,17 @@ pub struct Released {
     pub due_ms: u64,
 }
 
+/// A setting in which a queue differs from a declaration that succeeded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SettingDifference {
+    /// The name of the setting's field.
+    pub field: &'static str,
+    /// The queue's value, in human-readable form.
+    pub current: String,
+    /// The declaration's value, in human-readable form.
+    pub requested: String,
+}
+
 /// The reply to one command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
@@ -41,6 +52,20 @@ pub enum Reply {
         /// Whether the queue was created. This is `false` if it already existed.
         created: bool,
     },
+    /// A declaration raised the version of a queue.
+    QueueUpdated {
+        /// The settings that keep the value of an earlier update.
+        kept: Vec<SettingDifference>,
+    },
+    /// A declaration had no effect, because the queue has a higher version.
+    QueueSuperseded {
+        /// The queue's version.
+        version: u32,
+        /// The settings that the queue's latest declaration sets differently.
+        ignored: Vec<SettingDifference>,
+    },
+    /// A declaration had no effect, because it needs an action that it lists as forbidden.
+    DeclarationForbidden(DeclareAction),
     /// The result of deleting a queue.
     QueueDeleted {
         /// The number of messages deleted with the queue.
@@ -258,8 +283,12 @@ pub enum OriginalState {
 pub enum Refusal {
     #[error("queue `{queue}` does not exist")]
     QueueNotFound { queue: String },
-    #[error("queue `{queue}` already exists with a different `{field}`")]
-    QueueDiffers { queue: String, field: &'static str },
+    #[error(
+        "queue `{queue}` already exists with a different `{}` (current: {current}, requested: {requested}); {}",
+        .field.trim_end_matches("_ms"),
+        conflict_remedy(.field, .version)
+    )]
+    QueueDiffers { queue: String, field: &'static str, current: String, requested: String, version: u32 },
     #[error("cannot delete queue `{queue}`: it holds {messages} message(s) and `if_empty` is set")]
     QueueNotEmpty { queue: String, messages: u64 },
     #[error("cannot delete queue `{queue}`: it has {messages} waiting message(s) and `if_empty` is set")]
@@ -529,4 +558,13 @@ pub struct Delivery {
     /// The message record, if the same log entry both stored and delivered the message. Otherwise, this is `None` and
     /// the leader loads the record from the store later, so that followers never have to read it.
     pub message: Option<Arc<MessageRecord>>,
+}
+
+fn conflict_remedy(field: &str, version: &u32) -> String {
+    match version.checked_add(1) {
+        Some(next) if !matches!(field, "declared_with" | "amqp") => {
+            format!("to update the queue, declare it with version {next}")
+        }
+        _ => "use another name, or delete the queue".to_owned(),
+    }
 }

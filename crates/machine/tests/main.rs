@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod catalog;
+mod declarations;
 mod documented_rules;
 mod formats;
 mod jobs;
@@ -10,6 +11,7 @@ mod malformed_input;
 mod model;
 mod policies;
 mod promises;
+mod replicas;
 mod restore;
 mod scale;
 mod schedules;

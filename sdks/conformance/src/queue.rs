@@ -118,7 +118,7 @@ pub async fn queue(
 async fn administer(client: &Client, method: &str, queue: String, mut arguments: Arguments) -> anyhow::Result<Value> {
     let answer = match method {
         "declare" => {
-            let settings = settings(&mut arguments)?;
+            let settings = settings(&mut arguments)?.version(arguments.find("version")?.unwrap_or(0));
             arguments.end()?;
             client.declare_queue(queue, settings).await?;
             Value::Null

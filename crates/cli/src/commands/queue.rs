@@ -21,11 +21,14 @@ use crate::output;
 pub enum QueueCommand {
     /// Create a queue
     ///
-    /// Succeeds if the queue already exists with the same settings.
+    /// Succeeds if the queue already exists with the same settings. To change them, pass a higher --version.
     #[command(visible_alias = "create")]
     Declare {
         /// Queue name (1 to 255 bytes)
         queue: String,
+        /// Version of this declaration; a higher one than the queue's updates it, and a lower one changes nothing
+        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+        version: u32,
         #[command(flatten)]
         settings: Box<SettingsArguments>,
     },
@@ -87,11 +90,24 @@ pub enum QueueCommand {
 pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Result<()> {
     let client = global.client()?;
     match command {
-        QueueCommand::Declare { queue, settings } => {
+        QueueCommand::Declare { queue, version, settings } => {
             let settings = settings.settings(&DeclaredQueueSettings::default())?;
-            let declared = client.declare_queue(&queue, settings).await?;
-            let state = if declared.created { "created" } else { "already exists with the same settings" };
-            let value = json!({ "queue": queue, "created": declared.created });
+            let declared = client.declare_queue(&queue, settings.version(version)).await?;
+            let state = if declared.created {
+                "created"
+            } else if declared.updated {
+                "updated"
+            } else if declared.superseded {
+                "unchanged, because it has a higher version"
+            } else {
+                "already exists with the same settings"
+            };
+            let value = json!({
+                "queue": queue,
+                "created": declared.created,
+                "updated": declared.updated,
+                "superseded": declared.superseded,
+            });
             output::print_declared(global.output, &format!("queue {queue}: {state}"), value, &declared.warnings)
         }
         QueueCommand::Update { queue, settings } => {

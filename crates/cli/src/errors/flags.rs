@@ -12,6 +12,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("calendar_interval.days", "--every"),
     ("calendar_interval.months", "--every"),
     ("cron.expression", "--cron"),
+    ("dead_letter", "--dead-letter-key"),
+    ("dead_letter", "--dead-letter-exchange"),
     ("dead_letter.exchange", "--dead-letter-exchange"),
     ("dead_letter.routing_key", "--dead-letter-key"),
     ("delay_ms", "--nack"),

@@ -256,7 +256,7 @@ impl Client {
     ) -> Result<Declared, Error> {
         let message = settings.into_request(exchange);
         let v1::DeclareExchangeResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
-        Ok(Declared { created, warnings })
+        Ok(Declared { created, warnings, ..Declared::default() })
     }
 
     /// Deletes an exchange and all bindings to and from it.
@@ -309,7 +309,7 @@ impl Client {
     pub async fn bind(&self, binding: Binding) -> Result<Declared, Error> {
         let message = v1::BindRequest { binding: Some(binding.into()) };
         let v1::BindResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
-        Ok(Declared { created, warnings })
+        Ok(Declared { created, warnings, ..Declared::default() })
     }
 
     /// Removes the binding that exactly matches `binding`. Returns `false` if there is none.

@@ -27,6 +27,7 @@ pub struct QueueSettings {
     /// The names of the fields that were set. An update leaves all other fields unchanged.
     fields: Vec<&'static str>,
     pub(crate) declared_with: String,
+    pub(crate) version: u32,
 }
 
 /// A value that can be stored in a protobuf field of type `P`.
@@ -158,6 +159,13 @@ impl QueueSettings {
     /// updated.
     pub fn declared_with(mut self, declared_with: impl Into<String>) -> QueueSettings {
         self.declared_with = declared_with.into();
+        self
+    }
+
+    /// Sets the version of the declaration, which defaults to 0. Increase it whenever you change a setting. See
+    /// [`Client::declare_queue`](crate::Client::declare_queue). The value is ignored when a queue is updated.
+    pub fn version(mut self, version: u32) -> QueueSettings {
+        self.version = version;
         self
     }
 

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use axum::extract::State;
 use dwell_proto::v1;
+use http::StatusCode;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -44,6 +45,8 @@ pub struct Queue {
     /// True if a message that may have crashed a consumer waits for an idle consumer.
     has_suspect: bool,
     settings: QueueSettings,
+    /// The highest version that the queue was declared with.
+    version: u32,
     /// The policy that contributes to `settings`.
     policy: Option<String>,
     /// The operator policy that limits `settings`.
@@ -72,6 +75,7 @@ impl From<v1::Queue> for Queue {
             consumers: queue.consumers,
             has_suspect: queue.has_suspect,
             settings: queue.settings.unwrap_or_default().into(),
+            version: queue.version,
             policy: present(queue.policy),
             operator_policy: present(queue.operator_policy),
             warnings: queue.problems,
@@ -188,17 +192,45 @@ async fn get_queue(State(app): State<AppState>, caller: Caller, Path(queue): Pat
     Ok(Json(Queue::with_rates(&app, &caller, found.queue.unwrap_or_default())))
 }
 
-/// Create a queue
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct Declaration {
+    /// The version of the declaration. Increase it whenever you change a setting.
+    version: u32,
+}
+
+/// The result of declaring a queue.
+#[derive(Serialize, ToSchema)]
+struct QueueDeclared {
+    /// False if the queue already existed.
+    created: bool,
+    /// True if the declaration raised the queue's version.
+    updated: bool,
+    /// True if the declaration had no effect, because the queue has a higher version.
+    superseded: bool,
+    /// Configuration problems, and the settings in which the queue differs from the declaration.
+    warnings: Vec<String>,
+}
+
+/// Declare a queue
 ///
-/// Succeeds if the queue exists with the same settings, and fails with `already_exists` if they differ.
+/// Creates the queue. If it exists, a higher `version` applies the settings that differ from the previous declaration,
+/// and a lower one changes nothing. The same version fails with `already_exists` if the settings differ.
 #[utoipa::path(
-    put, path = "/queues/{queue}", tag = "Queues", request_body = QueueSettings,
-    responses((status = 201, body = Declared), (status = 200, body = Declared))
+    put, path = "/queues/{queue}", tag = "Queues", params(Declaration), request_body = QueueSettings,
+    responses((status = 201, body = QueueDeclared), (status = 200, body = QueueDeclared))
 )]
-async fn declare_queue(caller: Caller, Path(queue): Path<String>, Json(body): Json<QueueSettings>) -> Result<Declared> {
-    let request = v1::DeclareQueueRequest { queue, settings: Some(body.into()), ..Default::default() };
-    let v1::DeclareQueueResponse { created, warnings } = caller.write_idempotent(request).await?;
-    Ok(Declared { created, warnings })
+async fn declare_queue(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(Declaration { version }): Query<Declaration>,
+    Json(body): Json<QueueSettings>,
+) -> Result<(StatusCode, Json<QueueDeclared>)> {
+    let request = v1::DeclareQueueRequest { queue, settings: Some(body.into()), version, ..Default::default() };
+    let v1::DeclareQueueResponse { created, updated, superseded, warnings } = caller.write_idempotent(request).await?;
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(QueueDeclared { created, updated, superseded, warnings })))
 }
 
 /// Update, pause or resume a queue

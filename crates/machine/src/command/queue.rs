@@ -2,7 +2,7 @@
 
 use super::queue_settings::QueueSettings;
 
-/// A command that creates a queue. If the queue already exists, the command checks that its settings match.
+/// A command that creates a queue. If the queue already exists, the outcome depends on `version`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeclareQueue {
     /// The queue's name.
@@ -18,6 +18,26 @@ pub struct DeclareQueue {
     /// Redeclaring the queue with a different value fails, unless the old or new value is empty.
     #[prost(string, tag = "4")]
     pub declared_with: String,
+    /// The version of the declaration. A higher version than the queue's updates it, a lower one has no effect, and
+    /// the same one must have the same settings. A redeclaration with AMQP options always counts as the same version.
+    #[prost(uint32, tag = "5")]
+    pub version: u32,
+    /// The actions for which the user lacks a permission. Which action a declaration takes is known only when it is
+    /// applied.
+    #[prost(enumeration = "DeclareAction", repeated, tag = "6")]
+    pub forbidden: Vec<i32>,
+}
+
+/// An effect of a declaration that needs its own permissions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum DeclareAction {
+    /// Creates the queue.
+    Create = 0,
+    /// Raises the version of an existing queue.
+    Update = 1,
+    /// Changes the dead-letter target or strategy of an existing queue.
+    Divert = 2,
 }
 
 /// A command that changes a queue's settings.

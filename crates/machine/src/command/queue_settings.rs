@@ -1,8 +1,10 @@
 //! The settings of a queue.
 
 use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
+use super::setting_text::{choice, duration, or_none, plain};
 use crate::limits::{
-    FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT,
+    DEDUPE_WINDOW_MS_DEFAULT, FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT,
+    HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS,
 };
 
 /// A queue's settings, with defaults filled in by the server. A value of 0 or `None` disables a setting.
@@ -104,6 +106,9 @@ pub struct QueueSettings {
 }
 
 impl QueueSettings {
+    /// The settings that cannot change, because existing leases or the order of stored messages depend on them.
+    pub(crate) const IMMUTABLE: [&str; 2] = ["priority_max", "single_active_consumer"];
+
     /// Returns whether the queue has a length or size limit.
     pub(crate) fn has_limit(&self) -> bool {
         self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
@@ -179,17 +184,16 @@ impl QueueSettings {
             settings.amqp.map(|amqp| (settings.is_quorum(), AmqpSettings { queue_type: 0, ..amqp }))
         };
         let differs = comparable(self).zip(comparable(requested)).is_some_and(|(one, other)| one != other);
-        self.first_difference(requested).or(differs.then_some("amqp"))
+        self.differences(requested)
+            .into_iter()
+            .find(|name| *name != "dead_letter_strategy")
+            .or(differs.then_some("amqp"))
     }
 
     /// Copies one setting from `other`, and resets the AMQP option that refines it. Returns `false` if there is no
     /// setting with this name.
     pub(crate) fn copy_field(&mut self, other: &QueueSettings, name: &str) -> bool {
         match (name, &mut self.amqp) {
-            ("dead_letter_strategy", _) => {
-                self.dead_letter_strategy = other.dead_letter_strategy;
-                return true;
-            }
             ("message_ttl_ms", Some(amqp)) => amqp.zero_ttl = false,
             ("messages_max" | "ready_bytes_max", Some(amqp)) => amqp.zero_length = false,
             ("overflow", Some(amqp)) => amqp.set_overflow(match other.overflow() {
@@ -342,16 +346,27 @@ pub enum BackoffKind {
     Exponential = 2,
 }
 
-/// Implements access to the settings by field name.
+/// Implements access to the settings by field name. Each has a function that formats its value for messages.
 macro_rules! settings_by_name {
-    ($($field:ident),*) => {
+    ($($field:ident: $format:expr,)*) => {
         impl QueueSettings {
-            /// Returns the name of the first setting that differs.
-            pub(crate) fn first_difference(&self, other: &QueueSettings) -> Option<&'static str> {
-                $(if self.$field != other.$field {
-                    return Some(stringify!($field));
-                })*
-                None
+            /// Returns the names of the settings that differ, except `amqp`.
+            pub(crate) fn differences(&self, other: &QueueSettings) -> Vec<&'static str> {
+                // This pattern does not compile if a setting is missing from the list.
+                let QueueSettings { $($field,)* amqp: _ } = self;
+                [$((*$field != other.$field).then_some(stringify!($field))),*].into_iter().flatten().collect()
+            }
+
+            /// Returns the value of a setting in human-readable form, or an empty string for an unknown name.
+            pub fn text_of(&self, name: &str) -> String {
+                fn apply<T: Clone>(value: &T, format: impl Fn(T) -> String) -> String {
+                    format(value.clone())
+                }
+                match name {
+                    $(stringify!($field) => apply(&self.$field, $format),)*
+                    "amqp" => or_none(self.amqp.map(|amqp| format!("{amqp:?}"))),
+                    _ => String::new(),
+                }
             }
 
             /// Copies one setting from `other`. Returns `false` if there is no setting with this name.
@@ -366,9 +381,64 @@ macro_rules! settings_by_name {
     };
 }
 
+fn dead_letter_text(to: DeadLetter) -> String {
+    match to.routing_key {
+        Some(queue) if to.exchange.is_empty() => format!("queue {queue:?}"),
+        Some(key) => format!("exchange {:?} with routing key {key:?}", to.exchange),
+        None => format!("exchange {:?}", to.exchange),
+    }
+}
+
+fn backoff_text(backoff: Backoff) -> String {
+    let Backoff { kind, base_ms, cap_ms, jitter_percent } = backoff;
+    let cap = if (1..HORIZON_MS).contains(&cap_ms) { format!(" to {}", duration(cap_ms)) } else { String::new() };
+    format!("{} from {}{cap} with {jitter_percent}% jitter", choice::<BackoffKind>(kind), duration(base_ms))
+}
+
+fn rate_text(limit: Option<RateLimit>) -> String {
+    or_none(limit.map(|it| format!("{}/{} with burst {}", it.count, duration(it.interval_ms), it.burst)))
+}
+
+fn history_text(history: HistorySettings) -> String {
+    if history.disabled {
+        return "disabled".to_owned();
+    }
+    let scope = if history.all_messages { "all messages" } else { "messages with an ID" };
+    format!("{scope} for {} up to {} bytes", duration(history.effective_retention_ms()), history.effective_bytes_max())
+}
+
+fn failed_text(failed: FailedSettings) -> String {
+    let action = if failed.discard { "discard" } else { "keep" };
+    format!("{action} ({}, {} bytes)", duration(failed.effective_retention_ms()), failed.effective_bytes_max())
+}
+
 settings_by_name! {
-    lease_timeout_ms, attempts_max, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
-    dead_letter, priority_max, dedupe_window_ms, single_active_consumer, paused, backoff, aging_ms, work_timeout_ms,
-    auto_delete, idle_discards, limits_ready, ready_bytes_max, rate_limit, concurrency_max, group_rate_limit,
-    group_concurrency_max, round_robin, history, failed
+    lease_timeout_ms: duration,
+    attempts_max: plain,
+    default_delay_ms: duration,
+    message_ttl_ms: duration,
+    idle_ttl_ms: duration,
+    messages_max: plain,
+    bytes_max: plain,
+    overflow: choice::<Overflow>,
+    dead_letter: |to| or_none(to.map(dead_letter_text)),
+    priority_max: |max| plain(max.unwrap_or(u8::MAX.into())),
+    dedupe_window_ms: |ms| duration(if ms == 0 { DEDUPE_WINDOW_MS_DEFAULT } else { ms }),
+    single_active_consumer: plain,
+    paused: plain,
+    backoff: |backoff| or_none(backoff.map(backoff_text)),
+    aging_ms: duration,
+    work_timeout_ms: duration,
+    auto_delete: plain,
+    idle_discards: plain,
+    limits_ready: plain,
+    ready_bytes_max: plain,
+    dead_letter_strategy: choice::<DeadLetterStrategy>,
+    rate_limit: rate_text,
+    concurrency_max: plain,
+    group_rate_limit: rate_text,
+    group_concurrency_max: |max| plain(max.max(1)),
+    round_robin: plain,
+    history: |history| history_text(history.unwrap_or_default()),
+    failed: |failed| failed.map_or("default".to_owned(), failed_text),
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::core::Machine;
-use crate::apply::topology::{declare_queue, exchange};
+use crate::apply::topology::exchange;
 use crate::command::Command;
 use crate::routing::Destination;
 
@@ -50,18 +50,10 @@ impl Machine {
         })
     }
 
-    /// Returns whether `command` declares a queue or exchange that already exists with equivalent settings.
+    /// Returns whether `command` declares an exchange that already exists with equivalent settings.
     pub fn is_redeclaration(&self, command: &Command) -> bool {
-        match command {
-            Command::DeclareQueue(declare) => self.state.queues.find(&declare.queue).is_some_and(|queue| {
-                !declare_queue::declarations_conflict(&queue.declared_with, &declare.declared_with)
-                    && queue.conflicting_setting(&declare.settings).is_none()
-            }),
-            Command::DeclareExchange(declare) => {
-                let existing = self.state.topology.declaration(&declare.exchange);
-                existing.is_some_and(|existing| exchange::first_difference(existing, declare).is_none())
-            }
-            _ => false,
-        }
+        let Command::DeclareExchange(declare) = command else { return false };
+        let existing = self.state.topology.declaration(&declare.exchange);
+        existing.is_some_and(|existing| exchange::first_difference(existing, declare).is_none())
     }
 }

@@ -20,6 +20,8 @@ pub struct QueueView {
     pub settings: QueueSettings,
     /// The settings of the original declaration, if the queue has since been updated.
     pub original_settings: Option<Box<QueueSettings>>,
+    /// The version of the latest declaration.
+    pub version: u32,
     /// The policies that apply to the queue, if any.
     pub policies: Option<AppliedPolicies>,
     /// The current message counts, by state.
@@ -248,6 +250,7 @@ impl Machine {
             name: queue.name.clone(),
             settings: queue.settings().clone(),
             original_settings: queue.original_settings().cloned().map(Box::new),
+            version: queue.version(),
             policies: queue.policies().cloned(),
             counts: queue.counts(),
             totals: queue.totals,

@@ -189,7 +189,7 @@ pub(crate) struct QueueRecord {
     /// The user who declared the queue. Empty if authentication was disabled.
     #[prost(string, tag = "41")]
     pub owner: String,
-    /// The originally declared settings, if the queue has since been updated. They are boxed because they are rare, and
+    /// The latest declared settings, if the queue has since been updated. They are boxed because they are rare, and
     /// every log entry that touches the queue copies this record.
     #[prost(message, optional, boxed, tag = "42")]
     pub declared: Option<Box<QueueSettings>>,
@@ -204,6 +204,9 @@ pub(crate) struct QueueRecord {
     /// Protocol-specific declaration arguments. See [`crate::DeclareQueue::declared_with`].
     #[prost(string, tag = "45")]
     pub declared_with: String,
+    /// The version of the latest declaration.
+    #[prost(uint32, tag = "65")]
+    pub version: u32,
     /// The total body size of the ready messages. Tracked only for AMQP queues and with `ready_bytes_max`.
     #[prost(uint64, tag = "46")]
     pub ready_bytes: u64,

@@ -37,6 +37,7 @@ pub(crate) struct Queue {
     pub declared_with: String,
     settings: QueueSettings,
     declared: Option<Box<QueueSettings>>,
+    version: u32,
     policies: Option<Box<AppliedPolicies>>,
     pub totals: Totals,
     /// The number of scheduled messages.
@@ -152,6 +153,7 @@ impl Queue {
             declared_with: row.declared_with,
             settings: row.settings,
             declared: row.declared,
+            version: row.version,
             policies: row.policies,
             totals: row.totals,
             scheduled: row.counts.scheduled,
@@ -200,6 +202,7 @@ impl Queue {
             last_activity_ms: self.last_activity_ms,
             owner: self.owner.name().to_owned(),
             declared: self.declared.clone(),
+            version: self.version,
             policies: self.policies.clone(),
             is_behind: self.is_behind,
             deferred_departures: self.deferred_departures,
@@ -234,17 +237,25 @@ impl Queue {
         self.policies.as_deref()
     }
 
-    /// Returns the settings of the original declaration, if the queue has since been updated.
+    /// Returns the settings of the latest declaration, if the queue has since been updated.
     pub fn original_settings(&self) -> Option<&QueueSettings> {
         self.declared.as_deref()
     }
 
-    /// Returns the name of the first conflicting setting when a queue is redeclared. The settings from the original
-    /// declaration never conflict, even if the queue has since been updated.
-    pub fn conflicting_setting(&self, settings: &QueueSettings) -> Option<&'static str> {
-        self.own_settings()
-            .conflict_with(settings)
-            .filter(|_| self.declared.as_ref().is_none_or(|it| it.conflict_with(settings).is_some()))
+    /// Returns the settings of the latest declaration.
+    pub fn declared_settings(&self) -> &QueueSettings {
+        self.original_settings().unwrap_or(self.own_settings())
+    }
+
+    /// Returns the version of the latest declaration.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Records a declaration whose changes have been applied.
+    pub fn set_declaration(&mut self, version: u32, settings: QueueSettings) {
+        self.version = version;
+        self.declared = (settings != *self.own_settings()).then(|| Box::new(settings));
     }
 
     pub(super) fn update_settings(&mut self, settings: QueueSettings) {

@@ -18,7 +18,13 @@ fn wait_settings() -> QueueSettings {
 
 fn declare(queue: &str, settings: QueueSettings) -> Command {
     let declared_with = "x-queue-type=classic".into();
-    Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, declared_with, owner: "ann".into() })
+    Command::DeclareQueue(DeclareQueue {
+        queue: queue.into(),
+        settings,
+        declared_with,
+        owner: "ann".into(),
+        ..Default::default()
+    })
 }
 
 fn grant(pattern: &str) -> Command {

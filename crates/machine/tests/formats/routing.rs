@@ -253,7 +253,14 @@ fn routing_overrides_match_the_recorded_files() {
 /// Returns a log that uses delayed and internal exchanges, typed headers and an exclusively owned queue.
 fn delayed_exchange_log() -> Vec<(u64, Vec<Command>)> {
     let settings = QueueSettings { lease_timeout_ms: 30_000, ready_bytes_max: 1000, ..QueueSettings::default() };
-    let queue = DeclareQueue { queue: orders(), settings, declared_with: "durable=true".into(), owner: String::new() };
+    let queue = DeclareQueue {
+        queue: orders(),
+        settings,
+        declared_with: "durable=true".into(),
+        version: 2,
+        forbidden: vec![dwell_machine::DeclareAction::Divert.into()],
+        owner: String::new(),
+    };
     let exchange = |name: &str| DeclareExchange {
         exchange: name.into(),
         kind: ExchangeKind::Headers.into(),

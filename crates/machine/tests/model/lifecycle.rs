@@ -1,8 +1,7 @@
 //! The reference model's implementation of acks, nacks, requeues and timers.
 
 use dwell_machine::{
-    Ack, BackoffKind, DeathReason, Extend, HistoryEvent, HistoryEventKind, Lease, Nack, QueueSettings, Refusal, Reply,
-    RevokeReason,
+    Ack, BackoffKind, DeathReason, Extend, HistoryEvent, HistoryEventKind, Lease, Nack, Refusal, Reply, RevokeReason,
     limits::{HORIZON_MS, PRODUCER_IDLE_MS, SCHEDULE_KEPT_MS},
 };
 

@@ -55,13 +55,24 @@ impl Reference {
     pub fn declare(&mut self, declare: &DeclareQueue) -> Result<Reply, Refusal> {
         let now_ms = self.now_ms;
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.name == declare.queue) {
+            let differs = |field, [current, requested]: [String; 2]| {
+                Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field, current, requested, version: 0 })
+            };
             if differ(&queue.declared_with, &declare.declared_with) {
-                return Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field: "declared_with" });
+                return differs(
+                    "declared_with",
+                    [&queue.declared_with, &declare.declared_with].map(|it| format!("{it:?}")),
+                );
             }
-            if queue.declared.as_ref().is_none_or(|declared| conflict(declared, &declare.settings).is_some())
-                && let Some(field) = conflict(&queue.settings, &declare.settings)
-            {
-                return Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field });
+            let (declared, asked) = (queue.declared.as_ref().unwrap_or(&queue.settings), &declare.settings);
+            if let Some(field) = conflict(&queue.settings, asked).and(conflict(declared, asked)) {
+                return if declared.priority_max != asked.priority_max {
+                    Err(Refusal::SettingFixed { field: "priority_max".into() })
+                } else if declared.single_active_consumer != asked.single_active_consumer {
+                    Err(Refusal::SettingFixed { field: "single_active_consumer".into() })
+                } else {
+                    differs(field, [declared, asked].map(|it| it.text_of(field)))
+                };
             }
             queue.last_used_ms = now_ms;
             return Ok(Reply::QueueDeclared { created: false });

@@ -53,7 +53,7 @@ impl Reference {
             queue: queue.clone(),
             settings,
             declared_with: "holding queue".into(),
-            owner: String::new(),
+            ..Default::default()
         });
         let now_ms = self.now_ms;
         let queue = self.queue_mut(self.find(&queue).expect("the holding queue was just declared"));

@@ -111,6 +111,9 @@ impl Runner {
         Ok(match reply {
             Reply::QueueDeclared { created: true } => "queue declared".into(),
             Reply::QueueDeclared { created: false } => "queue declared already".into(),
+            reply @ (Reply::QueueUpdated { .. } | Reply::QueueSuperseded { .. } | Reply::DeclarationForbidden(_)) => {
+                format!("{reply:?}")
+            }
             Reply::QueueDeleted { messages } => format!("queue deleted with {messages} messages"),
             Reply::Published { results, duplicate, .. } => published(results, *duplicate),
             Reply::ExchangeDeclared { created: true } => "exchange declared".into(),

@@ -74,6 +74,8 @@ impl Failure {
         let field = rename(self.get("field")?);
         let differs = |kind| Some(format!("{kind} `{}` already exists with a different `{field}`", self.get(kind)?));
         match self.reason() {
+            // No version resolves these conflicts, and the message of the server has the remedy.
+            ErrorReason::QueueConflict if matches!(self.get("field")?, "declared_with" | "amqp") => None,
             ErrorReason::QueueConflict => {
                 let (current, requested) = (self.get("current")?, self.get("requested")?);
                 let next = u64::from(self.get("version")?.parse::<u32>().ok()?) + 1;

@@ -59,6 +59,16 @@ impl<'a> Requirement<'a> {
     pub fn to_publish(exchange: &'a str, routing_key: &'a str) -> Requirement<'a> {
         if exchange.is_empty() { Enqueue(routing_key) } else { Write(exchange) }
     }
+
+    /// Returns the permission needed to give an existing queue this dead-letter target.
+    pub fn to_divert(exchange: &'a str, routing_key: &'a str) -> Requirement<'a> {
+        match (exchange, routing_key) {
+            // Each message's key selects a queue, subject to the permissions of the queue's owner. The caller must be
+            // allowed to write to every queue, because the owner may be more privileged.
+            ("", "") => Write(DEFAULT_EXCHANGE_ALIAS),
+            _ => Requirement::to_publish(exchange, routing_key),
+        }
+    }
 }
 
 impl fmt::Display for Requirement<'_> {
@@ -259,12 +269,7 @@ fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
 
 fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
     let dead_letter = request.settings.as_ref().and_then(|settings| settings.dead_letter.as_ref());
-    let to = dead_letter.map(|to| match (to.exchange.as_str(), to.routing_key.as_deref().unwrap_or_default()) {
-        // Each message's key selects a queue, subject to the permissions of the queue's owner. The caller must be
-        // allowed to write to every queue, because the owner may be more privileged.
-        ("", "") => Write(DEFAULT_EXCHANGE_ALIAS),
-        (exchange, routing_key) => Requirement::to_publish(exchange, routing_key),
-    });
+    let to = dead_letter.map(|to| Requirement::to_divert(&to.exchange, to.routing_key()));
     // These settings decide who receives the queue's dead letters, and whether the retained ones are discarded.
     let diverts = request.fields.iter().any(|field| matches!(field.as_str(), "dead_letter" | "dead_letter_strategy"));
     std::iter::once(Configure(&request.queue)).chain(diverts.then_some(Read(&request.queue))).chain(to).collect()

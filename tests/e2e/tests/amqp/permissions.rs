@@ -89,6 +89,26 @@ async fn standard_exchanges_need_no_configure_permission_and_cannot_be_redefined
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_version_of_a_declaration_needs_the_permissions_of_an_update() {
+    let fixture = Fixture::start("default").await;
+    let version = |version| QueueSettings::default().attempts_max(version).version(version);
+    fixture.admin.declare_queue("work", version(1).dead_letter_queue("dead")).await.unwrap();
+
+    let producer = fixture.user("producer", ["work", "work|own", ""]).await.client;
+    assert!(producer.declare_queue("work", version(2).dead_letter_queue("dead")).await.unwrap().updated);
+    let old = producer.declare_queue("work", version(1).dead_letter_queue("dead")).await.unwrap();
+    assert!(old.superseded);
+    assert_eq!(old.warnings[0], "a newer declaration (version 2) has set `attempts_max` to 2, not 1");
+    assert_denied(producer.declare_queue("work", version(3)).await);
+    assert_denied(producer.declare_queue("work", version(3).dead_letter_queue("own")).await);
+
+    let worker = fixture.user("worker", ["work", "work|own", "work"]).await.client;
+    assert_denied(worker.declare_queue("work", version(3).dead_letter_queue("other")).await);
+    assert_denied(worker.declare_queue("work", version(3).dead_letter_exchange("")).await);
+    assert!(worker.declare_queue("work", version(3).dead_letter_queue("own")).await.unwrap().updated);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn direct_replies_need_only_the_default_exchange_and_are_private() {
     const REPLIES: &str = "amq.rabbitmq.reply-to";
     let fixture = Fixture::start("default").await;

@@ -1,38 +1,116 @@
 //! Declaring queues and updating their settings.
 
+use std::cmp::Ordering;
+
 use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
 use crate::apply::message::{failed, throttle};
 use crate::apply::step::Step;
-use crate::command::{DeclareQueue, UpdateQueue};
+use crate::command::{DeclareAction, DeclareQueue, QueueSettings, UpdateQueue};
 use crate::record::{HistoryRecord, QueueRecord};
-use crate::reply::{Effect, Refusal, Reply};
-use crate::state::{Counter, Resource};
+use crate::reply::{Effect, Refusal, Reply, SettingDifference};
+use crate::state::{Counter, HOLDING_QUEUE_MARKER, Queue, Resource};
 use crate::store::Store;
 
-/// Creates a queue. If the queue already exists, checks that its settings match.
+/// Creates a queue, or compares the declaration with the queue's latest one.
 pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> ApplyResult {
     queue_type::apply_default(step, &mut command);
-    let DeclareQueue { queue: name, settings, owner, declared_with } = command;
-    let (id, created) = if let Some(queue) = step.queues.find(&name) {
-        let conflict = declarations_conflict(&queue.declared_with, &declared_with).then_some("declared_with");
-        if let Some(field) = conflict.or_else(|| queue.conflicting_setting(&settings)) {
-            return Err(Refusal::QueueDiffers { queue: name, field }.into());
+    let Some(queue) = step.queues.find(&command.queue) else { return create(step, command) };
+    if declarations_conflict(&queue.declared_with, &command.declared_with) {
+        return Err(other_kind(queue, &command.declared_with).into());
+    }
+    let (id, version) = (queue.id, queue.version());
+    // AMQP has no versions, and its clients rely on the equivalence check.
+    let order = if command.settings.amqp.is_some() { Ordering::Equal } else { command.version.cmp(&version) };
+    let reply = match order {
+        Ordering::Greater => return raise_version(step, id, command),
+        Ordering::Less => {
+            Reply::QueueSuperseded { version, ignored: compare(queue.declared_settings(), &command.settings) }
         }
-        (queue.id, false)
-    } else {
-        let account = step.quotas.account(&owner);
-        step.quotas.check(&account, Resource::Queues, 1)?;
-        let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
-        let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
-        let row =
-            QueueRecord { name, settings, owner, declared_with, created_at_ms, history, ..QueueRecord::default() };
-        step.queues.insert(step.quotas, id, row);
-        (id, true)
+        Ordering::Equal => {
+            check_equivalent(queue, &command.settings)?;
+            Reply::QueueDeclared { created: false }
+        }
     };
+    refresh(step, id);
+    Ok(reply)
+}
+
+fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue) -> ApplyResult {
+    if command.forbidden().any(|action| action == DeclareAction::Create) {
+        return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
+    }
+    let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
+    let account = step.quotas.account(&owner);
+    step.quotas.check(&account, Resource::Queues, 1)?;
+    let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
+    let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
+    let row =
+        QueueRecord { name, settings, owner, declared_with, version, created_at_ms, history, ..QueueRecord::default() };
+    step.queues.insert(step.quotas, id, row);
+    refresh(step, id);
+    Ok(Reply::QueueDeclared { created: true })
+}
+
+/// Applies the current policies to a queue, and restarts its idle timer.
+fn refresh(step: &mut Step<'_, impl Store>, id: u64) {
     policy::apply_to_queue(step, id);
     step.queues.modify(id).touch(step.store, step.timers, step.clock);
-    Ok(Reply::QueueDeclared { created })
+}
+
+/// Checks that `settings` match the queue's own settings or its latest declaration. A conflict refers to the
+/// declaration, because that is what the caller has changed.
+fn check_equivalent(queue: &Queue, settings: &QueueSettings) -> Result<(), Refusal> {
+    let declared = queue.declared_settings();
+    let Some(field) = queue.own_settings().conflict_with(settings).and(declared.conflict_with(settings)) else {
+        return Ok(());
+    };
+    // A higher version would not help, so it must not be suggested. AMQP has one error for every difference.
+    let immutable = declared.differences(settings).into_iter().find(|field| QueueSettings::IMMUTABLE.contains(field));
+    if let Some(field) = immutable.filter(|_| settings.amqp.is_none()) {
+        return Err(Refusal::SettingFixed { field: field.to_owned() });
+    }
+    Err(conflict(queue, field, declared.text_of(field), settings.text_of(field)))
+}
+
+/// Applies the settings that differ from the previous declaration, so that updates of other settings survive.
+fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue) -> ApplyResult {
+    let queue = &step.queues[id];
+    if queue.declared_with == HOLDING_QUEUE_MARKER {
+        return Err(other_kind(queue, &command.declared_with).into());
+    }
+    let mut declared = queue.declared_settings().clone();
+    let changed = declared.differences(&command.settings);
+    let diverts = changed.iter().any(|field| matches!(*field, "dead_letter" | "dead_letter_strategy"));
+    let is_needed =
+        |action: &DeclareAction| *action == DeclareAction::Update || *action == DeclareAction::Divert && diverts;
+    if let Some(action) = command.forbidden().find(is_needed) {
+        return Ok(Reply::DeclarationForbidden(action));
+    }
+    // Copying keeps the options of a queue that was created over AMQP.
+    for field in &changed {
+        declared.copy_field(&command.settings, field);
+    }
+    let fields = changed.into_iter().map(str::to_owned).collect();
+    update(step, &UpdateQueue { queue: command.queue, settings: command.settings, fields })?;
+    let kept = compare(step.queues[id].own_settings(), &declared);
+    step.queues.modify(id).set_declaration(command.version, declared);
+    Ok(Reply::QueueUpdated { kept })
+}
+
+fn compare(current: &QueueSettings, requested: &QueueSettings) -> Vec<SettingDifference> {
+    let describe =
+        |field| SettingDifference { field, current: current.text_of(field), requested: requested.text_of(field) };
+    current.differences(requested).into_iter().map(describe).collect()
+}
+
+/// Returns the refusal for a declaration whose `declared_with` does not fit the existing queue.
+pub fn other_kind(queue: &Queue, declared_with: &str) -> Refusal {
+    conflict(queue, "declared_with", format!("{:?}", queue.declared_with), format!("{declared_with:?}"))
+}
+
+fn conflict(queue: &Queue, field: &'static str, current: String, requested: String) -> Refusal {
+    Refusal::QueueDiffers { queue: queue.name.clone(), field, current, requested, version: queue.version() }
 }
 
 /// Changes the queue settings that are listed in `command.fields`.
@@ -40,9 +118,7 @@ pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyRe
     let id = step.queues.resolve(&command.queue)?;
     let mut settings = step.queues[id].own_settings().clone();
     for field in &command.fields {
-        // These settings are immutable, because changing them would invalidate existing leases or the order of stored
-        // messages.
-        if matches!(field.as_str(), "priority_max" | "single_active_consumer") {
+        if QueueSettings::IMMUTABLE.contains(&field.as_str()) {
             return Err(Refusal::SettingFixed { field: field.clone() }.into());
         }
         if !settings.copy_field(&command.settings, field) {

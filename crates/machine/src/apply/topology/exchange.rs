@@ -59,8 +59,8 @@ fn ensure_holding_queue(step: &mut Step<'_, impl Store>, exchange: &DeclareExcha
         return Ok(());
     }
     let queue = holding_queue(&exchange.exchange);
-    if step.queues.find(&queue).is_some() {
-        return Err(Refusal::QueueDiffers { queue, field: "declared_with" }.into());
+    if let Some(existing) = step.queues.find(&queue) {
+        return Err(declare_queue::other_kind(existing, HOLDING_QUEUE_MARKER).into());
     }
     let settings = QueueSettings {
         lease_timeout_ms: LEASE_TIMEOUT_MS_DEFAULT,
@@ -68,7 +68,7 @@ fn ensure_holding_queue(step: &mut Step<'_, impl Store>, exchange: &DeclareExcha
         ..QueueSettings::default()
     };
     let (owner, declared_with) = (exchange.owner.clone(), HOLDING_QUEUE_MARKER.to_owned());
-    declare_queue::declare(step, DeclareQueue { queue, settings, owner, declared_with }).map(drop)
+    declare_queue::declare(step, DeclareQueue { queue, settings, owner, declared_with, ..Default::default() }).map(drop)
 }
 
 /// Deletes an exchange and all of its incoming and outgoing bindings.

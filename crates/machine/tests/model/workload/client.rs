@@ -43,6 +43,7 @@ impl Client {
                 queue: QUEUES[*queue].into(),
                 settings: settings.clone(),
                 owner: if *queue == 0 { String::new() } else { DECLARER.into() },
+                ..Default::default()
             }),
             Op::Delete { queue, if_empty, if_unused, if_none_waits } => Command::DeleteQueue(DeleteQueue {
                 queue: QUEUES[*queue].into(),

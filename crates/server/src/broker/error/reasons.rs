@@ -21,7 +21,12 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::NamespaceNotFound { namespace } => new(Reason::NamespaceNotFound).with("namespace", namespace),
         Refusal::GroupNotFound { .. } => new(Reason::NamespaceNotFound),
         Refusal::UserNotFound { user } => new(Reason::UserNotFound).with("user", user),
-        Refusal::QueueDiffers { queue, field } => new(Reason::QueueConflict).with("queue", queue).with("field", field),
+        Refusal::QueueDiffers { queue, field, current, requested, version } => new(Reason::QueueConflict)
+            .with("queue", queue)
+            .with("field", field)
+            .with("current", current)
+            .with("requested", requested)
+            .with("version", version),
         Refusal::ExchangeDiffers { exchange, field } => {
             new(Reason::ExchangeConflict).with("exchange", exchange).with("field", field)
         }

@@ -4,8 +4,8 @@ mod settings;
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, Counts, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal, Reply,
-    StoreError, Totals, UpdateQueue,
+    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal,
+    Reply, SettingDifference, StoreError, Totals, UpdateQueue,
 };
 use dwell_proto::v1;
 use dwell_storage::state::StateStore;
@@ -18,7 +18,7 @@ use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, inspected};
 use crate::broker::page::{Page, after};
 use crate::broker::quotas::WriteAdmission;
-use crate::broker::redeclaration::{self, Permitted};
+use crate::broker::redeclaration;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
@@ -49,24 +49,38 @@ impl QueuesHandler {
         call: &CallContext,
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
-        validate::name("queue", &request.queue)?;
-        let settings = validate::queue_settings(request.settings)?;
-        validate::declared_with(&request.declared_with)?;
-        let (queue, declared_with) = (request.queue.clone(), request.declared_with);
-        let command = DeclareQueue { queue, settings, declared_with, ..Default::default() };
-        let command = scoped_to(&call.principal, Command::DeclareQueue(command));
-        if redeclaration::authorize(&self.executor, &call.caller, &command).await? == Permitted::Redeclare {
-            self.renew(&self.describe(Consistency::Stale, request.queue.clone()).await?).await?;
-            return Ok(v1::DeclareQueueResponse {
-                created: false,
-                warnings: self.queue_warnings(request.queue).await?,
-            });
-        }
-        let Reply::QueueDeclared { created } = self.admission.propose_queue(command, request.queue.clone()).await?
-        else {
-            return Err(RequestError::UnexpectedReply);
+        let declare = validate::declare_queue(request)?;
+        let lacking = redeclaration::forbidden(&call.caller, &declare);
+        let denial = |action: DeclareAction| {
+            lacking.iter().find(|(of, _)| *of == action).map(|(_, need)| RequestError::from(call.caller.deny(need)))
         };
-        Ok(v1::DeclareQueueResponse { created, warnings: self.queue_warnings(request.queue).await? })
+        let forbidden = lacking.iter().map(|(action, _)| i32::from(*action)).collect();
+        let command = scoped_to(&call.principal, Command::DeclareQueue(DeclareQueue { forbidden, ..declare.clone() }));
+        let mut response = v1::DeclareQueueResponse::default();
+        match self.admission.propose_queue(command, declare.queue.clone()).await {
+            Ok(Reply::QueueDeclared { created }) => response.created = created,
+            Ok(Reply::QueueUpdated { kept }) => {
+                response.updated = true;
+                response.warnings.extend(difference_warning("an earlier update of the queue", &kept));
+            }
+            Ok(Reply::QueueSuperseded { version, ignored }) => {
+                response.superseded = true;
+                response
+                    .warnings
+                    .extend(difference_warning(&format!("a newer declaration (version {version})"), &ignored));
+            }
+            Ok(Reply::DeclarationForbidden(action)) => {
+                return Err(denial(action).unwrap_or(RequestError::UnexpectedReply));
+            }
+            Ok(_) => return Err(RequestError::UnexpectedReply),
+            // Only a declaration that fits the existing queue is exempt from the permissions for its route.
+            Err(error @ RequestError::Refused(Refusal::QueueDiffers { .. })) => {
+                return Err(denial(DeclareAction::Create).unwrap_or(error));
+            }
+            Err(error) => return Err(error),
+        }
+        response.warnings.extend(self.queue_warnings(declare.queue.clone()).await?);
+        Ok(response)
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
@@ -174,6 +188,15 @@ impl QueuesHandler {
     }
 }
 
+/// Returns a warning that lists the settings in which a queue differs from a declaration, if there are any.
+fn difference_warning(cause: &str, differences: &[SettingDifference]) -> Option<String> {
+    let describe = |SettingDifference { field, current, requested }: &SettingDifference| {
+        format!("`{}` to {current}, not {requested}", field.trim_end_matches("_ms"))
+    };
+    let settings: Vec<_> = differences.iter().map(describe).collect();
+    (!settings.is_empty()).then(|| format!("{cause} has set {}", settings.join("; ")))
+}
+
 /// Converts queues to their API form, with their configuration problems and the age of their oldest message.
 fn report(machine: &Machine, store: &StateStore, queues: Vec<QueueView>) -> Result<Vec<v1::Queue>, StoreError> {
     let (mut inspector, mut reads) = (Inspector::new(machine), OLDEST_READY_READS_MAX);
@@ -208,6 +231,7 @@ fn queue_of(queue: QueueView, problems: Vec<String>, oldest_ready_ms: Option<u64
         exclusive_owner: exclusive_owner.into(),
         deliverable: queue.deliverable,
         has_suspect: queue.has_suspect,
+        version: queue.version,
         history_bytes: queue.history_bytes,
         oldest_due_at_ms: oldest_ready_ms.map_or(0, signed),
     }

@@ -80,14 +80,7 @@ fn as_receive(bytes: Bytes) -> Result<Option<Command>, Refused> {
 }
 
 fn as_declare_queue(bytes: Bytes) -> Result<Option<Command>, Refused> {
-    let request = decode::<v1::DeclareQueueRequest>(bytes)?;
-    name("queue", &request.queue)?;
-    let settings = queue_settings(request.settings)?;
-    Ok(Some(Command::DeclareQueue(dwell_machine::DeclareQueue {
-        queue: request.queue,
-        settings,
-        ..Default::default()
-    })))
+    Ok(Some(Command::DeclareQueue(super::declare_queue(decode::<v1::DeclareQueueRequest>(bytes)?)?)))
 }
 
 fn as_update_queue(bytes: Bytes) -> Result<Option<Command>, Refused> {
@@ -344,8 +337,12 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     }
     let received = v1::ReceiveRequest { queue: queue(), messages_max: 3, wait_ms: 10, lease_timeout_ms: 500 };
     add(received.encode_to_vec(), as_receive);
-    let declared =
-        v1::DeclareQueueRequest { queue: "r".to_owned(), settings: Some(settings()), declared_with: "classic".into() };
+    let declared = v1::DeclareQueueRequest {
+        queue: "r".to_owned(),
+        settings: Some(settings()),
+        declared_with: "classic".into(),
+        version: 0,
+    };
     add(declared.encode_to_vec(), as_declare_queue);
     let fields = ["attempts_max", "dead_letter", "backoff", "aging_ms"].map(str::to_owned).into();
     let updated = v1::UpdateQueueRequest { queue: queue(), settings: Some(settings()), fields };

@@ -19,6 +19,18 @@ pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::Q
     Ok(machine::QueueSettings { failed: failed_in(&settings)?, ..settings })
 }
 
+/// Validates a queue declaration and converts it to a command.
+pub fn declare_queue(request: v1::DeclareQueueRequest) -> Checked<machine::DeclareQueue> {
+    let v1::DeclareQueueRequest { queue, settings, declared_with, version } = request;
+    name("queue", &queue)?;
+    let settings = queue_settings(settings)?;
+    super::declared_with(&declared_with)?;
+    if version > 0 && settings.amqp.is_some() {
+        return invalid("version", format!("must be 0 if `settings.amqp` is set (got {version})"));
+    }
+    Ok(machine::DeclareQueue { queue, settings, declared_with, version, ..Default::default() })
+}
+
 /// Validates a queue update and converts it to a command. Settings that are not listed in `fields` are ignored.
 pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQueue> {
     name("queue", &request.queue)?;

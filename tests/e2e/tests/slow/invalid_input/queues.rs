@@ -60,7 +60,7 @@ async fn settings(checks: &mut Checks, client: &mut RawClient) {
     let described = client.queues.describe_queue(request).await;
     checks.refused("describe, queue whose declaration was rejected", described, Code::NotFound, "never-made");
     for (field, settings) in [
-        ("lease_timeout_ms", QueueSettings { lease_timeout_ms: 12_345, ..Default::default() }),
+        ("lease_timeout", QueueSettings { lease_timeout_ms: 12_345, ..Default::default() }),
         ("attempts_max", QueueSettings { attempts_max: 7, ..Default::default() }),
     ] {
         let result = client.declare(UNTOUCHED, settings).await;

@@ -1,0 +1,148 @@
+//! Tests versioned queue declarations.
+
+use dwell_machine::*;
+
+use crate::replicas::Replicas;
+
+const UNCHANGED: Reply = Reply::QueueDeclared { created: false };
+const UPDATED: Reply = Reply::QueueUpdated { kept: Vec::new() };
+
+fn attempts(attempts_max: u32) -> QueueSettings {
+    QueueSettings { attempts_max, ..Default::default() }
+}
+
+fn forwarding(attempts_max: u32) -> QueueSettings {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+    QueueSettings { dead_letter, ..attempts(attempts_max) }
+}
+
+fn declare(version: u32, settings: QueueSettings) -> Command {
+    declare_without(&[], version, settings)
+}
+
+fn declare_without(forbidden: &[DeclareAction], version: u32, settings: QueueSettings) -> Command {
+    let forbidden = forbidden.iter().map(|action| *action as i32).collect();
+    Command::DeclareQueue(DeclareQueue { queue: "q".into(), settings, version, forbidden, ..Default::default() })
+}
+
+fn update(field: &str, settings: QueueSettings) -> Command {
+    Command::UpdateQueue(UpdateQueue { queue: "q".into(), settings, fields: vec![field.into()] })
+}
+
+fn difference(field: &'static str, current: &str, requested: &str) -> Vec<SettingDifference> {
+    vec![SettingDifference { field, current: current.into(), requested: requested.into() }]
+}
+
+#[test]
+fn the_highest_version_wins_in_any_order() {
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let (mut node, settings) = (Replicas::new(), [attempts(3), forwarding(4), attempts(5)]);
+        for version in order {
+            let reply = node.run(declare(version, settings[version as usize].clone()));
+            assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        }
+        assert_eq!(node.run(declare(2, attempts(5))), UNCHANGED);
+        let ignored = difference("attempts_max", "5", "3");
+        assert_eq!(node.run(declare(0, attempts(3))), Reply::QueueSuperseded { version: 2, ignored });
+        assert_eq!((node.queue("q").version, node.queue("q").settings), (2, attempts(5)));
+    }
+}
+
+#[test]
+fn an_update_survives_until_a_declaration_changes_the_same_setting() {
+    let (mut node, paused) = (Replicas::new(), |max| QueueSettings { paused: true, ..attempts(max) });
+    node.run_all(vec![declare(0, attempts(3)), update("paused", paused(0)), update("attempts_max", attempts(9))]);
+    for (version, max) in [(1, 5), (2, 6)] {
+        let kept = difference("paused", "true", "false");
+        assert_eq!(node.run(declare(version, attempts(max))), Reply::QueueUpdated { kept });
+        assert_eq!(node.run(declare(version, attempts(max))), UNCHANGED);
+        assert_eq!(node.queue("q").settings, paused(max));
+    }
+}
+
+#[test]
+fn a_conflict_names_what_the_caller_changed_and_both_values() {
+    let mut node = Replicas::new();
+    node.run_all(vec![declare(4, attempts(3)), update("attempts_max", attempts(9))]);
+    for (settings, field, current, requested) in [
+        (QueueSettings { aging_ms: 90_000, ..attempts(3) }, "aging_ms", "0", "90s"),
+        (QueueSettings { overflow: Overflow::DropHead.into(), ..attempts(3) }, "overflow", "reject", "drop_head"),
+        (forwarding(3), "dead_letter", "none", r#"queue "dead""#),
+    ] {
+        let (queue, current, requested) = ("q".into(), current.into(), requested.into());
+        let refusal = Refusal::QueueDiffers { queue, field, current, requested, version: 4 };
+        assert_eq!(node.run(declare(4, settings)), Reply::Refused(refusal));
+    }
+}
+
+#[test]
+fn no_version_changes_an_immutable_setting() {
+    let mut node = Replicas::new();
+    node.run(declare(1, attempts(3)));
+    for version in [1, 2] {
+        let reply = node.run(declare(version, QueueSettings { priority_max: Some(9), ..attempts(5) }));
+        assert_eq!(reply, Reply::Refused(Refusal::SettingFixed { field: "priority_max".into() }));
+    }
+    assert_eq!((node.queue("q").version, node.queue("q").settings), (1, attempts(3)));
+}
+
+#[test]
+fn a_new_version_keeps_the_policy_and_the_owner() {
+    let mut node = Replicas::new();
+    let settings = PolicySettings { delivery_limit: Some(3), ..Default::default() };
+    node.run(Command::SetPolicy(Box::new(Policy { name: "p".into(), settings, ..Default::default() })));
+    node.run(declare(0, attempts(2)).scoped_to_user("ann"));
+    assert_eq!(node.run(declare(1, attempts(9)).scoped_to_user("bob")), UPDATED);
+    assert_eq!((node.queue("q").settings.attempts_max, &*node.queue("q").owner), (4, "ann"));
+    node.run(Command::DeletePolicy(DeletePolicy { policy: "p".into(), operator: false }));
+    assert_eq!(node.queue("q").settings, attempts(9));
+}
+
+#[test]
+fn an_updated_dead_letter_target_takes_precedence_over_a_declared_failed_setting() {
+    let mut node = Replicas::new();
+    node.run_all(vec![declare(0, attempts(3)), update("dead_letter", forwarding(0))]);
+    let failed = Some(FailedSettings { retention_ms: 5000, ..Default::default() });
+    let kept = difference("dead_letter", r#"queue "dead""#, "none");
+    assert_eq!(node.run(declare(1, QueueSettings { failed, ..attempts(3) })), Reply::QueueUpdated { kept });
+    assert!(!node.queue("q").settings.keeps_failed());
+    node.run(update("dead_letter", attempts(0)));
+    assert_eq!(node.queue("q").settings, QueueSettings { failed, ..attempts(3) });
+}
+
+#[test]
+fn an_amqp_declaration_is_never_superseded() {
+    let (mut node, amqp) = (Replicas::new(), |max| QueueSettings { amqp: Some(Default::default()), ..attempts(max) });
+    node.run_all(vec![declare(0, amqp(3)), declare(1, attempts(5))]);
+    assert_eq!(node.queue("q").settings, amqp(5));
+    assert_eq!(node.run(declare(0, amqp(5))), UNCHANGED);
+    for settings in [amqp(3), QueueSettings { priority_max: Some(9), ..amqp(5) }] {
+        assert!(matches!(node.run(declare(0, settings)), Reply::Refused(Refusal::QueueDiffers { .. })));
+    }
+}
+
+#[test]
+fn a_declaration_cannot_update_a_holding_queue() {
+    let mut node = Replicas::new();
+    let exchange = DeclareExchange { exchange: "e".into(), routes_when_due: true, ..Default::default() };
+    let queue = DeclareQueue { queue: "e@delayed".into(), version: 1, ..Default::default() };
+    let reply = node.run_all(vec![Command::DeclareExchange(exchange), Command::DeclareQueue(queue)]);
+    assert!(matches!(reply, Reply::Refused(Refusal::QueueDiffers { field: "declared_with", .. })), "{reply:?}");
+}
+
+#[test]
+fn a_declaration_needs_permission_only_for_the_action_that_it_takes() {
+    use DeclareAction::{Create, Divert, Update};
+    let mut node = Replicas::new();
+    for (forbidden, version, settings, reply) in [
+        (&[Create][..], 1, forwarding(3), Reply::DeclarationForbidden(Create)),
+        (&[Update, Divert], 1, forwarding(3), Reply::QueueDeclared { created: true }),
+        (&[Create, Update, Divert], 1, forwarding(3), UNCHANGED),
+        (&[Update], 2, forwarding(3), Reply::DeclarationForbidden(Update)),
+        (&[Divert], 2, attempts(3), Reply::DeclarationForbidden(Divert)),
+        (&[Divert], 2, QueueSettings { dead_letter_strategy: 2, ..forwarding(3) }, Reply::DeclarationForbidden(Divert)),
+        (&[Create, Divert], 2, forwarding(5), UPDATED),
+    ] {
+        assert_eq!(node.run(declare_without(forbidden, version, settings)), reply);
+    }
+}
