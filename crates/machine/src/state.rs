@@ -135,7 +135,7 @@ impl State {
             catalog: read_catalog(store)?,
             users: Users::load(store)?,
             write_grants: WriteGrants::load(store)?,
-            due: DueIndex::load(store, queues.unordered().filter(|it| it.scheduled > 0))?,
+            due: DueIndex::load(store, queues.unordered().filter(|it| it.counts().scheduled > 0))?,
             ids: IdIndex::default(),
             recall_patterns: RecallPatterns::default(),
             producers: Producers::default(),

@@ -105,7 +105,7 @@ impl Upstream<'_> {
 
     /// Like [`Self::all_holding_queues`], but omits those without scheduled messages.
     pub fn holding_queues(self) -> Vec<u64> {
-        self.all_holding_queues().filter(|id| self.queues[*id].scheduled > 0).collect()
+        self.all_holding_queues().filter(|id| self.queues[*id].counts().scheduled > 0).collect()
     }
 
     /// Returns whether a message has left a holding queue, but may not have reached the queue yet.
@@ -118,7 +118,7 @@ impl Upstream<'_> {
     pub fn scan_retained(self, store: &impl StoreRead, from: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>> {
         let mut rows = Vec::new();
         if self.meta.row().retention.as_ref().is_some_and(|retention| retention.scan.is_some()) {
-            for id in self.all_holding_queues().filter(|id| self.queues[*id].retained > 0) {
+            for id in self.all_holding_queues().filter(|id| self.queues[*id].counts().retained > 0) {
                 rows.extend(store.scan(Table::Retained, &with_queue(id, from), &key::id(id + 1), limit)?);
                 rows.sort_by(|one, other| one.0.get(8..).cmp(&other.0.get(8..)));
                 rows.truncate(limit);

@@ -40,7 +40,7 @@ pub(crate) struct Located {
 /// flag that indicates whether there are more pages. Hash collisions can cause false matches.
 pub fn find_by_id(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64) -> StoreResult<(Vec<u64>, bool)> {
     let mut sequences = id_index::scan(store, queue, hash, after, MUTATE_HANDLES_MAX + 1)?;
-    if queue.retained > 0 || queue.failed.count > 0 {
+    if queue.counts().retained > 0 || queue.counts().failed > 0 {
         sequences.extend(id_index::scan(store, queue, !hash, after, MUTATE_HANDLES_MAX + 1)?);
         sequences.sort_unstable();
     }
@@ -57,7 +57,7 @@ pub fn locate_leased(queue: &Queue, sequence: u64) -> Option<Located> {
 
 /// Reads the row of a retained or failed message.
 pub fn read_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<Option<DeathRecord>> {
-    for (table, count) in [(Table::Retained, queue.retained), (Table::Failed, queue.failed.count)] {
+    for (table, count) in [(Table::Retained, queue.counts().retained), (Table::Failed, queue.counts().failed)] {
         if count > 0
             && let Some(row) = store.get_record(table, &key::message(queue.id, sequence))?
         {

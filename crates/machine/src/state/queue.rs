@@ -5,6 +5,7 @@ mod obsolete_ids;
 mod due_rows;
 mod garbage;
 pub(crate) mod ready_index;
+mod failed;
 mod history;
 mod roster;
 pub(crate) mod dedupe;
@@ -17,10 +18,13 @@ use super::lease_table::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
-use crate::record::{AppliedPolicies, Counts, FailedRecord, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals};
-use crate::store::{Store, StoreRead, StoreResult, Timer, TimerKind, key};
+use crate::record::{
+    AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals,
+};
+use crate::store::{Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, key};
 use dedupe::DedupeIndex;
 use due_rows::DueRows;
+use failed::FailedIndex;
 use garbage::Garbage;
 use history::History;
 use outcome_log::OutcomeLog;
@@ -28,6 +32,8 @@ use ready_index::{Next, ReadyIndex, Suspects};
 use roster::Roster;
 
 /// A queue. [`QueueRecord`] documents the fields that are persisted.
+///
+/// Each count is private, either here or in the component that owns its index, so that the two change together.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub id: u64,
@@ -41,17 +47,17 @@ pub(crate) struct Queue {
     policies: Option<Box<AppliedPolicies>>,
     pub totals: Totals,
     /// The number of scheduled messages.
-    pub scheduled: u64,
-    pub conditional: u64,
+    scheduled: u64,
+    conditional: u64,
     /// The size of the bodies and headers of all messages.
-    pub bytes: u64,
+    bytes: u64,
     /// The number of retained dead letters.
-    pub retained: u64,
-    pub retained_bytes: u64,
-    pub failed: FailedRecord,
-    pub last_lost_ending: u64,
+    retained: u64,
+    retained_bytes: u64,
+    pub failed: FailedIndex,
+    last_lost_ending: u64,
     /// The highest version of any message that was stored with a conflict action, or 0 if there has been none.
-    pub newest_version: u64,
+    newest_version: u64,
     pub due: DueRows,
     pub ready: ReadyIndex,
     pub garbage: Garbage,
@@ -161,7 +167,7 @@ impl Queue {
             bytes: row.counts.bytes,
             retained: row.counts.retained,
             retained_bytes: row.retained_bytes,
-            failed: row.failed.unwrap_or_default(),
+            failed: FailedIndex::restore(id, row.failed.unwrap_or_default()),
             last_lost_ending: row.last_lost_ending,
             newest_version: row.newest_version,
             cleaned_below: row.cleaned_below,
@@ -209,7 +215,7 @@ impl Queue {
             declared_with: self.declared_with.clone(),
             ready_bytes: self.ready.bytes(),
             retained_bytes: self.retained_bytes,
-            failed: (self.failed.count > 0).then_some(self.failed),
+            failed: (self.failed.row().count > 0).then_some(*self.failed.row()),
             last_lost_ending: self.last_lost_ending,
             newest_version: self.newest_version,
             throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
@@ -270,15 +276,68 @@ impl Queue {
         (self.policies, self.settings) = (policies.map(Box::new), settings);
     }
 
+    #[inline]
     pub fn counts(&self) -> Counts {
         Counts {
             scheduled: self.scheduled,
             ready: self.ready.count(),
             leased: self.leases.count(),
             retained: self.retained,
-            failed: self.failed.count,
+            failed: self.failed.row().count,
             bytes: self.bytes,
         }
+    }
+
+    pub fn conditional(&self) -> u64 {
+        self.conditional
+    }
+
+    pub fn newest_version(&self) -> u64 {
+        self.newest_version
+    }
+
+    pub fn record_version(&mut self, version: u64) {
+        self.newest_version = self.newest_version.max(version);
+    }
+
+    pub fn last_lost_ending(&self) -> u64 {
+        self.last_lost_ending
+    }
+
+    #[inline]
+    pub fn record_ending(&mut self, store: &mut impl Store, ending: EndingRecord) -> StoreResult<()> {
+        self.outcomes.append(store, self.id, ending)?;
+        if ending.lease_lost {
+            self.last_lost_ending = self.outcomes.appended();
+        }
+        Ok(())
+    }
+
+    /// Adds a message to the queue's size.
+    #[inline]
+    pub fn charge(&mut self, ticket: &Ticket) {
+        self.bytes += ticket.size();
+    }
+
+    /// Subtracts a message from the queue's size.
+    #[inline]
+    pub fn refund(&mut self, ticket: &Ticket) {
+        self.bytes -= ticket.size();
+    }
+
+    /// Stores a retained dead letter, and adds it to the queue's size.
+    pub fn insert_retained(&mut self, store: &mut impl Store, sequence: u64, row: &DeathRecord) {
+        store.put_record(Table::Retained, &key::message(self.id, sequence), row);
+        self.retained += 1;
+        self.retained_bytes += row.ticket.size();
+        self.charge(&row.ticket);
+    }
+
+    /// Takes a message out of the retained state. It still counts toward the queue's size.
+    pub fn remove_retained(&mut self, store: &mut impl Store, sequence: u64, ticket: &Ticket) {
+        store.delete(Table::Retained, &key::message(self.id, sequence));
+        self.retained -= 1;
+        self.retained_bytes -= ticket.size();
     }
 
     /// Counts a message that enters (1) or leaves (-1) the scheduled state.
@@ -296,7 +355,7 @@ impl Queue {
             .saturating_add(self.ready.count())
             .saturating_add(self.leases.count())
             .saturating_add(self.retained)
-            .saturating_add(self.failed.count)
+            .saturating_add(self.failed.row().count)
     }
 
     /// Returns what the queue counts toward the namespace's quotas.
@@ -434,7 +493,7 @@ impl Queue {
         Load {
             messages: 1,
             bytes: missing(
-                self.bytes - self.retained_bytes - self.failed.bytes,
+                self.bytes - self.retained_bytes - self.failed.row().bytes,
                 message.bytes,
                 self.settings.bytes_max,
             ),
@@ -457,7 +516,7 @@ impl Queue {
             true => ready + as_ready,
             false => scheduled + ready + leased + retained - leaving.messages,
         };
-        let bytes = bytes - leaving.bytes - self.failed.bytes - self.retained_bytes + retained_bytes;
+        let bytes = bytes - leaving.bytes - self.failed.row().bytes - self.retained_bytes + retained_bytes;
         let ready_bytes = self.ready.bytes().saturating_add(as_ready_bytes);
         // A larger replacement adds only bytes, so it fits even if the queue has too many messages.
         let is_growth = incoming.messages == 0 && incoming.bytes > 0;

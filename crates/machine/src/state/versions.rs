@@ -106,7 +106,7 @@ impl Arrival<'_> {
 
     /// Returns whether the message may displace, or be displaced by, one that the queue has now.
     pub fn may_conflict(&self) -> bool {
-        self.is_versioned() && (self.has_action() || self.queue.newest_version > self.version)
+        self.is_versioned() && (self.has_action() || self.queue.newest_version() > self.version)
     }
 
     /// Returns whether the message `sequence` supersedes this one, provided that it can run.

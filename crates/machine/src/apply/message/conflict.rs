@@ -107,7 +107,7 @@ pub fn store(
     draft.lease_lost |= conflicts.has_lost_lease();
     conflicts.replace_with(step, queue_id, sequence)?;
     let queue = step.queues.modify(queue_id);
-    queue.newest_version = queue.newest_version.max(draft.row.version_or(sequence));
+    queue.record_version(draft.row.version_or(sequence));
     if result.outcome() == ConflictOutcome::Inserted && !draft.row.deaths.is_empty() {
         // Like any other dead letter, this one is subject to `reject-publish-dlx`.
         draft.on_conflict = None;

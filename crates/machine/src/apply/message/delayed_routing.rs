@@ -76,7 +76,7 @@ pub fn send_early(
     copy.row.is_tracked = true;
     if copy.on_conflict.is_some() {
         let queue = step.queues.modify(queue_id);
-        queue.newest_version = queue.newest_version.max(copy.row.version);
+        queue.record_version(copy.row.version);
     }
     shared_bodies::retain(step.store, copy.row.shared_body, 1)?;
     enqueue::insert_scheduled(step, queue_id, sequence, copy)

@@ -211,7 +211,7 @@ fn register(
     queue.totals.published += 1;
     let event = || HistoryEvent { due_at_ms: row.due_at_ms, ..HistoryEventKind::Published.into() };
     queue.record_event(sequence, &ticket, event);
-    queue.bytes += ticket.size();
+    queue.charge(&ticket);
     // The retry of a rejected message must not be mistaken for a duplicate.
     if draft.dedupe != DedupeKind::None && !overflows {
         let until_ms = match (draft.dedupe, queue.settings().dedupe_window_ms) {

@@ -87,7 +87,7 @@ pub fn end(
     }
     if ticket.message_id != 0
         && step.meta.row().tracked_ids > 0
-        && step.queues[queue_id].newest_version != 0
+        && step.queues[queue_id].newest_version() != 0
         && removal.is_final(ticket)
         && versions::read(step.store, ticket.message_id)?.is_some()
         && let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
@@ -101,10 +101,7 @@ pub fn end(
             ticket.lease_lost && ticket.message_id != 0 && matches!(kind, EndingKind::Expired | EndingKind::Discarded);
         let outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id, lease_lost };
         step.outcomes.append(queue_id, &queue.outcomes, outcome);
-        queue.outcomes.append(step.store, queue_id, outcome)?;
-        if lease_lost {
-            queue.last_lost_ending = queue.outcomes.appended();
-        }
+        queue.record_ending(step.store, outcome)?;
     }
     let frees_id = matches!(
         (ticket.dedupe(), removal),
@@ -114,7 +111,7 @@ pub fn end(
         queue.dedupe.remove(step.store, &message.dedupe_id, sequence)?;
     }
     queue.record_activity(step.clock);
-    queue.bytes -= ticket.size();
+    queue.refund(ticket);
     count(&mut queue.totals, removal);
     let died = |reason: DeathReason| DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() };
     let row = match removal {

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::apply::step::{Departure, Step};
-use crate::record::{DeathRecord, RetryScanRecord, Ticket, encode};
+use crate::record::{DeathRecord, RetryScanRecord, Ticket};
 use crate::state::{Clock, Meta, exclusions, versions};
 use crate::store::{Store, StoreResult, Table, decode, key, malformed};
 
@@ -22,26 +22,19 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
     // Like any dead letter, the message starts with a new delivery count.
     let ticket = Ticket { expires_at_ms: 0, routes_due: row.is_routed, ..row.ticket.with_all_attempts() };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
-    step.store.put(Table::Retained, &key::message(queue_id, sequence), encode(&row));
+    step.queues.modify(queue_id).insert_retained(step.store, sequence, &row);
     step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
     step.meta.retention().messages += 1;
-    let queue = step.queues.modify(queue_id);
-    queue.retained += 1;
-    queue.retained_bytes += ticket.size();
-    queue.bytes += ticket.size();
     versions::track(step.store, step.meta, ticket.message_id)
 }
 
 /// Takes a message out of the retained state. It still counts toward the queue's size.
 pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
-    step.store.delete(Table::Retained, &key::message(queue_id, sequence));
+    step.queues.modify(queue_id).remove_retained(step.store, sequence, ticket);
     step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, false);
     let retention = step.meta.retention();
     retention.messages -= 1;
     retention.awaits_space &= retention.messages > 0;
-    let queue = step.queues.modify(queue_id);
-    queue.retained -= 1;
-    queue.retained_bytes -= ticket.size();
     versions::untrack(step.store, step.meta, ticket.message_id)
 }
 

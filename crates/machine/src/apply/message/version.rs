@@ -68,7 +68,7 @@ fn resolve(
     to: Position,
 ) -> StoreResult<Option<Ticket>> {
     let is_early_copy = std::mem::take(&mut ticket.is_early_copy);
-    if (is_early_copy || step.queues[queue_id].newest_version != 0)
+    if (is_early_copy || step.queues[queue_id].newest_version() != 0)
         && let Some(row) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
         && (state == MessageState::Failed || !(1..=to.due_at_ms).contains(&row.published_expiry_ms))
     {

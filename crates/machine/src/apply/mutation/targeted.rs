@@ -56,7 +56,9 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
         if is_truncated && sequences.is_empty() {
             return Err(Refusal::TooManyHeldWithId { queue: command.queue.clone() }.into());
         }
-        if matches!(mutation, Mutation::Reschedule(_)) && !command.only_failed && step.queues[queue_id].failed.count > 0
+        if matches!(mutation, Mutation::Reschedule(_))
+            && !command.only_failed
+            && step.queues[queue_id].counts().failed > 0
         {
             // Postponing a job must not also revive its earlier failures.
             let (failed, others) = partition_failed(step, queue_id, sequences)?;
@@ -190,7 +192,7 @@ fn recall_older_versions(
     }
     let queue = &step.queues[queue_id];
     let forgotten = queue.outcomes.appended().saturating_sub(ENDINGS_KEPT_MIN + ENDINGS_PER_ROW);
-    if queue.last_lost_ending > forgotten
+    if queue.last_lost_ending() > forgotten
         && step
             .outcomes
             .read(step.store, queue_id, &queue.outcomes)?

@@ -111,7 +111,7 @@ fn store_routed(
             // If dead letters cannot leave the queue, rejected publishes must not pile up in it.
             let queue = &step.queues[queue_id];
             let is_dead_lettered = queue.settings().dead_letters_rejected() && !has_action;
-            targets.extend((is_dead_lettered && queue.retained == 0).then_some(queue_id));
+            targets.extend((is_dead_lettered && queue.counts().retained == 0).then_some(queue_id));
         } else {
             return Ok(reject(step, queue_id));
         }

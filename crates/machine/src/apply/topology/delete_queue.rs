@@ -55,7 +55,7 @@ pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
     let idle_at_ms = used_ms.saturating_add(queue.settings().idle_ttl_ms);
     if !queue.settings().idle_discards && idle_at_ms > elapsed_ms {
         queue.set_idle_timer(step.store, step.timers, idle_at_ms);
-    } else if queue.retained > 0 && retention::awaits_space(step.meta) {
+    } else if queue.counts().retained > 0 && retention::awaits_space(step.meta) {
         queue.set_idle_timer(step.store, step.timers, step.clock.deadline_after(SPACE_CHECK_INTERVAL_MS));
     } else {
         remove(step, queue_id);

@@ -95,7 +95,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         let Tally { state, store, queue, .. } = *self.tally;
         let (upstream, until_ms, mut sample) = (state.upstream(queue.id), self.tally.until_ms(), Sample::default());
         let needs_sample =
-            |holding: &Queue| queue.newest_version != 0 || holding.newest_version != 0 || holding.conditional > 0;
+            |holding: &Queue| queue.newest_version() != 0 || holding.newest_version() != 0 || holding.conditional() > 0;
         let count = HeldCount::visiting(store, upstream, 0..until_ms, needs_sample, |held, bytes_read| {
             let Held { holding, found, mut row, .. } = held;
             let action =
@@ -120,8 +120,8 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         let ((total, _), mut sample, mut bytes_read) =
             (due_before(store, queue, filter.due_before_ms)?, Sample::default(), 0);
         let may_conflict = state.meta.row().tracked_ids > 0
-            && (queue.newest_version != 0 || !state.upstream(queue.id).holding_queues().is_empty());
-        if queue.conditional == 0 && !queue.leases.has_successors() && !may_conflict {
+            && (queue.newest_version() != 0 || !state.upstream(queue.id).holding_queues().is_empty());
+        if queue.conditional() == 0 && !queue.leases.has_successors() && !may_conflict {
             return self.tally.add(0, total).map(|_| sample);
         }
         for (row_key, value) in scan_index(store, queue, Table::Due, &filter, &[], SCAN_MAX)? {
