@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     std::fs::write(out.join("settings.rs"), settings::generate(descriptors.clone())?)?;
+    std::fs::write(out.join("operations.rs"), operations_macro(&descriptors))?;
     let mut types = tonic_prost_build::Config::new();
     types.enable_type_names();
     tonic_prost_build::configure()
@@ -49,4 +50,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .skip_protoc_run()
         .compile_fds_with_config(descriptors, types)?;
     Ok(())
+}
+
+/// Generates `with_operations!`, which passes the signature of each RPC of the client API to another macro.
+fn operations_macro(descriptors: &tonic_prost_build::FileDescriptorSet) -> String {
+    let payload = |name: &str, is_stream: bool| {
+        let name = name.replace(".dwell.v1.", "v1::");
+        if is_stream { format!("MessageStream<{name}>") } else { name }
+    };
+    let mut rows = Vec::new();
+    for service in descriptors.file.iter().filter(|file| file.package() == "dwell.v1").flat_map(|file| &file.service) {
+        for method in &service.method {
+            let request = payload(method.input_type(), method.client_streaming());
+            let response = payload(method.output_type(), method.server_streaming());
+            rows.push(format!("{}.{}({request}) -> {response};", service.name(), method.name()));
+        }
+    }
+    format!(
+        "#[macro_export] macro_rules! with_operations {{ ($then:ident) => {{ $then! {{ {} }} }} }}",
+        rows.join("\n")
+    )
 }

@@ -14,6 +14,8 @@ pub mod trace_context;
 
 pub use request::FILE_DESCRIPTOR_SET;
 
+include!(concat!(env!("OUT_DIR"), "/operations.rs"));
+
 /// The node-to-node protocol, `dwell.peer.v1`.
 pub mod peer {
     tonic::include_proto!("dwell.peer.v1");

@@ -2,7 +2,7 @@
 //!
 //! - A [`Login`] authenticates a call on the node that the client connected to. The login is revoked when the user's
 //!   account is modified.
-//! - A [`Caller`] checks each request against the table in [`requirements`], on the node that executes the request.
+//! - A [`Caller`] checks each request against its [`requirements`], on the node that executes the request.
 //! - [`UserDirectory`] caches this node's copy of the users.
 //! - [`Patterns`] caches the compiled permission patterns.
 
@@ -12,7 +12,7 @@ mod caller;
 mod directory;
 mod login;
 mod metrics;
-mod requirements;
+pub mod requirements;
 mod login_cache;
 mod password;
 mod patterns;

@@ -1,6 +1,5 @@
 //! Authorizes requests and writes audit records for administrative calls.
 
-use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
 use dwell_proto::v1::ErrorReason;
@@ -11,7 +10,7 @@ use tonic::{Code, Status};
 use super::Access;
 use super::audit::AuditEvent;
 use super::permissions::Permissions;
-use super::requirements::{Requirement, requirements_for, shown};
+use super::requirements::{PermissionRule, Requirement, shown};
 
 /// The authenticated user who made a request.
 #[derive(Clone)]
@@ -58,11 +57,10 @@ impl Caller {
 
     /// Authorizes a request. Always uses the user's latest permissions, even if they have changed since the RPC
     /// started.
-    pub fn authorize(&self, request: &dyn Any) -> Result<(), Status> {
+    pub fn authorize(&self, request: &dyn PermissionRule) -> Result<(), Status> {
         let namespace = &*self.access.namespace;
         let Some(guard) = &self.access.guard else { return Ok(()) };
-        let needs = requirements_for(request)
-            .ok_or_else(|| ErrorReason::PermissionDenied.status("no access rule is defined for this request type"))?;
+        let needs = request.requirements();
         if let Some(names) = administered(&needs) {
             self.audited.get_or_init(|| names);
         }

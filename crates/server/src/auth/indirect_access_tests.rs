@@ -3,7 +3,6 @@
 //! `root` has all permissions and `eve` has random ones. Their requests pass through the real requirements, validation
 //! and state machine. Each body names its publisher, and `eve` reuses the IDs of `root`'s messages.
 
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
@@ -22,7 +21,7 @@ use proptest::{collection, option};
 
 use super::patterns::Patterns;
 use super::permissions::Permissions;
-use super::requirements::{Requirement, requirements_for};
+use super::requirements::{PermissionRule, Requirement};
 use crate::broker::{redeclaration, route_removal, validate};
 
 type Name = &'static str;
@@ -270,10 +269,10 @@ impl World {
     }
 
     /// Authorizes a request and applies its command, as the handlers do. Returns `None` if it is denied.
-    fn send(&mut self, user: User, request: &dyn Any, mut command: Command) -> Option<Reply> {
+    fn send(&mut self, user: User, request: &dyn PermissionRule, mut command: Command) -> Option<Reply> {
         let record = if user == User::Root { &self.root } else { &self.eve };
         let permissions = Permissions::new(record, DEFAULT_NAMESPACE, &PATTERNS);
-        let mut needs = requirements_for(request).unwrap();
+        let mut needs = request.requirements();
         needs.extend(redeclaration::requirements(&command).into_iter().flatten());
         if self.flaw == Some(Flaw::NoReadOnRouteSource) && matches!(needs[0], Requirement::Configure(_)) {
             needs.retain(|need| !matches!(need, Requirement::Read(_)));

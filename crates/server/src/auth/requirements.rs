@@ -1,22 +1,14 @@
-//! The permissions required by each request type. Request types that are not listed here are denied.
-//!
-//! The handlers of list requests also filter their results by [`Requirement::List`].
+//! Permission requirements, and the longer rules of the table in `broker::operations`.
 
-use std::any::{Any, TypeId};
-use std::collections::HashMap;
 use std::fmt;
-use std::sync::LazyLock;
 
-use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
+use dwell_api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_machine::DEFAULT_EXCHANGE_ALIAS;
 use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 
-use self::Requirement::{
-    Administrator, Admitted, AnyPermission, Configure, DeclareReplyQueue, Enqueue, List, Purge, Read, Recall, User,
-    Write,
-};
+use self::Requirement::{Administrator, Configure, DeclareReplyQueue, Enqueue, Read, Recall, User, Write};
 use crate::status::truncate;
 
 /// The longest idle TTL of a reply queue that is declared without configure permission.
@@ -98,144 +90,24 @@ pub fn shown(name: &str) -> &str {
     truncate(name, NAME_BYTES_MAX)
 }
 
-type Requirements<'a> = Vec<Requirement<'a>>;
-type Row = Box<dyn for<'a> Fn(&'a dyn Any) -> Option<Requirements<'a>> + Send + Sync>;
+pub type Requirements<'a> = Vec<Requirement<'a>>;
 
-/// Returns the authorization requirements for a request, or `None` if its type is not listed in `TABLE`.
-pub fn requirements_for(request: &dyn Any) -> Option<Requirements<'_>> {
-    TABLE.get(&request.type_id())?(request)
+/// A request that can be authorized.
+pub trait PermissionRule {
+    /// Returns the requirements, all of which the caller must meet. The request has not been validated yet.
+    fn requirements(&self) -> Requirements<'_>;
 }
 
-fn row<R: 'static>(needs: for<'a> fn(&'a R) -> Requirements<'a>) -> (TypeId, Row) {
-    (TypeId::of::<R>(), Box::new(move |request| request.downcast_ref::<R>().map(needs)))
+impl PermissionRule for v1::Attach {
+    fn requirements(&self) -> Requirements<'_> {
+        // An exclusive queue is deleted along with its owner.
+        vec![if self.exclusive_owner { Configure(&self.queue) } else { Read(&self.queue) }]
+    }
 }
-
-static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
-    HashMap::from([
-        // Message operations.
-        row::<v1::PublishRequest>(|it| targets(&it.messages)),
-        row::<v1::PublishStreamRequest>(|it| it.publish.as_ref().map_or(vec![User], |it| targets(&it.messages))),
-        // Only the attach request needs authorization, because a consumer's later requests affect only the same queue.
-        // Attaching as the exclusive owner requires the configure permission, because an exclusive queue is deleted
-        // along with its owner.
-        row::<v1::Attach>(|it| vec![if it.exclusive_owner { Configure(&it.queue) } else { Read(&it.queue) }]),
-        row::<v1::ReceiveRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::AckRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::NackRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::ExtendRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::TransactRequest>(|it| {
-            it.acks.iter().map(|it| Read(&it.queue)).chain(targets(&it.messages)).collect()
-        }),
-        // Any user may read a producer's sequence numbers, which reveal nothing about the messages or their
-        // destinations.
-        row::<v1::GetProducerRequest>(|_| vec![User]),
-        row::<v1::GetQueueCountsRequest>(|it| vec![Read(&it.queue)]),
-        // Queues. A dead-letter target also requires read permission on the queue and write permission on the target.
-        // The handler checks those for a declaration, because redeclaring an existing queue does not require them.
-        row::<v1::DeclareQueueRequest>(declared),
-        row::<v1::UpdateQueueRequest>(updated),
-        row::<v1::DeleteQueueRequest>(|it| vec![Configure(&it.queue)]),
-        row::<v1::ListQueuesRequest>(|_| vec![Admitted]),
-        row::<v1::DescribeQueueRequest>(|it| match it.renew {
-            // A responder checks whether a requester is still waiting. The queue's random name is its authorization.
-            true if it.queue.starts_with(REPLY_QUEUE_PREFIX) => vec![AnyPermission],
-            true => vec![List(&it.queue)],
-            false => vec![Read(&it.queue)],
-        }),
-        // Exchange requests. A binding requires read permission on its source and write permission on its destination.
-        row::<v1::DeclareExchangeRequest>(|it| {
-            // Standard exchanges are created on first use, by any user. The handler checks the alternate exchange.
-            vec![if is_standard_declaration(it) { Admitted } else { Configure(&it.exchange) }]
-        }),
-        row::<v1::DeleteExchangeRequest>(|it| vec![Configure(&it.exchange)]),
-        row::<v1::ListExchangesRequest>(|it| vec![if it.exact { List(&it.prefix) } else { Admitted }]),
-        row::<v1::BindRequest>(|it| binding(it.binding.as_ref())),
-        row::<v1::UnbindRequest>(|it| binding(it.binding.as_ref())),
-        row::<v1::ListBindingsRequest>(|_| vec![Admitted]),
-        // Only administrators may change policies, because a policy can redirect or delete any queue's messages.
-        row::<v1::SetPolicyRequest>(|it| vec![Administrator(it.policy.as_ref().map_or("", |it| it.name.as_str()))]),
-        row::<v1::DeletePolicyRequest>(|it| vec![Administrator(&it.policy)]),
-        row::<v1::SetDefaultQueueTypeRequest>(|_| vec![Administrator("default queue type")]),
-        row::<v1::ListPoliciesRequest>(|_| vec![Admitted]),
-        // Operations on stored messages. The recall permission also covers messages published by other users.
-        row::<v1::RecallRequest>(|it| recalled(it.target.as_ref())),
-        row::<v1::RescheduleRequest>(|it| recalled(it.target.as_ref())),
-        row::<v1::ExpireNowRequest>(|it| recalled(it.target.as_ref())),
-        row::<v1::RecallMatchingRequest>(|it| match (&it.selection, &it.count_only) {
-            (Some(selection), None) if is_purge(selection) => vec![Purge(&selection.queue)],
-            _ => selected(&it.selection, &it.count_only),
-        }),
-        row::<v1::RescheduleMatchingRequest>(|it| selected(&it.selection, &it.count_only)),
-        row::<v1::ExpireMatchingRequest>(|it| selected(&it.selection, &it.count_only)),
-        // Moving dead letters back to their original queues requires only the recall permission. Moving them to any
-        // other queue also requires read permission on the source. Otherwise, users could gain access to messages by
-        // moving them to a queue that they can read.
-        row::<v1::RedriveMatchingRequest>(|it| {
-            let mut needs = selected(&it.selection, &it.count_only);
-            if !it.to_queue.is_empty() {
-                needs.extend(it.selection.iter().chain(&it.count_only).map(|selection| Read(&selection.queue)));
-                needs.push(Write(&it.to_queue));
-            }
-            needs
-        }),
-        row::<v1::GetMessageRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::GetHistoryRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::BrowseMessagesRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::ForecastRequest>(|it| vec![Read(&it.queue)]),
-        row::<v1::GetTimelineRequest>(|it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }]),
-        // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
-        row::<v1::DeclareScheduleRequest>(|it| {
-            let message = it.definition.as_ref().and_then(|it| it.message.as_ref());
-            std::iter::once(Configure(&it.schedule)).chain(message.into_iter().flat_map(targets_of)).collect()
-        }),
-        row::<v1::DeleteScheduleRequest>(|it| vec![Configure(&it.schedule)]),
-        row::<v1::PauseScheduleRequest>(|it| vec![Configure(&it.schedule)]),
-        row::<v1::ResumeScheduleRequest>(|it| vec![Configure(&it.schedule)]),
-        row::<v1::TriggerScheduleRequest>(|it| vec![Write(&it.schedule)]),
-        row::<v1::DescribeScheduleRequest>(|it| vec![Read(&it.schedule)]),
-        row::<v1::ListSchedulesRequest>(|_| vec![Admitted]),
-        row::<v1::PreviewScheduleRequest>(|_| vec![User]),
-        // Cluster operations. Any user may read the cluster status, because clients need it to find the leader.
-        // Computing a state digest is restricted, because it reads all of a replica's data.
-        row::<v1::GetClusterStatusRequest>(|_| vec![User]),
-        row::<v1::GetStateDigestRequest>(|_| vec![Administrator("")]),
-        row::<v1::ScrubRequest>(|_| vec![Administrator("")]),
-        row::<v1::CreateSnapshotRequest>(|_| vec![Administrator("")]),
-        // Only administrators may take backups, because a backup contains all data, including password hashes.
-        row::<v1::GetBackupIndexRequest>(|_| vec![Administrator("")]),
-        row::<v1::CreateBackupRequest>(|_| vec![Administrator("")]),
-        row::<v1::GetTimeZonesRequest>(|_| vec![User]),
-        row::<v1::LoadTimeZonesRequest>(|it| vec![Administrator(&it.tzdb_version)]),
-        row::<v1::AddMemberRequest>(|it| vec![Administrator(&it.peer_address)]),
-        row::<v1::RemoveMemberRequest>(|_| vec![Administrator("")]),
-        row::<v1::TransferLeaderRequest>(|_| vec![Administrator("")]),
-        row::<v1::SetClusterTimeRequest>(|_| vec![Administrator("cluster time")]),
-        row::<v1::AdvanceClockRequest>(|_| vec![Administrator("cluster time")]),
-        // Namespace operations. The handlers withhold the names and totals that the user may not see.
-        row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
-        row::<v1::RestoreNamespaceRequest>(restored),
-        row::<v1::UpdateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
-        row::<v1::DeleteNamespaceRequest>(|it| vec![Administrator(&it.name)]),
-        row::<v1::DescribeNamespaceRequest>(|_| vec![User]),
-        row::<v1::ListNamespacesRequest>(|_| vec![User]),
-        row::<v1::DrainNodeRequest>(|_| vec![Administrator("")]),
-        row::<v1::GetPlacementRequest>(|_| vec![Administrator("")]),
-        // Autoscalers need read permission on the queues that they monitor.
-        row::<externalscaler::ScaledObjectRef>(scaled),
-        row::<externalscaler::GetMetricsRequest>(|it| it.scaled_object_ref.as_ref().map_or(vec![User], scaled)),
-        // User management.
-        row::<v1::AddUserRequest>(|it| vec![Administrator(&it.user)]),
-        row::<v1::RemoveUserRequest>(|it| vec![Administrator(&it.user)]),
-        row::<v1::SetPasswordRequest>(|it| vec![Administrator(&it.user)]),
-        row::<v1::SetPermissionRequest>(|it| vec![Administrator(&it.user)]),
-        row::<v1::SetAuthMethodsRequest>(|it| vec![Administrator(&it.user)]),
-        row::<v1::ListUsersRequest>(|_| vec![Administrator("")]),
-    ])
-});
 
 /// Returns the write permissions needed to publish a message. With the default exchange, each routing key names a
 /// queue, and the user needs permission on all of those queues or on the default exchange.
-fn targets_of(message: &v1::PublishMessage) -> impl Iterator<Item = Requirement<'_>> {
+pub fn targets_of(message: &v1::PublishMessage) -> impl Iterator<Item = Requirement<'_>> {
     let is_named = message.exchange.is_empty();
     let additional = message.additional_routing_keys.iter().filter(move |_| is_named);
     let queue = Some(&message.queue).filter(|queue| !queue.is_empty());
@@ -244,7 +116,7 @@ fn targets_of(message: &v1::PublishMessage) -> impl Iterator<Item = Requirement<
         .chain(queue.map(|name| Write(name)))
 }
 
-fn targets(messages: &[v1::PublishMessage]) -> Requirements<'_> {
+pub fn targets(messages: &[v1::PublishMessage]) -> Requirements<'_> {
     let mut needs: Requirements<'_> = messages.iter().flat_map(targets_of).collect();
     // Replacing a message removes or reschedules one that another user may have published. Only the state machine knows
     // which queues an exchange reaches, so it checks those.
@@ -256,7 +128,7 @@ fn targets(messages: &[v1::PublishMessage]) -> Requirements<'_> {
     needs
 }
 
-fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
+pub fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
     // Without these conditions, a user who lacks configure permission could create permanent queues.
     let is_temporary = |settings: &v1::QueueSettings| {
         let expires = settings.idle_discards && (1..=REPLY_QUEUE_IDLE_MS_MAX).contains(&settings.idle_ttl_ms);
@@ -267,7 +139,7 @@ fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
     vec![if is_for_replies { DeclareReplyQueue(&request.queue) } else { Configure(&request.queue) }]
 }
 
-fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
+pub fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
     let dead_letter = request.settings.as_ref().and_then(|settings| settings.dead_letter.as_ref());
     let to = dead_letter.map(|to| Requirement::to_divert(&to.exchange, to.routing_key()));
     // These settings decide who receives the queue's dead letters, and whether the retained ones are discarded.
@@ -276,12 +148,12 @@ fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
 }
 
 /// Returns whether `selection` selects exactly the ready messages, as AMQP's `queue.purge` does.
-fn is_purge(selection: &v1::Selection) -> bool {
+pub fn is_purge(selection: &v1::Selection) -> bool {
     let ready = v1::Filter { states: vec![v1::MessageState::Ready.into()], ..Default::default() };
     selection.filter == Some(ready) && !selection.revoke && !selection.all
 }
 
-fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
+pub fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
     let Some(binding) = binding else { return vec![User] };
     let destination = match &binding.destination {
         Some(Destination::Queue(name) | Destination::ToExchange(name)) => Some(Write(name)),
@@ -290,7 +162,7 @@ fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
     std::iter::once(Read(&binding.exchange)).chain(destination).collect()
 }
 
-fn restored(request: &v1::RestoreNamespaceRequest) -> Requirements<'_> {
+pub fn restored(request: &v1::RestoreNamespaceRequest) -> Requirements<'_> {
     match &request.part {
         Some(v1::restore_namespace_request::Part::Begin(v1::RestoreBegin { namespace: Some(namespace), .. })) => {
             vec![Administrator(&namespace.name)]
@@ -299,20 +171,23 @@ fn restored(request: &v1::RestoreNamespaceRequest) -> Requirements<'_> {
     }
 }
 
-fn scaled(object: &externalscaler::ScaledObjectRef) -> Requirements<'_> {
-    // KEDA uses the key `queueFromEnv` when the queue names come from an environment variable of the workers.
-    let given = ["queue", "queueFromEnv"].into_iter().filter_map(|key| object.scaler_metadata.get(key));
-    let needs: Requirements<'_> = given.flat_map(|queues| queues.split(',')).map(|queue| Read(queue.trim())).collect();
-    if needs.is_empty() { vec![User] } else { needs }
+impl PermissionRule for externalscaler::ScaledObjectRef {
+    fn requirements(&self) -> Requirements<'_> {
+        // KEDA uses the key `queueFromEnv` when the queue names come from an environment variable of the workers.
+        let given = ["queue", "queueFromEnv"].into_iter().filter_map(|key| self.scaler_metadata.get(key));
+        let needs: Requirements<'_> =
+            given.flat_map(|queues| queues.split(',')).map(|queue| Read(queue.trim())).collect();
+        if needs.is_empty() { vec![User] } else { needs }
+    }
 }
 
-fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
+pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
     target.map_or(vec![User], |target| vec![Recall(&target.queue)])
 }
 
 /// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,
 /// because it reveals as much information as a real run.
-fn selected<'a>(selection: &'a Option<v1::Selection>, count_only: &'a Option<v1::Selection>) -> Requirements<'a> {
+pub fn selected<'a>(selection: &'a Option<v1::Selection>, count_only: &'a Option<v1::Selection>) -> Requirements<'a> {
     let needs: Requirements<'a> =
         selection.iter().chain(count_only).map(|selection| Recall(&selection.queue)).collect();
     if needs.is_empty() { vec![User] } else { needs }
@@ -329,7 +204,7 @@ mod tests {
         let of = |given: &[(&str, &str)]| {
             let scaler_metadata = given.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
             let object = ScaledObjectRef { scaler_metadata, ..ScaledObjectRef::default() };
-            requirements_for(&object).unwrap().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+            object.requirements().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         };
         assert_eq!(of(&[("queue", "a, b c")]), "the permission to read from `a`; the permission to read from `b c`");
         assert_eq!(of(&[("queueFromEnv", "a")]), "the permission to read from `a`");
@@ -354,16 +229,15 @@ mod tests {
         let dead_letter = Some(v1::DeadLetter { exchange: "x".into(), routing_key: None });
         let settings = Some(v1::QueueSettings { dead_letter, ..Default::default() });
         let update = v1::UpdateQueueRequest { queue: "q".into(), settings, fields: vec!["dead_letter".into()] };
-        assert_eq!(requirements_for(&update).unwrap(), [Configure("q"), Read("q"), Write("x")]);
+        assert_eq!(update.requirements(), [Configure("q"), Read("q"), Write("x")]);
         let update = v1::UpdateQueueRequest { settings: None, fields: vec!["dead_letter_strategy".into()], ..update };
-        assert_eq!(requirements_for(&update).unwrap(), [Configure("q"), Read("q")]);
+        assert_eq!(update.requirements(), [Configure("q"), Read("q")]);
         let target = Some(v1::Target { queue: "q".into(), ..Default::default() });
-        assert_eq!(requirements_for(&v1::RecallRequest { target, ..Default::default() }).unwrap(), [Recall("q")]);
+        assert_eq!(v1::RecallRequest { target, ..Default::default() }.requirements(), [Recall("q")]);
         let selection = Some(v1::Selection { queue: "dead".into(), ..Default::default() });
         let redrive = v1::RedriveMatchingRequest { selection, ..Default::default() };
-        assert_eq!(requirements_for(&redrive).unwrap(), [Recall("dead")]);
+        assert_eq!(redrive.requirements(), [Recall("dead")]);
         let elsewhere = v1::RedriveMatchingRequest { to_queue: "q".into(), ..redrive };
-        assert_eq!(requirements_for(&elsewhere).unwrap(), [Recall("dead"), Read("dead"), Write("q")]);
-        assert_eq!(requirements_for(&String::new()), None, "unknown request types are denied");
+        assert_eq!(elsewhere.requirements(), [Recall("dead"), Read("dead"), Write("q")]);
     }
 }

@@ -5,7 +5,6 @@
 
 mod workload;
 
-use std::any::Any;
 use std::time::Duration;
 
 use dwell_consensus::clock::ClusterClock;
@@ -142,7 +141,7 @@ impl Scaler {
     }
 
     /// Authorizes a request and returns its namespace.
-    fn authorize<R: Any>(&self, request: &Request<R>, object: &ScaledObjectRef) -> Result<String, Status> {
+    fn authorize<R>(&self, request: &Request<R>, object: &ScaledObjectRef) -> Result<String, Status> {
         let call = request
             .extensions()
             .get::<CallContext>()
@@ -151,7 +150,7 @@ impl Scaler {
         let namespace = validate::scaled_namespace(object, of_call.as_deref());
         let namespace = namespace.map_err(|error| self.count_failure(error.into()))?;
         let namespace = namespace.unwrap_or(DEFAULT_NAMESPACE);
-        call.caller.clone().within(namespace).authorize(request.get_ref())?;
+        call.caller.clone().within(namespace).authorize(object)?;
         Ok(namespace.to_owned())
     }
 

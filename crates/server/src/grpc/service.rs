@@ -21,7 +21,8 @@ use super::deadline::Deadline;
 use super::scaler::peek_namespace;
 use crate::admission::per_user_limits::{Hop, PerUserLimits};
 use crate::broker::context::CallContext;
-use crate::broker::local::{Handler, LocalBroker, Visitor, dispatch};
+use crate::broker::local::{Handler, LocalBroker};
+use crate::broker::operations::{Visitor, dispatch};
 use crate::broker::output::Encoding;
 use crate::broker::resources::Resources;
 use crate::router::admit::{Admitted, Router, holding};
@@ -164,7 +165,7 @@ impl GrpcService {
             return Ok(self.router.forward(admitted, requests).await);
         };
         let context = admitted.context(&broker, Encoding::Protobuf, deadline);
-        let response = if call.operation().is_some() {
+        let response = if call.scope().is_some() {
             let execution =
                 dispatch(call.path(), Execution { broker, context: context?, requests, limit: admitted.limit });
             let mut response =

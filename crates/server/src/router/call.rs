@@ -1,15 +1,16 @@
 //! The properties of an RPC that are known before its body is read: the method, the metadata and the client.
 
-use dwell_api::Operation as _;
 use dwell_machine::limits::HEADERS_BYTES_MAX;
 use dwell_proto::v1::ErrorReason;
-use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
+use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use http::{HeaderMap, HeaderValue, Method, Request, header};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::admission::principal::Principal;
-use crate::broker::local::is_multiplexed;
+use crate::broker::local::Handler;
+use crate::broker::operations::{Visitor, dispatch};
+use crate::broker::profile::{Profile, Scope, Size};
 
 /// The extra bytes allowed in a request for framing and for fields other than the message bodies.
 const ENVELOPE_BYTES: usize = 64 * 1024;
@@ -20,13 +21,25 @@ const UPLOAD_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone)]
 pub struct Call {
     pub(super) head: Request<()>,
+    profile: Option<Profile>,
+}
+
+struct ProfileOf;
+
+impl Visitor<Profile> for ProfileOf {
+    fn visit<O: Handler>(self) -> Profile {
+        O::PROFILE
+    }
 }
 
 impl Call {
     /// Creates a call from a request head. The head must contain the RPC path, the metadata, and a
     /// [`dwell_transport::Remote`] extension that identifies the client.
     pub fn new(head: Request<()>) -> Call {
-        Call { head }
+        let path = head.uri().path();
+        // An unknown operation is forwarded, because the leader may run a newer version.
+        let unknown = path.starts_with("/dwell.v1.").then_some(Profile::new(Scope::Namespace, Size::Small));
+        Call { profile: dispatch(path, ProfileOf).or(unknown), head }
     }
 
     /// Returns the RPC method path.
@@ -52,10 +65,10 @@ impl Call {
         request
     }
 
-    /// Returns the call's service and method names. Returns `None` for health check, reflection and KEDA scaler calls,
+    /// Returns where the operation is executed. Returns `None` for health check, reflection and KEDA scaler calls,
     /// which are not broker operations.
-    pub fn operation(&self) -> Option<(&str, &str)> {
-        self.path().strip_prefix("/dwell.v1.")?.split_once('/')
+    pub fn scope(&self) -> Option<Scope> {
+        self.profile.map(|it| it.scope)
     }
 
     /// Returns the namespace named in the call's metadata, or `None` for the `default` namespace.
@@ -67,11 +80,7 @@ impl Call {
 
     /// Returns the namespace whose Raft group executes the call, or `None` if the system Raft group executes it.
     pub fn target_namespace(&self) -> Option<String> {
-        match self.operation()? {
-            ("Membership", "TransferLeader") | ("Time", "AdvanceClock") => self.named_namespace(),
-            ("Membership" | "Namespaces" | "Time" | "Users", _) => None,
-            _ => self.named_namespace(),
-        }
+        if matches!(self.scope()?, Scope::System | Scope::Accounts) { None } else { self.named_namespace() }
     }
 
     /// Returns whether only the leader can execute the call.
@@ -83,19 +92,17 @@ impl Call {
 
     /// Returns whether any node can execute the operation, regardless of the requested read consistency.
     pub fn is_for_any_node(&self) -> bool {
-        matches!(self.operation(), None | Some(("Cluster" | "Backups", _)))
+        matches!(self.scope(), None | Some(Scope::Member | Scope::Replica))
     }
 
     /// Returns the [`metadata::NODE`] header, if the operation is one that a client can address to a member.
     pub fn named_node(&self) -> Option<&HeaderValue> {
-        self.metadata().get(metadata::NODE).filter(|_| matches!(self.operation(), Some(("Cluster" | "Backups", _))))
+        self.metadata().get(metadata::NODE).filter(|_| matches!(self.scope(), Some(Scope::Member | Scope::Replica)))
     }
 
     /// Returns whether the call operates on the local files of the node that received it.
     pub fn is_about_own_replica(&self) -> bool {
-        use v1::{CreateBackupRequest, CreateSnapshotRequest, GetStateDigestRequest, ScrubRequest};
-        [GetStateDigestRequest::PATH, CreateSnapshotRequest::PATH, ScrubRequest::PATH, CreateBackupRequest::PATH]
-            .contains(&self.path())
+        self.profile.is_some_and(|it| it.uses_own_files)
     }
 
     /// Returns whether this is a health check request, which does not require authentication.
@@ -111,34 +118,32 @@ impl Call {
     /// Returns whether the call only reports the node's status. Such calls work even on a node that is catching up
     /// or was removed.
     pub fn is_diagnostic(&self) -> bool {
-        matches!(self.operation(), Some(("Cluster", "GetClusterStatus" | "GetStateDigest")))
-            && !self.has_consistency(metadata::CONSISTENCY_CURRENT)
+        self.profile.is_some_and(|it| it.is_diagnostic) && !self.has_consistency(metadata::CONSISTENCY_CURRENT)
     }
 
     /// Returns whether the RPC can modify user accounts, which could invalidate the caller's own credentials. This
     /// includes namespace operations, because deleting a namespace also deletes the permissions granted in it.
     pub fn changes_users(&self) -> bool {
-        matches!(self.operation(), Some(("Users" | "Namespaces", _)))
+        self.scope() == Some(Scope::Accounts)
     }
 
     /// Returns whether the call is a publish or consume stream.
     pub fn is_stream(&self) -> bool {
-        is_multiplexed(self.path())
+        self.profile.is_some_and(|it| it.is_multiplexed)
     }
 
     /// Returns whether the call delivers leased messages. Responses to such a call must not be delayed, or the leases
     /// could be invalid by the time they reach the client.
     pub fn returns_leases(&self) -> bool {
-        matches!(self.operation(), Some(("Messages", "Consume" | "Receive")))
+        self.profile.is_some_and(|it| it.returns_leases)
     }
 
     /// Returns the maximum request size for this RPC. Operations that carry message bodies use the `configured` limit.
     pub(super) fn request_limit(&self, configured: usize) -> RequestLimit {
-        RequestLimit(match self.operation() {
-            Some(("Messages" | "Schedules", _)) => configured + ENVELOPE_BYTES,
-            Some(("Namespaces", _)) => UPLOAD_BYTES_MAX,
-            _ if self.path() == v1::LoadTimeZonesRequest::PATH => UPLOAD_BYTES_MAX,
-            _ => HEADERS_BYTES_MAX + ENVELOPE_BYTES,
+        RequestLimit(match self.profile.map_or(Size::Small, |it| it.size) {
+            Size::Messages => configured + ENVELOPE_BYTES,
+            Size::Upload => UPLOAD_BYTES_MAX,
+            Size::Small => HEADERS_BYTES_MAX + ENVELOPE_BYTES,
         })
     }
 

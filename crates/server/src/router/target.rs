@@ -15,6 +15,7 @@ use tonic::Status;
 use crate::broker::context::AbsentReplica;
 use crate::broker::error::RequestError;
 use crate::broker::local::LocalBroker;
+use crate::broker::profile::Scope;
 use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
 use crate::namespaces::cluster_view::ClusterView;
@@ -104,7 +105,7 @@ impl Targets {
             && (call.is_about_own_replica() || is_up_to_date(&replica.resources.group.leadership.borrow(), &reported))
         {
             target = Target::local(&replica.broker, &replica.resources.group);
-        } else if matches!(call.operation(), Some(("Cluster", _))) {
+        } else if call.scope() == Some(Scope::Replica) {
             target.local = Some(self.system.clone());
             target.absent_replica = Some(AbsentReplica { record, leadership: reported });
         }

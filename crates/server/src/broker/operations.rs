@@ -1,0 +1,204 @@
+//! The definition of each operation: its [`Profile`], its handler and its permission rule.
+//!
+//! The server does not compile unless every RPC of `dwell.v1` has a row here. The handlers of list requests also filter
+//! their results by [`List`].
+
+use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
+use dwell_api::{MessageStream, Operation as _};
+use dwell_proto::v1;
+
+use crate::auth::Requirement::{Administrator, Admitted, AnyPermission, Configure, List, Purge, Read, User, Write};
+use crate::auth::requirements::{
+    PermissionRule, Requirements, binding, declared, is_purge, recalled, restored, selected, targets, targets_of,
+    updated,
+};
+use crate::broker::context::CallContext;
+use crate::broker::local::{Handler, Handling, LocalBroker};
+use crate::broker::profile::{Profile, Scope, Size};
+
+/// A callback that is generic over the operation type. It lets a protocol front end select an operation by its RPC path
+/// at runtime.
+pub trait Visitor<T> {
+    /// Invokes the callback for the operation type `O`.
+    fn visit<O: Handler>(self) -> T;
+}
+
+macro_rules! payload {
+    ($request:ident) => { v1::$request };
+    ($request:ident stream) => { MessageStream<v1::$request> };
+}
+
+macro_rules! operations {
+    ($($profile:expr => { $($request:ident $($stream:ident)? => $handler:ident.$method:ident, $rule:expr;)* })*) => {
+        $($(impl PermissionRule for v1::$request {
+            fn requirements(&self) -> Requirements<'_> {
+                let rule: fn(&Self) -> Requirements<'_> = $rule;
+                rule(self)
+            }
+        }
+
+        impl Handler for payload!($request $($stream)?) {
+            const PROFILE: Profile = $profile;
+
+            fn handle<'a>(self, broker: &'a LocalBroker, call: &'a CallContext) -> Handling<'a, Self::Response> {
+                Box::pin(async move { broker.$handler.$method(call, self).await.map(Into::into) })
+            }
+        })*)*
+
+        /// Applies `visitor` to the operation at `path`, if there is one.
+        pub fn dispatch<T>(path: &str, visitor: impl Visitor<T>) -> Option<T> {
+            match path {
+                $($(<payload!($request $($stream)?)>::PATH => Some(visitor.visit::<payload!($request $($stream)?)>()),)*)*
+                _ => None,
+            }
+        }
+    };
+}
+
+operations! {
+    Profile::new(Scope::Namespace, Size::Messages) => {
+        PublishRequest => publish.publish, |it| targets(&it.messages);
+        AckRequest => leases.ack, |it| vec![Read(&it.queue)];
+        NackRequest => leases.nack, |it| vec![Read(&it.queue)];
+        ExtendRequest => leases.extend, |it| vec![Read(&it.queue)];
+        TransactRequest => publish.transact, |it| {
+            it.acks.iter().map(|it| Read(&it.queue)).chain(targets(&it.messages)).collect()
+        };
+        // Any user may read a producer's sequence numbers, which reveal nothing about the messages or their
+        // destinations.
+        GetProducerRequest => publish.get_producer, |_| vec![User];
+        GetQueueCountsRequest => queues.get_queue_counts, |it| vec![Read(&it.queue)];
+        // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
+        DeclareScheduleRequest => schedules.declare_schedule, |it| {
+            let message = it.definition.as_ref().and_then(|it| it.message.as_ref());
+            std::iter::once(Configure(&it.schedule)).chain(message.into_iter().flat_map(targets_of)).collect()
+        };
+        DeleteScheduleRequest => schedules.delete_schedule, |it| vec![Configure(&it.schedule)];
+        PauseScheduleRequest => schedules.pause_schedule, |it| vec![Configure(&it.schedule)];
+        ResumeScheduleRequest => schedules.resume_schedule, |it| vec![Configure(&it.schedule)];
+        TriggerScheduleRequest => schedules.trigger_schedule, |it| vec![Write(&it.schedule)];
+        DescribeScheduleRequest => schedules.describe_schedule, |it| vec![Read(&it.schedule)];
+        ListSchedulesRequest => schedules.list_schedules, |_| vec![Admitted];
+        PreviewScheduleRequest => schedules.preview_schedule, |_| vec![User];
+    }
+    Profile { is_multiplexed: true, ..Profile::new(Scope::Namespace, Size::Messages) } => {
+        PublishStreamRequest stream => publish.publish_stream,
+            |it| it.publish.as_ref().map_or(vec![User], |it| targets(&it.messages));
+    }
+    Profile { is_multiplexed: true, returns_leases: true, ..Profile::new(Scope::Namespace, Size::Messages) } => {
+        // Only an attach request needs a permission, because a consumer's later requests affect the same queue.
+        ConsumeRequest stream => consume.consume, |it| match &it.request {
+            Some(v1::consume_request::Request::Attach(attach)) => attach.requirements(),
+            _ => vec![User],
+        };
+    }
+    Profile { returns_leases: true, ..Profile::new(Scope::Namespace, Size::Messages) } => {
+        ReceiveRequest => receive.receive, |it| vec![Read(&it.queue)];
+    }
+    Profile::new(Scope::Namespace, Size::Small) => {
+        // Queues. A dead-letter target also requires read permission on the queue and write permission on the target.
+        // The handler checks those for a declaration, because redeclaring an existing queue does not require them.
+        DeclareQueueRequest => queues.declare_queue, declared;
+        UpdateQueueRequest => queues.update_queue, updated;
+        DeleteQueueRequest => queues.delete_queue, |it| vec![Configure(&it.queue)];
+        ListQueuesRequest => queues.list_queues, |_| vec![Admitted];
+        DescribeQueueRequest => queues.describe_queue, |it| match it.renew {
+            // A responder checks whether a requester is still waiting. The queue's random name is its authorization.
+            true if it.queue.starts_with(REPLY_QUEUE_PREFIX) => vec![AnyPermission],
+            true => vec![List(&it.queue)],
+            false => vec![Read(&it.queue)],
+        };
+        // Exchange requests. A binding requires read permission on its source and write permission on its destination.
+        DeclareExchangeRequest => exchanges.declare_exchange, |it| {
+            // Standard exchanges are created on first use, by any user. The handler checks the alternate exchange.
+            vec![if is_standard_declaration(it) { Admitted } else { Configure(&it.exchange) }]
+        };
+        DeleteExchangeRequest => exchanges.delete_exchange, |it| vec![Configure(&it.exchange)];
+        ListExchangesRequest => exchanges.list_exchanges, |it| vec![if it.exact { List(&it.prefix) } else { Admitted }];
+        BindRequest => exchanges.bind, |it| binding(it.binding.as_ref());
+        UnbindRequest => exchanges.unbind, |it| binding(it.binding.as_ref());
+        ListBindingsRequest => exchanges.list_bindings, |_| vec![Admitted];
+        // Only administrators may change policies, because a policy can redirect or delete any queue's messages.
+        SetPolicyRequest => policies.set_policy,
+            |it| vec![Administrator(it.policy.as_ref().map_or("", |it| it.name.as_str()))];
+        DeletePolicyRequest => policies.delete_policy, |it| vec![Administrator(&it.policy)];
+        SetDefaultQueueTypeRequest => policies.set_default_queue_type, |_| vec![Administrator("default queue type")];
+        ListPoliciesRequest => policies.list_policies, |_| vec![Admitted];
+        // Operations on stored messages. The recall permission also covers messages published by other users.
+        RecallRequest => inventory.recall, |it| recalled(it.target.as_ref());
+        RescheduleRequest => inventory.reschedule, |it| recalled(it.target.as_ref());
+        ExpireNowRequest => inventory.expire_now, |it| recalled(it.target.as_ref());
+        RecallMatchingRequest => inventory.recall_matching, |it| match (&it.selection, &it.count_only) {
+            (Some(selection), None) if is_purge(selection) => vec![Purge(&selection.queue)],
+            _ => selected(&it.selection, &it.count_only),
+        };
+        RescheduleMatchingRequest => inventory.reschedule_matching, |it| selected(&it.selection, &it.count_only);
+        ExpireMatchingRequest => inventory.expire_matching, |it| selected(&it.selection, &it.count_only);
+        // Moving dead letters back to their original queues requires only the recall permission. Moving them to any
+        // other queue also requires read permission on the source. Otherwise, users could gain access to messages by
+        // moving them to a queue that they can read.
+        RedriveMatchingRequest => inventory.redrive_matching, |it| {
+            let mut needs = selected(&it.selection, &it.count_only);
+            if !it.to_queue.is_empty() {
+                needs.extend(it.selection.iter().chain(&it.count_only).map(|selection| Read(&selection.queue)));
+                needs.push(Write(&it.to_queue));
+            }
+            needs
+        };
+        GetMessageRequest => inventory.get_message, |it| vec![Read(&it.queue)];
+        GetHistoryRequest => inventory.get_history, |it| vec![Read(&it.queue)];
+        BrowseMessagesRequest => inventory.browse_messages, |it| vec![Read(&it.queue)];
+        ForecastRequest => inventory.forecast, |it| vec![Read(&it.queue)];
+        GetTimelineRequest => inventory.get_timeline,
+            |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];
+        GetTimeZonesRequest => zones.get_time_zones, |_| vec![User];
+        TransferLeaderRequest => membership.transfer_leader, |_| vec![Administrator("")];
+        AdvanceClockRequest => time.advance_clock, |_| vec![Administrator("cluster time")];
+    }
+    Profile { is_diagnostic: true, ..Profile::new(Scope::Replica, Size::Small) } => {
+        // Any user may read the cluster status, because clients need it to find the leader.
+        GetClusterStatusRequest => cluster.get_cluster_status, |_| vec![User];
+    }
+    Profile { is_diagnostic: true, uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
+        // Computing a state digest is restricted, because it reads all of a replica's data.
+        GetStateDigestRequest => cluster.get_state_digest, |_| vec![Administrator("")];
+    }
+    Profile { uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
+        ScrubRequest => cluster.scrub, |_| vec![Administrator("")];
+        CreateSnapshotRequest => cluster.create_snapshot, |_| vec![Administrator("")];
+    }
+    Profile::new(Scope::Member, Size::Small) => {
+        // Only administrators may take backups, because a backup contains all data, including password hashes.
+        GetBackupIndexRequest => backups.get_backup_index, |_| vec![Administrator("")];
+    }
+    Profile { uses_own_files: true, ..Profile::new(Scope::Member, Size::Small) } => {
+        CreateBackupRequest => backups.create_backup, |_| vec![Administrator("")];
+    }
+    Profile::new(Scope::Namespace, Size::Upload) => {
+        LoadTimeZonesRequest => zones.load_time_zones, |it| vec![Administrator(&it.tzdb_version)];
+    }
+    Profile::new(Scope::System, Size::Small) => {
+        AddMemberRequest => membership.add_member, |it| vec![Administrator(&it.peer_address)];
+        RemoveMemberRequest => membership.remove_member, |_| vec![Administrator("")];
+        SetClusterTimeRequest => time.set_cluster_time, |_| vec![Administrator("cluster time")];
+    }
+    Profile::new(Scope::Accounts, Size::Upload) => {
+        // Namespace operations. The handlers withhold the names and totals that the user may not see.
+        CreateNamespaceRequest => namespaces.create_namespace, |it| vec![Administrator(&it.name)];
+        RestoreNamespaceRequest stream => namespaces.restore_namespace, restored;
+        UpdateNamespaceRequest => namespaces.update_namespace, |it| vec![Administrator(&it.name)];
+        DeleteNamespaceRequest => namespaces.delete_namespace, |it| vec![Administrator(&it.name)];
+        DescribeNamespaceRequest => namespaces.describe_namespace, |_| vec![User];
+        ListNamespacesRequest => namespaces.list_namespaces, |_| vec![User];
+        DrainNodeRequest => namespaces.drain_node, |_| vec![Administrator("")];
+        GetPlacementRequest => namespaces.get_placement, |_| vec![Administrator("")];
+    }
+    Profile::new(Scope::Accounts, Size::Small) => {
+        AddUserRequest => users.add_user, |it| vec![Administrator(&it.user)];
+        RemoveUserRequest => users.remove_user, |it| vec![Administrator(&it.user)];
+        SetPasswordRequest => users.set_password, |it| vec![Administrator(&it.user)];
+        SetPermissionRequest => users.set_permission, |it| vec![Administrator(&it.user)];
+        SetAuthMethodsRequest => users.set_auth_methods, |it| vec![Administrator(&it.user)];
+        ListUsersRequest => users.list_users, |_| vec![Administrator("")];
+    }
+}
