@@ -12,7 +12,7 @@ NDJSON = "application/x-ndjson"
 def reject(api, queue, reason, count):
     api.publish_all(queue, [{"body": reason}] * count)
     leases = [message["lease"] for message in api.receive(queue, messages_max=count)]
-    api.post(f"/queues/{queue}/nack", {"leases": leases, "reject": True, "reason": reason})
+    api.post(f"/queues/{queue}/nack", {"leases": leases, "reject": True, "error": reason})
 
 
 @pytest.mark.parametrize(

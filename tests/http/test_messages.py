@@ -88,7 +88,7 @@ def test_a_long_poll_returns_a_message_when_it_is_due(api, queue):
 def test_retry_and_acknowledgement_appear_in_the_history(api, queue):
     api.publish(queue, id="a")
     [first] = api.receive(queue)
-    assert api.post(f"/queues/{queue}/nack", {"leases": [first["lease"]], "reason": "busy"}) == {"lost": []}
+    assert api.post(f"/queues/{queue}/nack", {"leases": [first["lease"]], "error": "busy"}) == {"lost": []}
     [second] = api.receive(queue, wait="50s")
     assert second["attempt"] == 2
     assert api.post(f"/queues/{queue}/ack", {"leases": [first["lease"], second["lease"]]}) == {"lost": [first["lease"]]}
@@ -96,7 +96,7 @@ def test_retry_and_acknowledgement_appear_in_the_history(api, queue):
     for query in [{"id": "a"}, {"sequence": first["sequence"]}]:
         events = api.get(f"/queues/{queue}/history", **query)["events"]
         assert [event["kind"] for event in events] == ["published", "delivered", "failed", "delivered", "acknowledged"]
-        assert events[2]["reason"] == "busy"
+        assert events[2]["error"] == "busy"
 
 
 def test_extend_and_snooze(api, queue):

@@ -114,6 +114,7 @@ pub use opentelemetry;
 pub use publisher::{Confirm, Publisher};
 pub use types::declared::Declared;
 pub use types::error::Error;
+pub use types::failure_report::FailureReport;
 pub use types::message::PublishMessage;
 pub use types::published::{PublishOutcome, Published, StoredCopy};
 pub use types::settings::*;

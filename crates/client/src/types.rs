@@ -2,6 +2,7 @@
 
 pub(crate) mod declared;
 pub(crate) mod error;
+pub(crate) mod failure_report;
 pub(crate) mod message;
 pub(crate) mod published;
 pub(crate) mod settings;

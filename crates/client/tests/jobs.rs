@@ -153,14 +153,18 @@ async fn a_suspended_process_confirms_its_leases_before_it_starts_a_buffered_del
 }
 
 #[tokio::test]
-async fn a_retry_backs_off_and_truncates_its_reason() {
+async fn a_retry_reports_the_causes_the_stack_trace_and_the_worker() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("cannot send")]
+    struct Unsent(#[source] std::io::Error);
+
     let node = FakeNode::start().await;
     let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
-    let mut taken = client.receive("q", 1, Duration::ZERO).await.unwrap().remove(0);
-    for (attempt, delay_ms) in [(1, 1000), (3, 4000), (u32::MAX, 60_000)] {
-        taken.attempt = attempt;
-        taken.retry(&"é".repeat(200)).await.unwrap();
-        let request = node.script.lock().returned.remove(0);
-        assert_eq!((request.delay_ms, request.reason.len()), (Some(delay_ms), 254));
-    }
+    let taken = client.receive("q", 1, Duration::ZERO).await.unwrap().remove(0);
+    let report = dwell_client::FailureReport::from_error(&Unsent(std::io::Error::other("refused")));
+    taken.retry(report.stack_trace("€".repeat(3000))).await.unwrap();
+    let request = node.script.lock().returned.remove(0);
+    assert_eq!((request.delay_ms, request.default_backoff), (None, true));
+    assert_eq!((&*request.error, request.stack_trace.len()), ("cannot send: refused", 8190));
+    assert!(request.worker.ends_with(&format!(":{}", std::process::id())));
 }

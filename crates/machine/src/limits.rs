@@ -261,7 +261,7 @@ pub const CONFLICTS_MAX: usize = 32;
 pub const FAILED_RETENTION_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
 /// Default size limit of a queue's failed messages.
 pub const FAILED_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
-/// The bytes that a failed message counts toward that limit in addition to its body, headers and failure reason.
+/// The bytes that a failed message counts toward that limit in addition to its body, headers and failure details.
 pub const FAILED_OVERHEAD_BYTES: u64 = 256;
 
 /// Default retention period of a queue's message history: 7 days.

@@ -3,6 +3,7 @@
 mod debounce;
 mod demand;
 mod failed;
+mod failure_details;
 mod fixture;
 mod groups;
 mod group_order;

@@ -198,7 +198,7 @@ fn dead_letter_fanout_is_incremental_and_complete() {
     };
     let leases = deliveries.iter().map(|delivery| Lease { sequence: delivery.sequence, token: delivery.token });
     let nack =
-        Nack { queue: "q".into(), leases: leases.collect(), reject: true, reason: "no".into(), ..Nack::default() };
+        Nack { queue: "q".into(), leases: leases.collect(), reject: true, error: "no".into(), ..Nack::default() };
     fixture.run(Command::Nack(nack));
     let immediate = fixture.ready("dead-0");
     let most = fixture.release_all("dead-0").max(immediate);
@@ -208,7 +208,7 @@ fn dead_letter_fanout_is_incremental_and_complete() {
     );
     assert_eq!((fixture.ready("dead-0"), fixture.ready("dead-49")), (MESSAGES.into(), MESSAGES.into()));
     let last = fixture.machine.message(&fixture.store, "dead-0", u64::from(MESSAGES) + 1).unwrap().unwrap();
-    assert_eq!(last.record.content.headers["x-last-death-explanation"], "no");
+    assert_eq!(last.record.content.headers["x-last-death-error"], "no");
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub mod rate;
 pub mod request;
 pub mod settings;
 pub mod trace_context;
+pub mod failure_limits;
 
 pub use request::FILE_DESCRIPTOR_SET;
 

@@ -38,15 +38,15 @@ pub async fn consumer(
 
 /// Acknowledges, nacks, snoozes, requeues or rejects a delivery, or waits until it is cancelled.
 pub async fn settle(method: &str, delivery: &Delivery, mut arguments: Arguments) -> anyhow::Result<Value> {
-    let (delay, reason) = (arguments.duration("delay")?, arguments.text("with_error")?);
+    let (delay, error) = (arguments.duration("delay")?, arguments.text("with_error")?);
     arguments.end()?;
     match method {
         "ack" => delivery.ack().await?,
-        "nack" => delivery.nack_with_reason(delay, &reason).await?,
+        "nack" => delivery.nack_with_error(delay, error.as_str()).await?,
         "snooze" => delivery.snooze(delay.context("`delay` is missing")?).await?,
         "cancelled" => delivery.cancelled().await,
         "requeue" => delivery.requeue().await?,
-        "reject" => delivery.reject_with_reason(&reason).await?,
+        "reject" => delivery.reject_with_error(error.as_str()).await?,
         _ => anyhow::bail!("unsupported operation: message.{method}"),
     }
     Ok(Value::Null)

@@ -76,7 +76,8 @@ pub fn history(history: &History) -> Value {
     let event = |event: &HistoryEvent| {
         let kind = word(event.kind().as_str_name(), "HISTORY_EVENT_KIND_");
         let disposition = word(event.disposition().as_str_name(), "DISPOSITION_");
-        json!({ "kind": kind, "attempt": event.attempt, "error": event.reason, "disposition": disposition })
+        let HistoryEvent { attempt, error, worker, .. } = event;
+        json!({ "kind": kind, "attempt": attempt, "error": error, "worker": worker, "disposition": disposition })
     };
     let events: Vec<Value> = history.events.iter().map(event).collect();
     json!({ "events": events, "enabled": history.enabled, "complete": history.complete })
@@ -85,7 +86,7 @@ pub fn history(history: &History) -> Value {
 fn content(message: &Message, deaths: &[Death]) -> Value {
     let death = |death: &Death| {
         let reason = word(death.reason().as_str_name(), "DEATH_REASON_");
-        json!({ "queue": death.queue, "reason": reason, "error": death.explanation })
+        json!({ "queue": death.queue, "reason": reason, "error": death.error, "worker": death.worker })
     };
     json!({
         "body": body(&message.body),

@@ -166,10 +166,10 @@ async fn consume_count_limits_deliveries_and_the_last_nack_records_its_reason() 
     let (code, _, error) = shell.run("consume jobs --no-ack --count 4 --credit 2").await;
     assert!(code == Some(1) && error.contains("--count (4) must not exceed --credit (2)"), "{code:?} {error}");
 
-    assert_eq!(shell.run("receive jobs --no-ack --reason unheard").await.0, Some(2));
-    assert_eq!(shell.run("receive jobs --nack --reason database-down").await.0, Some(0));
+    assert_eq!(shell.run("receive jobs --no-ack --error unheard").await.0, Some(2));
+    assert_eq!(shell.run("receive jobs --nack --error database-down").await.0, Some(0));
     let letter = client.receive("orders", 1, Duration::ZERO).await.unwrap().remove(0);
-    assert_eq!(letter.deaths[0].explanation, "database-down");
+    assert_eq!(letter.deaths[0].error, "database-down");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -38,7 +38,7 @@ async fn get_shows_errors_snoozes_and_endings_of_a_reused_id() {
     shell.run_ok("publish jobs --body old --message-id a").await;
     shell.run_ok("recall jobs --message-id a").await;
     let sequence = shell.query("publish jobs --body new --message-id a").await[0]["sequence"].clone();
-    for settlement in ["--nack=1h --reason smtp-550", "--snooze 1h"] {
+    for settlement in ["--nack=1h --error smtp-550", "--snooze 1h"] {
         shell.run_ok(&format!("receive jobs --wait 30s {settlement}")).await;
         let message = shell.query(&format!("get default/jobs/{sequence}")).await.remove(0);
         assert_eq!((&message["state"], &message["last_error"]), (&json!("scheduled"), &json!("smtp-550")));

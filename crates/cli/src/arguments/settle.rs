@@ -18,7 +18,7 @@ pub struct SettleArguments {
     /// Do not acknowledge messages
     ///
     /// `dwell consume` requeues the messages on exit. `dwell receive` leaves them leased until their leases expire.
-    #[arg(long, conflicts_with_all = ["nack", "reject", "reason"])]
+    #[arg(long, conflicts_with_all = ["nack", "reject", "error"])]
     pub no_ack: bool,
     /// Requeue messages to be retried after DELAY (or after the queue's backoff, if DELAY is omitted)
     #[arg(long, value_name = "DELAY", num_args = 0..=1, require_equals = true, value_parser = parse_duration)]
@@ -26,14 +26,14 @@ pub struct SettleArguments {
     nack: Option<Option<Duration>>,
     /// Postpone messages by DELAY without using a delivery attempt
     #[arg(long, value_name = "DELAY", value_parser = parse_duration)]
-    #[arg(conflicts_with_all = ["no_ack", "nack", "reject", "reason"])]
+    #[arg(conflicts_with_all = ["no_ack", "nack", "reject", "error"])]
     snooze: Option<Duration>,
     /// Reject messages, sending them to the queue's dead-letter destination
     #[arg(long, group = "failure")]
     reject: bool,
-    /// Error to record for --nack or --reject, shown by `dwell get` (up to 255 bytes)
+    /// Error to record for --nack or --reject, shown by `dwell get` (truncated to 1,024 bytes)
     #[arg(long, value_name = "TEXT", requires = "failure")]
-    reason: Option<String>,
+    error: Option<String>,
 }
 
 impl SettleArguments {
@@ -42,11 +42,11 @@ impl SettleArguments {
         if let Some(delay) = self.snooze {
             return delivery.snooze(delay).await;
         }
-        let reason = self.reason.as_deref().unwrap_or_default();
+        let error = self.error.as_deref().unwrap_or_default();
         match self.nack {
             _ if self.no_ack => Ok(()),
-            _ if self.reject => delivery.reject_with_reason(reason).await,
-            Some(delay) => delivery.nack_with_reason(delay, reason).await,
+            _ if self.reject => delivery.reject_with_error(error).await,
+            Some(delay) => delivery.nack_with_error(delay, error).await,
             None => delivery.ack().await,
         }
     }

@@ -42,9 +42,12 @@ pub fn headers_text(message: &Message) -> String {
 pub fn deaths_text(deaths: &[Death]) -> String {
     let death = |death: &Death| {
         let times = if death.count > 1 { format!(", {} times", death.count) } else { String::new() };
-        let explanation =
-            if death.explanation.is_empty() { String::new() } else { format!(" ({})", death.explanation) };
-        format!("{} in {}{times}{explanation}", reason_name(death.reason()), death.queue)
+        let error = if death.error.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", output::body_text(death.error.as_bytes()))
+        };
+        format!("{} in {}{times}{error}", reason_name(death.reason()), death.queue)
     };
     deaths.iter().map(death).collect::<Vec<_>>().join("; ")
 }
@@ -105,7 +108,7 @@ mod tests {
     fn a_history_is_one_line() {
         let deaths = [death(DeathReason::Exhausted, "orders", 2), death(DeathReason::Expired, "incoming", 1)];
         assert_eq!(deaths_text(&deaths), "exhausted in orders, 2 times; expired in incoming");
-        let rejected = Death { explanation: "no order in it".into(), ..death(DeathReason::Rejected, "orders", 1) };
+        let rejected = Death { error: "no order in it".into(), ..death(DeathReason::Rejected, "orders", 1) };
         assert_eq!(deaths_text(&[rejected]), "rejected in orders (no order in it)");
         assert_eq!(deaths_text(&[]), "");
     }

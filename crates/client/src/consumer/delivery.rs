@@ -12,13 +12,9 @@ use super::leases::delivery_lease;
 use super::state::{ConsumerState, size_of};
 use crate::consumer::settlement::{Settlement, UnarySettler};
 use crate::types::error::Error;
+use crate::types::failure_report::FailureReport;
 use crate::types::message::milliseconds;
 use crate::types::trace;
-
-/// The API's limit on the reason for a nack.
-const REASON_BYTES_MAX: usize = 255;
-/// The longest delay of [`Delivery::retry`] on a queue without a backoff.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// A message leased to this client.
 ///
@@ -197,35 +193,29 @@ impl Delivery {
     ///
     /// Returns the same errors as [`Delivery::ack`].
     pub async fn nack(&self, delay: Option<Duration>) -> Result<(), Error> {
-        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
+        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), report: None }).await
     }
 
-    /// Reports a failed attempt, with the first 255 bytes of `error` as the reason.
+    /// Reports a failed attempt, and retries the message after a backoff.
     ///
-    /// Unlike [`Delivery::nack`], this never retries in a tight loop. It reads the queue's settings, and if the queue
-    /// has no backoff, the delay starts at one second and doubles with each attempt, up to a minute.
+    /// Unlike [`Delivery::nack`], this never retries in a tight loop. If the queue has no backoff, the delay starts at
+    /// one second and doubles with each attempt, up to a minute.
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Delivery::ack`] and [`Client::describe_queue`](crate::Client::describe_queue).
-    pub async fn retry(&self, error: &str) -> Result<(), Error> {
-        let settler = match &self.lease {
-            HeldLease::Consumed { link, .. } => link.unary(),
-            HeldLease::Received { settler, .. } => settler,
-        };
-        let fallback = Duration::from_secs(2_u64.saturating_pow(self.attempt.saturating_sub(1))).min(RETRY_DELAY_MAX);
-        let delay = if settler.has_backoff().await? { None } else { Some(fallback) };
-        self.nack_with_reason(delay, &error[..error.floor_char_boundary(REASON_BYTES_MAX)]).await
+    /// Returns the same errors as [`Delivery::ack`].
+    pub async fn retry(&self, error: impl Into<FailureReport>) -> Result<(), Error> {
+        self.settle(Settlement::Retry { report: Arc::new(error.into()) }).await
     }
 
-    /// Nacks the message with a reason, which appears in its [history](crate::Client::history). If this was the last
-    /// allowed delivery attempt, the reason is also recorded on the dead-lettered message.
+    /// Nacks the message with an error, which appears in its [history](crate::Client::history). If this was the last
+    /// allowed delivery attempt, the error is also recorded on the dead-lettered message.
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Delivery::reject_with_reason`].
-    pub async fn nack_with_reason(&self, delay: Option<Duration>, reason: &str) -> Result<(), Error> {
-        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), reason: Some(reason.into()) }).await
+    /// Returns the same errors as [`Delivery::ack`].
+    pub async fn nack_with_error(&self, delay: Option<Duration>, error: impl Into<FailureReport>) -> Result<(), Error> {
+        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), report: Some(Arc::new(error.into())) }).await
     }
 
     /// Immediately requeues the message at its original position, without incrementing its
@@ -253,19 +243,18 @@ impl Delivery {
     ///
     /// Returns the same errors as [`Delivery::ack`].
     pub async fn reject(&self) -> Result<(), Error> {
-        self.reject_with_reason("").await
+        self.settle(Settlement::Reject { report: None }).await
     }
 
-    /// Rejects the message with a reason of at most 255 bytes.
+    /// Rejects the message with an error.
     ///
-    /// The reason appears in the dead letter's [`deaths`](Delivery::deaths) and its `x-last-death-explanation` header.
+    /// The error appears in the dead letter's [`deaths`](Delivery::deaths) and its `x-last-death-error` header.
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Delivery::ack`]. If the reason is too long, returns [`Error::InvalidArgument`] and
-    /// the message stays leased.
-    pub async fn reject_with_reason(&self, reason: &str) -> Result<(), Error> {
-        self.settle(Settlement::Reject { reason: reason.into() }).await
+    /// Returns the same errors as [`Delivery::ack`].
+    pub async fn reject_with_error(&self, error: impl Into<FailureReport>) -> Result<(), Error> {
+        self.settle(Settlement::Reject { report: Some(Arc::new(error.into())) }).await
     }
 
     /// Sets the lease to expire `lease_timeout` from now. The timeout can be at most 24 hours. If it is zero, the
@@ -296,7 +285,7 @@ impl Delivery {
     ///
     /// Returns the same errors as [`Delivery::ack_all`].
     pub async fn nack_all(deliveries: &[impl Borrow<Delivery>], delay: Option<Duration>) -> Result<(), Error> {
-        Delivery::settle_all(deliveries, Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
+        Delivery::settle_all(deliveries, Settlement::Nack { delay_ms: delay.map(milliseconds), report: None }).await
     }
 
     /// Like [`Delivery::nack_all`], but on behalf of handlers that may still be running, so that a later recall reports
@@ -323,7 +312,7 @@ impl Delivery {
 
     /// Like [`Delivery::reject`], but rejects several deliveries at once. The messages are dead-lettered in order.
     pub async fn reject_all(deliveries: &[impl Borrow<Delivery>]) -> Result<(), Error> {
-        Delivery::settle_all(deliveries, Settlement::Reject { reason: "".into() }).await
+        Delivery::settle_all(deliveries, Settlement::Reject { report: None }).await
     }
 
     /// Like [`Delivery::extend`], but extends several leases at once.

@@ -9,7 +9,7 @@ use tonic::Code;
 
 use super::command::Settle;
 use super::state::ConsumerState;
-use crate::consumer::settlement::{LEASES_MAX, Settlement};
+use crate::consumer::settlement::Settlement;
 use crate::types::error::{Error, is_transient_code};
 
 /// The number of in-flight requests at which batching starts. Further acks and nacks are buffered until the next
@@ -22,7 +22,7 @@ pub(super) const REQUESTS_MAX: usize = 64;
 impl Settle {
     /// Creates a fire-and-forget nack for a dropped delivery.
     pub(super) fn dropped(lease: v1::Lease) -> Settle {
-        let settlement = Settlement::Nack { delay_ms: None, reason: None };
+        let settlement = Settlement::Nack { delay_ms: None, report: None };
         Settle { lease, settlement, maybe_applied: false, answer: None }
     }
 
@@ -88,9 +88,10 @@ impl SettleQueue {
                     self.waiting.push_front(settle);
                     break;
                 }
+                let leases_max = kind.leases_max();
                 let group = groups.entry(kind).or_default();
                 group.push(settle);
-                if group.len() >= LEASES_MAX {
+                if group.len() >= leases_max {
                     break;
                 }
             }
@@ -157,26 +158,9 @@ fn request(request_id: u64, settles: &[Settle]) -> Option<Request> {
     let leases = settles.iter().map(|settle| settle.lease).collect();
     Some(match &settles.first()?.settlement {
         Settlement::Ack => Request::Ack(v1::SettleAck { request_id, leases }),
-        Settlement::Nack { delay_ms, reason } => {
-            let reason = reason.as_deref().unwrap_or_default().to_owned();
-            Request::Nack(v1::SettleNack { request_id, leases, delay_ms: *delay_ms, reason, ..Default::default() })
-        }
-        &Settlement::Abandon { delay_ms, count } => {
-            Request::Nack(v1::SettleNack { request_id, leases, delay_ms, abandoned: count, ..Default::default() })
-        }
-        Settlement::Requeue { delay_ms } => Request::Nack(v1::SettleNack {
-            request_id,
-            leases,
-            delay_ms: *delay_ms,
-            skip_attempt_count: true,
-            ..Default::default()
-        }),
-        Settlement::Reject { reason } => {
-            let reason = reason.to_string();
-            Request::Nack(v1::SettleNack { request_id, leases, reject: true, reason, ..Default::default() })
-        }
         Settlement::Extend { lease_timeout_ms } => {
             Request::Extend(v1::SettleExtend { request_id, leases, lease_timeout_ms: *lease_timeout_ms })
         }
+        nack => Request::Nack(nack.to_nack(request_id, leases)),
     })
 }

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use dwell_proto::failure_limits::STACK_TRACES_BYTES_MAX;
 use dwell_proto::v1;
 
 use crate::connection::retry::{Core, Outcome, Policy};
 use crate::types::error::Error;
+use crate::types::failure_report::FailureReport;
 
 /// An operation that releases or extends a message's lease.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,7 +17,11 @@ pub(crate) enum Settlement {
     /// Requeues the message and counts a failed delivery attempt. If no delay is given, the queue's backoff applies.
     Nack {
         delay_ms: Option<i64>,
-        reason: Option<Arc<str>>,
+        report: Option<Arc<FailureReport>>,
+    },
+    /// Like `Nack` without a delay, but the default backoff applies if the queue has none.
+    Retry {
+        report: Arc<FailureReport>,
     },
     /// Like `Nack`, but the handler may still be running, and left `count` deliveries unsettled.
     Abandon {
@@ -27,9 +33,8 @@ pub(crate) enum Settlement {
     Requeue {
         delay_ms: Option<i64>,
     },
-    /// Rejects the message. The reason may be empty.
     Reject {
-        reason: Arc<str>,
+        report: Option<Arc<FailureReport>>,
     },
     Extend {
         lease_timeout_ms: i64,
@@ -37,12 +42,41 @@ pub(crate) enum Settlement {
 }
 
 impl Settlement {
+    /// Builds the request for a settlement other than an ack or an extension.
+    pub(crate) fn to_nack(&self, request_id: u64, leases: Vec<v1::Lease>) -> v1::SettleNack {
+        let mut nack = v1::SettleNack { request_id, leases, ..Default::default() };
+        match *self {
+            Settlement::Nack { delay_ms, .. } => nack.delay_ms = delay_ms,
+            Settlement::Retry { .. } => nack.default_backoff = true,
+            Settlement::Abandon { delay_ms, count } => (nack.delay_ms, nack.abandoned) = (delay_ms, count),
+            Settlement::Requeue { delay_ms } => (nack.delay_ms, nack.skip_attempt_count) = (delay_ms, true),
+            Settlement::Reject { .. } => nack.reject = true,
+            Settlement::Ack | Settlement::Extend { .. } => {}
+        }
+        let Some(FailureReport { error, stack_trace, worker }) = self.report().cloned() else { return nack };
+        v1::SettleNack { error, stack_trace, worker, ..nack }
+    }
+
+    /// Returns how many leases can share a request without the server truncating the stack trace.
+    pub(crate) fn leases_max(&self) -> usize {
+        self.report().map_or(LEASES_MAX, |it| LEASES_MAX.min(STACK_TRACES_BYTES_MAX / it.stack_trace.len().max(1)))
+    }
+
+    fn report(&self) -> Option<&FailureReport> {
+        match self {
+            Settlement::Nack { report, .. } | Settlement::Reject { report } => report.as_deref(),
+            Settlement::Retry { report } => Some(report),
+            _ => None,
+        }
+    }
+
     /// Returns the error to report when the lease no longer exists. `repeated` means that this request was a retry, so
     /// an earlier attempt may have succeeded and released the lease.
     pub(crate) fn lost(&self, repeated: bool) -> Error {
         match self {
             Settlement::Ack
             | Settlement::Nack { .. }
+            | Settlement::Retry { .. }
             | Settlement::Abandon { .. }
             | Settlement::Requeue { .. }
             | Settlement::Reject { .. }
@@ -79,13 +113,6 @@ impl UnarySettler {
         Arc::ptr_eq(&self.core, &other.core) && self.queue == other.queue
     }
 
-    /// Returns `true` if the queue has a backoff.
-    pub(crate) async fn has_backoff(&self) -> Result<bool, Error> {
-        let request = v1::DescribeQueueRequest { queue: self.queue.to_string(), renew: false };
-        let queue = self.core.call(Policy::READ, request).await.result?.queue;
-        Ok(queue.and_then(|queue| queue.settings).is_some_and(|settings| settings.backoff.is_some()))
-    }
-
     /// Applies `settlement`, such as an ack or nack, to any number of leases in order. Returns the first error, if any.
     pub(crate) async fn settle_all(&self, leases: &[v1::Lease], settlement: &Settlement) -> Result<(), Error> {
         let mut first_error = Ok(());
@@ -106,27 +133,8 @@ impl UnarySettler {
         let leases = leases.to_vec();
         let outcome = match settlement {
             Settlement::Ack => self.ack(leases).await,
-            Settlement::Nack { delay_ms, reason } => {
-                let reason = reason.as_deref().unwrap_or_default().to_owned();
-                self.nack(v1::NackRequest { leases, delay_ms: *delay_ms, reason, ..Default::default() }).await
-            }
-            &Settlement::Abandon { delay_ms, count } => {
-                self.nack(v1::NackRequest { leases, delay_ms, abandoned: count, ..Default::default() }).await
-            }
-            Settlement::Requeue { delay_ms } => {
-                self.nack(v1::NackRequest {
-                    leases,
-                    delay_ms: *delay_ms,
-                    skip_attempt_count: true,
-                    ..Default::default()
-                })
-                .await
-            }
-            Settlement::Reject { reason } => {
-                let reason = reason.to_string();
-                self.nack(v1::NackRequest { leases, reject: true, reason, ..Default::default() }).await
-            }
             Settlement::Extend { lease_timeout_ms } => self.extend(leases, *lease_timeout_ms).await,
+            nack => self.nack(nack.to_nack(0, leases)).await,
         };
         if outcome.result?.is_empty() { Ok(()) } else { Err(settlement.lost(repeated || outcome.repeated)) }
     }
@@ -136,8 +144,19 @@ impl UnarySettler {
         self.core.call(Policy::WRITE, request).await.map(|response| response.lost)
     }
 
-    async fn nack(&self, nack: v1::NackRequest) -> Outcome<Vec<v1::Lease>> {
-        let request = v1::NackRequest { queue: self.queue.to_string(), ..nack };
+    async fn nack(&self, nack: v1::SettleNack) -> Outcome<Vec<v1::Lease>> {
+        let request = v1::NackRequest {
+            queue: self.queue.to_string(),
+            leases: nack.leases,
+            delay_ms: nack.delay_ms,
+            reject: nack.reject,
+            error: nack.error,
+            skip_attempt_count: nack.skip_attempt_count,
+            abandoned: nack.abandoned,
+            default_backoff: nack.default_backoff,
+            stack_trace: nack.stack_trace,
+            worker: nack.worker,
+        };
         self.core.call(Policy::WRITE, request).await.map(|response| response.lost)
     }
 

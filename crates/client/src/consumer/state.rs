@@ -103,10 +103,6 @@ impl ConsumerState {
         }
     }
 
-    pub(super) fn unary(&self) -> &UnarySettler {
-        &self.unary
-    }
-
     /// Returns the upper limit on this consumer's credit (prefetch count).
     pub(super) fn credit_max(&self) -> usize {
         self.credit_max

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
 use dwell_machine::limits::{MUTATE_HANDLES_MAX, MUTATE_STEP_MAX};
-use dwell_machine::{Ack, Command, Extend, Mutate, Nack, PublishMessage, Receive, Reply};
+use dwell_machine::{Ack, Command, Extend, Mutate, PublishMessage, Receive, Reply};
 use tokio::sync::oneshot;
 
 use crate::peer::announcements::UnsupportedCommand;
@@ -89,9 +89,9 @@ fn weight(command: &Command) -> usize {
             let leases: usize = transact.acks.iter().map(|ack| ack.leases.len()).sum();
             leases * ITEM_WEIGHT + weight_of_messages(&transact.publish.messages)
         }
-        Command::Ack(Ack { leases, .. })
-        | Command::Nack(Nack { leases, .. })
-        | Command::Extend(Extend { leases, .. }) => leases.len() * ITEM_WEIGHT,
+        Command::Ack(Ack { leases, .. }) | Command::Extend(Extend { leases, .. }) => leases.len() * ITEM_WEIGHT,
+        // The failure is stored once for each lease.
+        Command::Nack(nack) => nack.leases.len() * (ITEM_WEIGHT + nack.failure_bytes()),
         Command::Receive(Receive { messages_max, .. }) => *messages_max as usize * ITEM_WEIGHT,
         // Attaching a consumer may resend every message that is leased to it.
         Command::Attach(attach) => ITEM_WEIGHT + attach.holding.len().max(attach.credit as usize) * ITEM_WEIGHT / 16,

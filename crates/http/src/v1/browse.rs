@@ -186,7 +186,11 @@ struct HistoryEvent {
     /// The due time after a publish, a reschedule or a delayed retry.
     due_at: Option<Timestamp>,
     /// The error that the consumer reported.
-    reason: Option<String>,
+    error: Option<String>,
+    /// The stack trace of the error.
+    stack_trace: Option<String>,
+    /// The worker that reported the failure.
+    worker: Option<String>,
     disposition: Option<Disposition>,
 }
 
@@ -210,7 +214,9 @@ async fn get_history(
         sequence: event.sequence,
         attempt: present(event.attempt),
         due_at: Timestamp::nonzero(event.due_at_ms),
-        reason: present(event.reason),
+        error: present(event.error),
+        stack_trace: present(event.stack_trace),
+        worker: present(event.worker),
         disposition: Disposition::from_proto(event.disposition),
     });
     Ok(Json(History { events: events.collect(), truncated, enabled, complete, since: Timestamp::nonzero(since_at_ms) }))

@@ -28,7 +28,7 @@ const MESSAGE_PAGES_MAX: usize = 10;
 const PAGE_SIZE: u32 = 1000;
 const GROUPS_MAX: usize = 100;
 /// The headers that describe a message's latest dead-lettering, and therefore select its group.
-const GROUP_HEADERS: [&str; 3] = ["x-last-death-queue", "x-last-death-reason", "x-last-death-explanation"];
+const GROUP_HEADERS: [&str; 3] = ["x-last-death-queue", "x-last-death-reason", "x-last-death-error"];
 
 pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default().routes(routes!(list_dead_letter_queues)).routes(routes!(group_dead_letters))
@@ -176,7 +176,7 @@ fn add_to_group(groups: &mut BTreeMap<BTreeMap<String, String>, DeadLetterGroup>
     let group = groups.entry(headers).or_insert_with_key(|headers| DeadLetterGroup {
         origin: death.queue,
         reason: DeathReason::from_proto(death.reason),
-        error: present(death.explanation),
+        error: present(death.error),
         messages: 0,
         first_at: at,
         last_at: at,

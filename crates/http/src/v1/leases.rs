@@ -146,9 +146,18 @@ struct Nack {
     /// If true, the delivery does not count as an attempt.
     #[serde(default)]
     skip_attempt_count: bool,
-    /// The error, which appears in the history and in dead letters. At most 255 bytes.
+    /// If true, and neither `delay` nor the queue's backoff is set, the delay is 1 second, doubling up to 1 minute.
     #[serde(default)]
-    reason: String,
+    default_backoff: bool,
+    /// The error and its causes, which appear in the history and in dead letters. At most 1,024 bytes.
+    #[serde(default)]
+    error: String,
+    /// The stack trace of the error. At most 8,192 bytes.
+    #[serde(default)]
+    stack_trace: String,
+    /// The name of the worker that made the attempt. At most 255 bytes.
+    #[serde(default)]
+    worker: String,
 }
 
 /// Retry, snooze or reject messages
@@ -157,9 +166,20 @@ struct Nack {
     responses((status = 200, body = Settled))
 )]
 async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>) -> Result<Json<Settled>> {
-    let Nack { leases, delay, reject, skip_attempt_count, reason } = body;
+    let Nack { leases, delay, reject, skip_attempt_count, default_backoff, error, stack_trace, worker } = body;
     let (leases, delay_ms) = (convert_all(leases), delay.map(Duration::ms));
-    let request = v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_attempt_count, abandoned: 0 };
+    let request = v1::NackRequest {
+        queue,
+        leases,
+        delay_ms,
+        reject,
+        default_backoff,
+        error,
+        stack_trace,
+        worker,
+        skip_attempt_count,
+        abandoned: 0,
+    };
     Ok(settled(caller.write(request).await?.lost))
 }
 

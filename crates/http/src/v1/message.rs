@@ -150,6 +150,10 @@ pub struct Death {
     reason: Option<DeathReason>,
     /// The error that the consumer reported.
     error: Option<String>,
+    /// The stack trace of the error.
+    stack_trace: Option<String>,
+    /// The worker that reported the failure.
+    worker: Option<String>,
     count: u64,
     first_at: Timestamp,
     last_at: Timestamp,
@@ -164,7 +168,9 @@ impl From<v1::Death> for Death {
             exchange: present(death.exchange),
             routing_key: death.routing_key,
             reason: DeathReason::from_proto(death.reason),
-            error: present(death.explanation),
+            error: present(death.error),
+            stack_trace: present(death.stack_trace),
+            worker: present(death.worker),
             count: death.count,
             first_at: Timestamp(death.first_at_ms),
             last_at: Timestamp(death.last_at_ms),

@@ -8,6 +8,10 @@ use super::queue_settings::{Backoff, BackoffKind};
 use crate::limits::HORIZON_MS;
 
 impl Backoff {
+    /// The backoff of a nack that sets [`default_backoff`](crate::Nack::default_backoff).
+    pub(crate) const FALLBACK: Backoff =
+        Backoff { kind: BackoffKind::Exponential as i32, base_ms: 1000, cap_ms: 60_000, jitter_percent: 0 };
+
     /// Returns the backoff delay for a message that has been requeued `returns` times. The jitter is derived from a
     /// hash of the arguments, so that all replicas compute the same delay.
     pub(crate) fn wait_ms(&self, now_ms: u64, sequence: u64, returns: u32) -> u64 {

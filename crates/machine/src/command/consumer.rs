@@ -176,9 +176,9 @@ pub struct Nack {
     /// `delay_ms` is 0.
     #[prost(bool, tag = "5")]
     pub immediate: bool,
-    /// The explanation to record in the message history and in dead-lettered messages. May be empty.
+    /// The error to record in the message history and in dead-lettered messages. May be empty.
     #[prost(string, tag = "10")]
-    pub reason: String,
+    pub error: String,
     /// Whether to requeue the messages without counting a delivery attempt. If `delay_ms` is set, the messages become
     /// ready after that delay. Otherwise, they return to their previous positions immediately.
     #[prost(bool, tag = "11")]
@@ -187,6 +187,22 @@ pub struct Nack {
     /// The handlers of abandoned messages may still be running, and any one of the messages may be the cause.
     #[prost(uint32, tag = "12")]
     pub abandoned: u32,
+    /// Whether the default backoff applies if the queue has none.
+    #[prost(bool, tag = "13")]
+    pub default_backoff: bool,
+    /// The stack trace of the error. May be empty.
+    #[prost(string, tag = "14")]
+    pub stack_trace: String,
+    /// The name of the worker that reported the failure. May be empty.
+    #[prost(string, tag = "15")]
+    pub worker: String,
+}
+
+impl Nack {
+    /// Returns the total size of the error, the stack trace and the worker's name.
+    pub fn failure_bytes(&self) -> usize {
+        self.error.len() + self.stack_trace.len() + self.worker.len()
+    }
 }
 
 /// A command that extends the deadlines of leases.

@@ -88,7 +88,7 @@ impl Machine {
                 }
                 spent.examined += 1;
                 let view = self.matching_view(store, queue, browse, entry, &mut spent.bytes_read)?;
-                spent.bytes += view.as_ref().map_or(0, |view| view.record.content.size());
+                spent.bytes += view.as_ref().map_or(0, |view| view.record.size());
                 page.messages.extend(view);
             }
             match next {

@@ -129,7 +129,7 @@ impl<'a> Estimator<'a> {
                 break;
             }
             let Some(row) = message_records::find(store, queue.id, sequence)? else { continue };
-            self.bytes_read += LOOKUP_BYTES.max(row.content.size() as u64);
+            self.bytes_read += LOOKUP_BYTES.max(row.size() as u64);
             if row.content.message_id == new.content.message_id
                 && queue.leases.get(sequence).is_none()
                 && let Some(old) = messages::locate_unleased(store, queue, sequence, &row)?

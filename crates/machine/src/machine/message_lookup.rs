@@ -84,7 +84,7 @@ impl Machine {
                 None => self.message(store, queue, sequence)?,
             };
             let Some(view) = view.filter(|view| view.record.content.message_id == message_id) else { continue };
-            bytes += view.record.content.size();
+            bytes += view.record.size();
             messages.push(view);
         }
         Ok(Some(Found { messages, has_more }))
@@ -129,7 +129,7 @@ impl Machine {
             && let Some(row) = messages::read_parked(store, queue, position.sequence)?
             && !row.is_routed
         {
-            record.deaths.insert(0, row.history_entry(&queue.name, &record, position.due_at_ms));
+            record.push_death(row.history_entry(&queue.name, &record, position.due_at_ms));
         }
         let lease = queue.leases.get(position.sequence);
         let consumer = lease.and_then(|lease| self.state.consumers.get(lease.consumer));

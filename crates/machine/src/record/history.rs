@@ -24,12 +24,25 @@ pub struct HistoryEvent {
     /// The due time after a publish, a reschedule or a delayed retry, and otherwise 0.
     #[prost(fixed64, tag = "6")]
     pub due_at_ms: u64,
-    /// The consumer's explanation of a failure. May be empty.
+    /// The error that the consumer reported. May be empty.
     #[prost(string, tag = "7")]
-    pub reason: String,
+    pub error: String,
     /// The result for a message that expired, was rejected, ran out of attempts, was evicted or was routed.
     #[prost(enumeration = "Disposition", tag = "8")]
     pub disposition: i32,
+    /// The stack trace of the error. May be empty.
+    #[prost(string, tag = "13")]
+    pub stack_trace: String,
+    /// The name of the worker that reported the failure. May be empty.
+    #[prost(string, tag = "14")]
+    pub worker: String,
+}
+
+impl HistoryEvent {
+    /// Returns the total size of the error, the stack trace and the worker's name.
+    pub fn failure_bytes(&self) -> usize {
+        self.error.len() + self.stack_trace.len() + self.worker.len()
+    }
 }
 
 /// The state of a message after a [`HistoryEvent`].

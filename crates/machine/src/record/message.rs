@@ -124,9 +124,15 @@ pub struct Death {
     /// The cluster time at which the queue last dead-lettered the message for this reason.
     #[prost(uint64, tag = "7")]
     pub last_at_ms: u64,
-    /// The explanation that the consumer gave with the most recent rejection. May be empty.
+    /// The error that the consumer gave with the most recent rejection. May be empty.
     #[prost(string, tag = "10")]
-    pub explanation: String,
+    pub error: String,
+    /// The stack trace of the error. May be empty.
+    #[prost(string, tag = "13")]
+    pub stack_trace: String,
+    /// The name of the worker that reported the failure. May be empty.
+    #[prost(string, tag = "14")]
+    pub worker: String,
     /// Whether the message was redriven after this dead-letter event, but before any later one. A redrive resets
     /// dead-letter cycle detection.
     #[prost(bool, tag = "11")]
@@ -367,9 +373,15 @@ pub(crate) struct DeathRecord {
     /// `reason` applies only to dead letters.
     #[prost(bool, tag = "5")]
     pub is_routed: bool,
-    /// The explanation given by the consumer that rejected the message.
+    /// The error given by the consumer that rejected the message.
     #[prost(string, tag = "3")]
-    pub explanation: String,
+    pub error: String,
+    /// The stack trace of the error. May be empty.
+    #[prost(string, tag = "13")]
+    pub stack_trace: String,
+    /// The name of the worker that reported the failure. May be empty.
+    #[prost(string, tag = "14")]
+    pub worker: String,
     /// The highest ID of any target queue processed so far, or 0 if none has been processed. Copying resumes with the
     /// next target queue.
     #[prost(uint64, tag = "4")]
@@ -394,7 +406,9 @@ impl DeathRecord {
             count: 1,
             first_at_ms: at_ms,
             last_at_ms: at_ms,
-            explanation: self.explanation.clone(),
+            error: self.error.clone(),
+            stack_trace: self.stack_trace.clone(),
+            worker: self.worker.clone(),
             ..Death::default()
         }
     }
@@ -497,6 +511,20 @@ impl MessageRecord {
         if self.on_conflict_in(queue_id).is_some() {
             self.conflict_queue = queue_id;
         }
+    }
+
+    /// Returns the approximate size of the content and the dead-letter history, in bytes.
+    #[inline]
+    pub fn size(&self) -> usize {
+        self.content.size() + self.deaths.iter().map(encoded_len).sum::<usize>()
+    }
+
+    /// Adds the newest death. A message keeps one stack trace, so that repeated failures add little to its size.
+    pub(crate) fn push_death(&mut self, death: Death) {
+        if !death.stack_trace.is_empty() {
+            self.deaths.iter_mut().for_each(|older| older.stack_trace = String::new());
+        }
+        self.deaths.insert(0, death);
     }
 
     /// Returns the routing key with which the message reached `queue`.

@@ -218,7 +218,7 @@ impl Upstream<'_> {
         let exchange = exchange_of(&self.queues[holding]);
         let mut targets =
             self.topology.route(exchange, &keys, (&row.content).into(), &mut budget, |_| None).unwrap_or_default();
-        *bytes_read += (row.content.size() + (ROUTING_COST_MAX - budget) * BYTES_PER_COST_UNIT) as u64;
+        *bytes_read += (row.size() + (ROUTING_COST_MAX - budget) * BYTES_PER_COST_UNIT) as u64;
         for id in &excluded {
             targets.remove(id);
         }

@@ -461,10 +461,10 @@ impl Queue {
         }
     }
 
-    /// Records the end of an unacknowledged delivery. A failure with a reason is recorded for any message.
+    /// Records the end of an unacknowledged delivery. A failure with an error is recorded for any message.
     pub fn record_attempt(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
         let event = HistoryEvent { attempt: ticket.attempt(), ..event };
-        if event.reason.is_empty() {
+        if event.error.is_empty() && event.stack_trace.is_empty() {
             self.record_event(sequence, ticket, || event);
         } else {
             self.push_event(sequence, ticket, event);

@@ -89,7 +89,7 @@ impl Arrival<'_> {
         *bytes_read += LOOKUP_BYTES;
         for sequence in id_index::scan(store, queue, hash, version, CONFLICTS_MAX)? {
             let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
-            *bytes_read += LOOKUP_BYTES.max(other.content.size() as u64);
+            *bytes_read += LOOKUP_BYTES.max(other.size() as u64);
             if self.yields_to(sequence, &other, patterns) && self.can_run_instead(store, sequence, &other)? {
                 return Ok(true);
             }

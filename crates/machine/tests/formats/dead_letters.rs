@@ -16,7 +16,7 @@ fn redrive_log() -> Vec<(u64, Vec<Command>)> {
     let messages = vec![message("first"), PublishMessage { priority: 1, ..message("second") }];
     let receive = Receive { queue: orders(), messages_max: 2, lease_timeout_ms: 1_000, bytes_max: 0 };
     let leases = vec![Lease { sequence: 2, token: 1 }, Lease { sequence: 1, token: 2 }];
-    let reject = Nack { queue: orders(), leases, reject: true, reason: "no order in it".into(), ..Nack::default() };
+    let reject = Nack { queue: orders(), leases, reject: true, error: "no order in it".into(), ..Nack::default() };
     let filter = Filter { ready: true, priority_min: 1, ..Filter::default() };
     let redrive = RedriveMatching { queue: "dead".into(), filter, cursor: Bytes::new(), to: orders() };
     vec![
@@ -33,7 +33,7 @@ fn dead_letters_match_the_recorded_files() {
     let mut store = golden::rows("dead_letters");
     let mut machine = Machine::open(&store).unwrap();
     let letter = machine.message(&store, "dead", 4).unwrap().unwrap().record;
-    assert_eq!(letter.deaths[0].explanation, "no order in it");
+    assert_eq!(letter.deaths[0].error, "no order in it");
     let_two_minutes_pass(&mut machine, &mut store);
     let redriven = machine.message(&store, "orders", 5).unwrap().unwrap().record;
     assert!(redriven.deaths[0].redriven, "the message must be marked as redriven");

@@ -52,11 +52,11 @@ fn revoke(id: &str) -> Command {
 }
 
 fn snooze(sequence: u64) -> Command {
-    let (leases, reason) = (vec![Lease { sequence, token: sequence }], "busy".into());
+    let (leases, error) = (vec![Lease { sequence, token: sequence }], "busy".into());
     Command::Nack(Nack {
         queue: orders(),
         leases,
-        reason,
+        error,
         delay_ms: 500,
         skip_attempt_count: true,
         ..Default::default()
@@ -105,7 +105,7 @@ fn history_matches_the_recorded_files() {
     check_log("history", std::iter::once((START_MS, start)).chain(postponements).collect());
     let store = golden::rows("history");
     let events = history(&Machine::open(&store).unwrap(), &store, "a").events;
-    assert_eq!((events.len(), events[64].kind(), events[64].reason.as_str()), (67, HistoryEventKind::Snoozed, "busy"));
+    assert_eq!((events.len(), events[64].kind(), events[64].error.as_str()), (67, HistoryEventKind::Snoozed, "busy"));
 }
 
 #[test]

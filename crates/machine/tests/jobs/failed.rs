@@ -12,7 +12,7 @@ fn with_one_attempt(settings: QueueSettings) -> Node {
 
 fn publish_and_fail(node: &mut Node, message: PublishMessage) {
     node.publish([message]);
-    node.nack(node.runs.len() - 1, Nack { reason: "boom".into(), ..Nack::default() });
+    node.nack(node.runs.len() - 1, Nack { error: "boom".into(), ..Nack::default() });
 }
 
 fn retry(node: &mut Node, id: &str) -> MutationOutcome {
@@ -40,10 +40,7 @@ fn a_failed_message_is_kept_without_blocking_its_group_or_filling_its_queue() {
     node.reopen();
     node.run_until(HOUR_MS);
     let view = node.machine.message(&node.store, QUEUE, 1).unwrap().unwrap();
-    assert_eq!(
-        (view.state, view.delivery_count, &*view.record.deaths[0].explanation),
-        (MessageState::Failed, 1, "boom")
-    );
+    assert_eq!((view.state, view.delivery_count, &*view.record.deaths[0].error), (MessageState::Failed, 1, "boom"));
     assert_eq!((retry(&mut node, "a1"), node.recall("a2")[0]), (MutationOutcome::Done, MutationOutcome::Done));
     assert_eq!((&*node.runs[3].body, node.runs[3].attempt, node.view().counts.failed), ("a1", 1, 1));
     node.assert_deletes_cleanly();

@@ -47,7 +47,7 @@ fn history_lists_each_attempt_and_the_ending() {
     node.publish([PublishMessage { delay_ms: 50, ..named("order") }]);
     node.mutate("order", postpone(100), false);
     node.run_until(100);
-    node.nack(0, Nack { delay_ms: 100, reason: "smtp 550".into(), ..Nack::default() });
+    node.nack(0, Nack { delay_ms: 100, error: "smtp 550".into(), ..Nack::default() });
     node.run_until(200);
     node.snooze(1, 100);
     node.run_until(1400);
@@ -67,7 +67,7 @@ fn history_lists_each_attempt_and_the_ending() {
         (Acknowledged, 1400, 0, 0),
     ];
     assert_eq!(found.iter().map(|it| (it.kind(), it.at_ms, it.attempt, it.due_at_ms)).collect::<Vec<_>>(), expected);
-    assert_eq!(found[3].reason, "smtp 550");
+    assert_eq!(found[3].error, "smtp 550");
     assert_eq!(events(&node, Sequence(1)), found);
     assert!(page(&node, MessageId("other"), None).complete);
 }
@@ -91,7 +91,7 @@ fn a_message_without_an_id_records_only_explained_failures_by_default() {
         node.attach(1, 1);
         node.publish([job("x")]);
         node.fail(0, 0);
-        node.nack(1, Nack { reject: true, reason: "invalid".into(), ..Nack::default() });
+        node.nack(1, Nack { reject: true, error: "invalid".into(), ..Nack::default() });
         assert_eq!(kinds(&node, Sequence(1)), expected);
     }
 }

@@ -58,7 +58,7 @@ impl Reference {
             sequence,
             message,
             reason,
-            explanation: String::new(),
+            error: String::new(),
             name,
             owner,
             settings,
@@ -125,7 +125,7 @@ impl Reference {
             count: 1,
             first_at_ms: dead.at_ms,
             last_at_ms: dead.at_ms,
-            explanation: dead.explanation.clone(),
+            error: dead.error.clone(),
             ..Death::default()
         };
         let first = dead.message.first_death.clone().unwrap_or_else(|| present.clone());
@@ -218,10 +218,10 @@ fn with_headers(content: &Content, first: &Death, deaths: &[Death]) -> Content {
     let count: u64 = deaths.iter().map(|death| death.count).sum();
     set("death-count", &count.to_string());
     for (which, death) in [("first", first), ("last", &deaths[0])] {
-        let name = format!("x-{which}-death-explanation");
+        let name = format!("x-{which}-death-error");
         content.headers.remove(&name);
-        if !death.explanation.is_empty() {
-            content.headers.insert(name, death.explanation.clone());
+        if !death.error.is_empty() {
+            content.headers.insert(name, death.error.clone());
         }
     }
     content

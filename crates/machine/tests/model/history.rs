@@ -19,7 +19,7 @@ impl Reference {
     }
 
     /// Builds an event about a message's current delivery attempt.
-    pub fn attempt_event(&self, sequence: u64, kind: HistoryEventKind, reason: &str) -> HistoryEvent {
-        HistoryEvent { attempt: self.messages[&sequence].delivery_count + 1, reason: reason.into(), ..kind.into() }
+    pub fn attempt_event(&self, sequence: u64, kind: HistoryEventKind, error: &str) -> HistoryEvent {
+        HistoryEvent { attempt: self.messages[&sequence].delivery_count + 1, error: error.into(), ..kind.into() }
     }
 }

@@ -72,13 +72,13 @@ impl Reference {
             let deaths = this.deaths.len();
             if nack.reject {
                 this.totals(queue).rejected += 1;
-                this.record_event(sequence, this.attempt_event(sequence, HistoryEventKind::Failed, &nack.reason));
+                this.record_event(sequence, this.attempt_event(sequence, HistoryEventKind::Failed, &nack.error));
                 this.die(sequence, DeathReason::Rejected);
             } else {
-                this.requeue(sequence, how, &nack.reason);
+                this.requeue(sequence, how, &nack.error);
             }
             if let Some(dead) = this.deaths.get_mut(deaths).filter(|dead| dead.reason != Some(DeathReason::Expired)) {
-                dead.explanation.clone_from(&nack.reason);
+                dead.error.clone_from(&nack.error);
             }
         })?;
         self.dispatch_returned(queue);

@@ -315,7 +315,7 @@ impl Reference {
             first_death,
             routes_due: self.is_holding(queue),
             successor: None,
-            explanation: String::new(),
+            error: String::new(),
         };
         self.messages.insert(sequence, message);
         self.record_event(sequence, HistoryEvent { due_at_ms: due_at_ms, ..HistoryEventKind::Published.into() });

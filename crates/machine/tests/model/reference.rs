@@ -82,7 +82,7 @@ pub struct Message {
     /// Whether routing of this message is deferred until its due time.
     pub routes_due: bool,
     /// The reason that the consumer gave in its nack, if the message is retained.
-    pub explanation: String,
+    pub error: String,
 }
 
 impl Message {
@@ -99,7 +99,7 @@ pub struct Dead {
     /// The dead-letter reason, or `None` if this is a delayed message that is due to be routed.
     pub reason: Option<DeathReason>,
     /// The reason that the consumer gave in its nack.
-    pub explanation: String,
+    pub error: String,
     /// The name of the source queue. It is copied here because the queue may be deleted before the message is
     /// processed.
     pub name: String,

@@ -30,7 +30,7 @@ impl Reference {
         }
         let message = Message {
             place: Place::Retained(dead.reason),
-            explanation: dead.explanation.clone(),
+            error: dead.error.clone(),
             due_at_ms: dead.at_ms,
             expires_at_ms: 0,
             delivery_count: 0,
@@ -72,7 +72,7 @@ impl Reference {
             if let Place::Retained(reason) = message.place {
                 let dead = self.dead(sequence, message.clone(), reason);
                 letters.push(Dead {
-                    explanation: message.explanation.clone(),
+                    error: message.error.clone(),
                     at_ms: message.due_at_ms,
                     was_retained: true,
                     ..dead

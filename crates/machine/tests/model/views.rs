@@ -266,7 +266,7 @@ impl Pair {
                 count: 1,
                 first_at_ms: message.due_at_ms,
                 last_at_ms: message.due_at_ms,
-                explanation: message.explanation.clone(),
+                error: message.error.clone(),
                 ..Default::default()
             };
             record.deaths.insert(0, death);

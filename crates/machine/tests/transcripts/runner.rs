@@ -340,8 +340,8 @@ fn fired(firing: &FiringRecord) -> String {
 }
 
 fn death(death: &Death) -> String {
-    let explanation = if death.explanation.is_empty() { String::new() } else { format!(" ({})", death.explanation) };
-    format!(", died in {} {}x: {:?}{explanation}", death.queue, death.count, death.reason())
+    let error = if death.error.is_empty() { String::new() } else { format!(" ({})", death.error) };
+    format!(", died in {} {}x: {:?}{error}", death.queue, death.count, death.reason())
 }
 
 /// Omits the middle of a long list of lines.

@@ -195,8 +195,8 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             skip_attempt_count: words.flag("skip_attempt_count"),
             leases: words.leases()?,
             delay_ms: words.number("delay", 0)?,
-            reason: words.text("reason").unwrap_or_default(),
-            abandoned: 0,
+            error: words.text("reason").unwrap_or_default(),
+            ..Nack::default()
         }),
         "extend" => Command::Extend(Extend {
             queue: words.next("queue")?.into(),

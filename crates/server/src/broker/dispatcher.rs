@@ -54,7 +54,7 @@ impl StreamEvent {
 
     fn message_bytes(&self) -> usize {
         match self {
-            StreamEvent::Deliver(Delivery { message: Some(message), .. }) => message.content.size(),
+            StreamEvent::Deliver(Delivery { message: Some(message), .. }) => message.size(),
             _ => 0,
         }
     }
@@ -211,7 +211,7 @@ impl Dispatcher {
         let attachments = self.attachments.lock();
         let Some(sink) = attachments.get(&attachment) else { return };
         if let Some(message) = &delivery.message
-            && !sink.try_reserve(message.content.size())
+            && !sink.try_reserve(message.size())
         {
             delivery.message = None;
         }

@@ -18,7 +18,7 @@ async fn the_history_of_a_removed_message_is_found_by_id_or_sequence() {
     client.publish(vec![upsert(Keep, "a", 0)]).await.unwrap();
     let lease = lease_of(&client.receive("q", 1).await[0]);
     let nack =
-        v1::NackRequest { queue: "q".into(), leases: vec![lease], reason: "smtp 550".into(), ..Default::default() };
+        v1::NackRequest { queue: "q".into(), leases: vec![lease], error: "smtp 550".into(), ..Default::default() };
     client.messages.nack(nack).await.unwrap();
     let retried = client.receive("q", 1).await;
     client.ack("q", &retried[0]).await;
@@ -26,7 +26,7 @@ async fn the_history_of_a_removed_message_is_found_by_id_or_sequence() {
     let found = history(&mut client, "q", "m", 0).await.unwrap();
     let kinds: Vec<_> = found.events.iter().map(v1::HistoryEvent::kind).collect();
     assert_eq!(kinds, [Published, Delivered, Failed, Delivered, Acknowledged]);
-    assert_eq!((found.events[2].attempt, found.events[2].reason.as_str()), (1, "smtp 550"));
+    assert_eq!((found.events[2].attempt, found.events[2].error.as_str()), (1, "smtp 550"));
     assert!(found.enabled && found.complete && !found.truncated, "{found:?}");
     assert_eq!(history(&mut client, "q", "", lease.sequence).await.unwrap().events, found.events);
     assert!(client.describe("q").await.history_bytes > 0);

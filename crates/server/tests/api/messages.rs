@@ -35,7 +35,7 @@ async fn a_rejected_message_arrives_as_a_dead_letter_with_its_history() {
     client.publish(vec![message("q", "poison")]).await.unwrap();
     let leases = vec![lease_of(&client.receive("q", 1).await[0])];
     let nack =
-        v1::NackRequest { queue: "q".into(), leases, reject: true, reason: "no order".into(), ..Default::default() };
+        v1::NackRequest { queue: "q".into(), leases, reject: true, error: "no order".into(), ..Default::default() };
     assert_eq!(client.messages.nack(nack.clone()).await.unwrap().into_inner().lost, []);
     let contradiction = v1::NackRequest { delay_ms: Some(1), ..nack };
     let refused = client.messages.nack(contradiction).await.unwrap_err();
@@ -49,7 +49,7 @@ async fn a_rejected_message_arrives_as_a_dead_letter_with_its_history() {
     let death = &letters[0].deaths[0];
     assert_eq!((&*death.queue, death.reason(), death.count), ("q", v1::DeathReason::Rejected, 1));
     let headers = &letters[0].message.as_ref().unwrap().headers;
-    assert_eq!((&*death.explanation, &*headers["x-last-death-explanation"]), ("no order", "no order"));
+    assert_eq!((&*death.error, &*headers["x-last-death-error"]), ("no order", "no order"));
     assert_eq!(client.describe("q").await.totals.unwrap().dead_lettered, 1);
 }
 

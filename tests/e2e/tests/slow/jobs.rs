@@ -91,14 +91,14 @@ async fn history_survives_a_leader_kill_and_a_full_outage() {
     client.publish_one(message.clone().delay(HOUR)).await.unwrap();
     client.publish_one(message).await.unwrap();
     receive(&client).await.snooze(Duration::from_millis(1)).await.unwrap();
-    receive(&client).await.nack_with_reason(None, "database is down").await.unwrap();
+    receive(&client).await.nack_with_error(None, "database is down").await.unwrap();
     let before = client.history(QUEUE, "report").await.unwrap();
 
     kill_leader(&cluster).await;
     assert_eq!(client.history(QUEUE, "report").await.unwrap(), before);
     receive(&client).await.ack().await.unwrap();
     let history = client.history(QUEUE, "report").await.unwrap();
-    let events: Vec<_> = history.events.iter().map(|it| (it.kind(), it.attempt, it.reason.as_str())).collect();
+    let events: Vec<_> = history.events.iter().map(|it| (it.kind(), it.attempt, it.error.as_str())).collect();
     let expected = [
         (Kind::Published, 0, ""),
         (Kind::Replaced, 0, ""),

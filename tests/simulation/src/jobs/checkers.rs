@@ -84,7 +84,7 @@ fn confirms_agree(observed: &Observations, events: &[HistoryEvent]) -> anyhow::R
 /// Checks that the history has each run and confirmed settlement, and no settlement that a worker did not send.
 fn runs_agree(runs: &[Run], events: &[HistoryEvent]) -> anyhow::Result<()> {
     let settles = |run: &Run, event: &HistoryEvent| {
-        (event.sequence, event.kind(), &event.reason) == (run.sequence, run.settlement, &run.reason)
+        (event.sequence, event.kind(), &event.error) == (run.sequence, run.settlement, &run.reason)
             && (event.kind() == Kind::Acknowledged || event.attempt == run.attempt)
     };
     for run in runs {
@@ -99,7 +99,7 @@ fn runs_agree(runs: &[Run], events: &[HistoryEvent]) -> anyhow::Result<()> {
     }
     for event in events {
         // The client library also returns and nacks deliveries, but gives no reason.
-        let needs_worker = matches!(event.kind(), Kind::Acknowledged | Kind::Snoozed) || !event.reason.is_empty();
+        let needs_worker = matches!(event.kind(), Kind::Acknowledged | Kind::Snoozed) || !event.error.is_empty();
         ensure!(!needs_worker || runs.iter().any(|run| settles(run, event)), "no worker sent {event:?}");
     }
     Ok(())

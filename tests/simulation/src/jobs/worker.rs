@@ -68,7 +68,9 @@ impl Worker<'_> {
             1 => {
                 reason = format!("lease {} failed", delivery.token);
                 let delay = self.random.random_bool(0.5).then_some(delay);
-                (Kind::Failed, delivery.nack_with_reason(delay, &reason).await)
+                // The default name contains the process ID, which would make a seed unrepeatable.
+                let report = dwell_client::FailureReport::from(reason.as_str()).worker("worker");
+                (Kind::Failed, delivery.nack_with_error(delay, report).await)
             }
             _ => (Kind::Acknowledged, delivery.ack().await),
         };

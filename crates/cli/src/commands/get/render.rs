@@ -45,7 +45,14 @@ impl Report<'_> {
             None => vec![("handle", handle_text(&self.handle)), ("state", self.final_state())],
         };
         rows.extend(self.ending().map(|event| ("ended at", format_time_ms(event.at_ms))));
-        rows.extend(self.last_error().map(|error| ("last error", body_text(error.as_bytes()))));
+        if let Some([error, worker, stack_trace]) = self.last_failure() {
+            let printable = |text: &str| body_text(text.replace('\t', "    ").as_bytes());
+            rows.push(("last error", printable(error)));
+            rows.extend((!worker.is_empty()).then(|| ("worker", printable(worker))));
+            rows.extend(
+                std::iter::once("stack trace").chain(std::iter::repeat("")).zip(stack_trace.lines().map(printable)),
+            );
+        }
         let lines = self.gap().into_iter().chain(self.events.iter().copied().map(event_text));
         rows.extend(std::iter::once("history").chain(std::iter::repeat("")).zip(lines));
         rows
@@ -57,7 +64,7 @@ impl Report<'_> {
             None => json_fields!(self.handle => namespace, queue, sequence; "state": self.final_state()),
         };
         value["ending"] = json!(self.ending().map(event_json));
-        value["last_error"] = json!(self.last_error());
+        value["last_error"] = json!(self.last_failure().map(|[error, ..]| error));
         let events: Vec<Value> = self.events.iter().copied().map(event_json).collect();
         value["history"] = json_fields!(self.history => enabled, complete, since_at_ms, truncated; "events": events);
         value
@@ -74,14 +81,21 @@ impl Report<'_> {
         self.ending().map_or_else(|| "gone".to_owned(), |event| kind_name(event.kind()))
     }
 
-    fn last_error(&self) -> Option<&str> {
-        self.events.iter().rev().find_map(|event| match event.kind() {
-            Kind::Failed if event.reason.is_empty() => Some("no reason given"),
-            Kind::Failed => Some(event.reason.as_str()),
-            Kind::TimedOut => Some("the delivery timed out"),
-            Kind::ConsumerLost => Some("the consumer was lost"),
-            _ => None,
-        })
+    /// Returns the error, the worker and the stack trace of the latest failed attempt.
+    fn last_failure(&self) -> Option<[&str; 3]> {
+        let recorded = self.events.iter().rev().find_map(|event| {
+            let error = match event.kind() {
+                _ if !event.error.is_empty() => event.error.as_str(),
+                Kind::Failed => "no error given",
+                Kind::TimedOut => "the delivery timed out",
+                Kind::ConsumerLost => "the consumer was lost",
+                _ => return None,
+            };
+            Some([error, event.worker.as_str(), event.stack_trace.as_str()])
+        });
+        // The attempts of a dead letter are in the history of the queue that it came from.
+        let death = self.stored.iter().flat_map(|stored| &stored.deaths).find(|death| !death.error.is_empty());
+        recorded.or(death.map(|death| [&death.error, &death.worker, &death.stack_trace].map(String::as_str)))
     }
 
     /// Explains why the events do not start with the publish, if they do not.
@@ -146,9 +160,10 @@ fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
 fn event_text(event: &HistoryEvent) -> String {
     let details = [
         (event.attempt > 0).then(|| format!(", attempt {}", event.attempt)),
+        (!event.worker.is_empty()).then(|| format!(", worker {}", body_text(event.worker.as_bytes()))),
         (event.due_at_ms > 0).then(|| format!(", due {}", format_time_ms(event.due_at_ms))),
         disposition_text(event).map(|text| format!(", {text}")),
-        (!event.reason.is_empty()).then(|| format!(": {}", body_text(event.reason.as_bytes()))),
+        (!event.error.is_empty()).then(|| format!(": {}", body_text(event.error.as_bytes()))),
     ];
     let details: String = details.into_iter().flatten().collect();
     format!("{}  {}{details}", format_time_ms(event.at_ms), kind_name(event.kind()).replace('_', " "))
@@ -158,7 +173,7 @@ fn event_json(event: &HistoryEvent) -> Value {
     let disposition = Some(event.disposition()).filter(|it| *it != Disposition::Unspecified);
     let disposition = disposition.map(|it| it.as_str_name().trim_start_matches("DISPOSITION_").to_lowercase());
     json_fields! {
-        event => at_ms, attempt, due_at_ms, reason;
+        event => at_ms, attempt, due_at_ms, error, stack_trace, worker;
         "kind": kind_name(event.kind()),
         "disposition": disposition,
     }
@@ -169,10 +184,10 @@ mod tests {
     use super::*;
 
     fn history(events: &[(Kind, &str)]) -> History {
-        let events = events.iter().map(|&(kind, reason)| HistoryEvent {
+        let events = events.iter().map(|&(kind, error)| HistoryEvent {
             kind: kind.into(),
             at_ms: 2000,
-            reason: reason.to_owned(),
+            error: error.to_owned(),
             ..HistoryEvent::default()
         });
         History { events: events.collect(), enabled: true, since_at_ms: 1000, ..History::default() }
@@ -234,5 +249,16 @@ mod tests {
         assert!(report(&History { truncated: true, ..partial }).gap().unwrap().contains("newest"));
         assert!(no_record(&History { complete: true, ..history(&[]) }).contains("since the queue was created"));
         assert_eq!(no_record(&History::default()), "no record; history is disabled");
+    }
+
+    #[test]
+    fn a_dead_letter_shows_its_error_worker_and_stack_trace() {
+        let [error, worker, stack_trace] = ["boom", "w:1", "a\n\tb"].map(String::from);
+        let deaths = vec![dwell_client::Death { error, worker, stack_trace, ..Default::default() }];
+        let stored = Some(StoredMessage { deaths, ..Default::default() });
+        let rows = Report { stored, ..report(&history(&[])) }.rows();
+        for (name, value) in [("last error", "boom"), ("worker", "w:1"), ("stack trace", "a"), ("", "    b")] {
+            assert!(rows.contains(&(name, value.to_owned())), "{rows:?}");
+        }
     }
 }

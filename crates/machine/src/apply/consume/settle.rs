@@ -32,6 +32,7 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
     let mode = match command.delay_ms {
         delay_ms if command.skip_attempt_count => Requeue::Uncounted(delay_ms),
         0 if !command.immediate && settings.backoff.is_some() => Requeue::AfterBackoff,
+        0 if !command.immediate && command.default_backoff => Requeue::AfterDefaultBackoff,
         0 if !command.immediate && settings.is_quorum() && settings.returns_max().is_none() => Requeue::ToBack,
         delay_ms => Requeue::After(delay_ms),
     };
@@ -47,7 +48,12 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
         row.ticket.alone &= command.abandoned > 0 && Some(lease.token) == oldest || mode == Requeue::Uncounted(0);
         row.is_shared = command.abandoned > 1;
         let kind = if command.abandoned > 0 { HistoryEventKind::ConsumerLost } else { HistoryEventKind::Failed };
-        let failure = HistoryEvent { reason: command.reason.clone(), ..kind.into() };
+        let failure = HistoryEvent {
+            error: command.error.clone(),
+            stack_trace: command.stack_trace.clone(),
+            worker: command.worker.clone(),
+            ..kind.into()
+        };
         if command.reject {
             step.queues.modify(queue_id).record_attempt(lease.sequence, &row.ticket, failure);
             row.ticket.delivery_count = row.ticket.attempt();
@@ -57,7 +63,9 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
         }
     }
     for departure in step.departures.iter_mut().filter(|departure| departure.row.reason().is_verdict()) {
-        departure.row.explanation.clone_from(&command.reason);
+        departure.row.error.clone_from(&command.error);
+        departure.row.stack_trace.clone_from(&command.stack_trace);
+        departure.row.worker.clone_from(&command.worker);
     }
     let is_immediate = !command.reject && matches!(mode, Requeue::After(0) | Requeue::Uncounted(0) | Requeue::ToBack);
     if is_immediate && lost.len() < command.leases.len() {

@@ -114,7 +114,7 @@ fn record_death(message: &mut MessageRecord, mut death: Death, is_amqp: bool) {
     let headers = &mut message.content.headers;
     match message.deaths.first() {
         None => set_death_headers(headers, "first", &death),
-        Some(before) if !before.explanation.is_empty() => drop(headers.remove("x-last-death-explanation")),
+        Some(before) if !before.error.is_empty() => drop(headers.remove("x-last-death-error")),
         Some(_) => {}
     }
     set_death_headers(headers, "last", &death);
@@ -136,7 +136,7 @@ fn record_death(message: &mut MessageRecord, mut death: Death, is_amqp: bool) {
             older.redriven = true;
         }
     }
-    message.deaths.insert(0, death);
+    message.push_death(death);
     message.deaths.truncate(DEATHS_MAX);
     let count: u64 = message.deaths.iter().map(|death| death.count).sum();
     message.content.headers.insert("x-death-count".to_owned(), count.to_string());
@@ -146,7 +146,7 @@ fn set_death_headers(headers: &mut BTreeMap<String, String>, which: &str, death:
     headers.insert(format!("x-{which}-death-queue"), death.queue.clone());
     headers.insert(format!("x-{which}-death-reason"), death.reason().name().to_owned());
     headers.insert(format!("x-{which}-death-exchange"), death.exchange.clone());
-    if !death.explanation.is_empty() {
-        headers.insert(format!("x-{which}-death-explanation"), death.explanation.clone());
+    if !death.error.is_empty() {
+        headers.insert(format!("x-{which}-death-error"), death.error.clone());
     }
 }

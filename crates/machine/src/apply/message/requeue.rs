@@ -3,6 +3,7 @@
 use super::removal::Removal;
 use super::{delay, overflow, ready, removal, reschedule};
 use crate::apply::step::Step;
+use crate::command::Backoff;
 use crate::record::{DeathReason, HistoryEvent, HistoryEventKind, LeaseRecord, Ticket};
 use crate::state::message_records;
 use crate::store::{Position, Store, StoreResult};
@@ -17,6 +18,8 @@ pub(crate) enum Requeue {
     Uncounted(u64),
     /// Requeue after the queue's backoff delay, or immediately if no backoff is configured.
     AfterBackoff,
+    /// Requeue after the default backoff delay.
+    AfterDefaultBackoff,
     /// Requeue immediately, behind all ready messages.
     ToBack,
     /// The consumer crashed. The message is requeued after the queue's backoff delay.
@@ -51,6 +54,7 @@ pub fn requeue(
     let delay_ms = match (mode, &queue.settings().backoff) {
         (Requeue::After(delay_ms) | Requeue::Uncounted(delay_ms), _) => delay_ms,
         (_, Some(backoff)) => backoff.wait_ms(now_ms, sequence, lease.ticket.attempt()),
+        (Requeue::AfterDefaultBackoff, None) => Backoff::FALLBACK.wait_ms(now_ms, sequence, lease.ticket.attempt()),
         (_, None) => 0,
     };
     let due_ms = now_ms.saturating_add(delay_ms);

@@ -133,7 +133,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             if ticket.is_early_copy
                 && let Some(row) = message_records::read(store, queue.id, job.sequence, &ticket)?
             {
-                bytes_read += LOOKUP_BYTES.max(row.content.size() as u64);
+                bytes_read += LOOKUP_BYTES.max(row.size() as u64);
                 self.expect_arrival(job, row, &mut bytes_read)?;
             }
             if sample.sequences.len() == SCAN_MAX || bytes_read >= QUERY_READ_BYTES_MAX {

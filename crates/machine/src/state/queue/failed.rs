@@ -81,5 +81,6 @@ impl FailedIndex {
 }
 
 fn stored_bytes(death: &DeathRecord) -> u64 {
-    death.ticket.size().saturating_add(FAILED_OVERHEAD_BYTES + death.explanation.len() as u64)
+    let failure_bytes = death.error.len() + death.stack_trace.len() + death.worker.len();
+    death.ticket.size().saturating_add(FAILED_OVERHEAD_BYTES + failure_bytes as u64)
 }

@@ -25,6 +25,8 @@ const EVENT_BYTES: usize = 32;
 const TRIM_PAGES_MAX: usize = 64;
 /// Pages outlive their retention by up to this fraction of it, so that one timer can delete many of them.
 const RETENTION_PARTS: u64 = 16;
+/// A stack trace takes at most this fraction of the size limit, so that one failure cannot displace all other events.
+const STACK_TRACE_PARTS: u64 = 16;
 
 /// The message history of one queue.
 #[derive(Debug)]
@@ -67,8 +69,14 @@ impl History {
         // If the limit was lowered, the timer deletes the excess in batches.
         let bytes_max = settings.effective_bytes_max().max(self.row.bytes);
         let page_events = (bytes_max / PAGES_PER_SEGMENT / EVENT_BYTES as u64).clamp(PAGE_EVENTS_MIN, PAGE_EVENTS_MAX);
-        for events in std::mem::take(&mut self.pending).chunks(page_events as usize) {
-            self.append(store, &encode_page(events, clock))?;
+        let trace_bytes_max = (settings.effective_bytes_max() / STACK_TRACE_PARTS) as usize;
+        let mut events = std::mem::take(&mut self.pending);
+        for event in &mut events {
+            event.stack_trace.truncate(event.stack_trace.floor_char_boundary(trace_bytes_max));
+        }
+        let mut rest = events.as_slice();
+        while let Some(page) = rest.split_off(..page_len(rest, page_events as usize * EVENT_BYTES)) {
+            self.append(store, &encode_page(page, clock))?;
         }
         while self.row.bytes > bytes_max
             && let Some(page) = self.oldest(store)?
@@ -108,7 +116,7 @@ impl History {
     }
 
     /// Searches the segment that contains the page before `before`, for a sequence number or a message ID hash. Adds
-    /// the events of the pages that may match to `found`, newest first, and the size of the index to `bytes_read`. Returns
+    /// the events of the pages that may match to `found`, newest first, and the size of the rows to `bytes_read`. Returns
     /// the first page of the segment.
     pub fn search_segment(
         &self,
@@ -127,7 +135,9 @@ impl History {
         *bytes_read += index.encoded_len() as u64;
         for (number, fingerprints) in pages.clone().rev().zip(index.pages.iter().rev()) {
             if number < before && fingerprints.as_chunks().0.contains(&wanted) {
-                found.extend(decode_events(self.read(store, number)?)?.into_iter().rev());
+                let page = self.read(store, number)?;
+                *bytes_read += page.events.len() as u64;
+                found.extend(decode_events(page)?.into_iter().rev());
             }
         }
         Ok(pages.start)
@@ -179,6 +189,16 @@ impl History {
     fn timer(&self) -> Timer {
         Timer { at_ms: self.row.timer_ms, kind: TimerKind::History, queue: self.queue_id, sequence: 0 }
     }
+}
+
+/// Returns how many of `events` fit in a page of about `bytes_max` bytes, but at least 1.
+fn page_len(events: &[HistoryEvent], bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = events.iter().take_while(|event| {
+        bytes += EVENT_BYTES + event.failure_bytes();
+        bytes <= bytes_max
+    });
+    fitting.count().max(1)
 }
 
 fn fingerprint(value: u64) -> [u8; 4] {

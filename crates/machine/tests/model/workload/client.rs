@@ -129,9 +129,9 @@ impl Client {
                     delay_ms: *delay_ms,
                     reject,
                     immediate,
-                    reason,
+                    error: reason,
                     skip_attempt_count: *skip_attempt_count,
-                    abandoned: 0,
+                    ..Nack::default()
                 })
             }
             Op::Extend { leases, lease_timeout_ms } => {

@@ -189,7 +189,9 @@ fn death_to_proto(death: Death) -> v1::Death {
         count: death.count,
         first_at_ms: signed(death.first_at_ms),
         last_at_ms: signed(death.last_at_ms),
-        explanation: death.explanation,
+        error: death.error,
+        stack_trace: death.stack_trace,
+        worker: death.worker,
         redriven: death.redriven,
     }
 }

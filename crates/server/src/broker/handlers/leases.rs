@@ -39,9 +39,19 @@ impl LeasesHandler {
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
     pub async fn nack(&self, _: &CallContext, request: v1::NackRequest) -> Result<v1::NackResponse, RequestError> {
-        let v1::NackRequest { queue, leases, delay_ms, reject, reason, skip_attempt_count, abandoned } = request;
-        let nack = v1::SettleNack { request_id: 0, leases, delay_ms, reject, reason, skip_attempt_count, abandoned };
-        let command = validate::nack(queue, nack)?;
+        let nack = v1::SettleNack {
+            request_id: 0,
+            leases: request.leases,
+            delay_ms: request.delay_ms,
+            reject: request.reject,
+            error: request.error,
+            skip_attempt_count: request.skip_attempt_count,
+            abandoned: request.abandoned,
+            default_backoff: request.default_backoff,
+            stack_trace: request.stack_trace,
+            worker: request.worker,
+        };
+        let command = validate::nack(request.queue, nack)?;
         let lost = self.settle(Command::Nack(command)).await?;
         Ok(v1::NackResponse { lost })
     }

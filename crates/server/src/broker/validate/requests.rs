@@ -326,7 +326,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
             request_id: 1,
             leases: leases(),
             reject: true,
-            reason: "no order in it".to_owned(),
+            error: "no order in it".to_owned(),
             ..Default::default()
         }),
         Request::Extend(v1::SettleExtend { request_id: 1, leases: leases(), lease_timeout_ms: 1000 }),

@@ -2,9 +2,10 @@
 
 use dwell_machine as machine;
 use dwell_machine::limits::{HORIZON_MS, SETTLE_LEASES_MAX};
+use dwell_proto::failure_limits::{ERROR_BYTES_MAX, STACK_TRACE_BYTES_MAX, STACK_TRACES_BYTES_MAX, WORKER_BYTES_MAX};
 use dwell_proto::v1;
 
-use super::{Checked, count, invalid, name, text, timeout, within};
+use super::{Checked, count, invalid, name, size_at_most, timeout, within};
 
 pub(super) fn lease(lease: v1::Lease) -> machine::Lease {
     machine::Lease { sequence: lease.sequence, token: lease.token }
@@ -24,12 +25,19 @@ pub fn ack(queue: String, named: Vec<v1::Lease>) -> Checked<machine::Ack> {
 
 /// Validates a negative acknowledgement and converts it to a command.
 pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
-    let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, skip_attempt_count, abandoned } = nack;
+    let v1::SettleNack { leases: named, delay_ms, reject, error, mut stack_trace, worker, skip_attempt_count, .. } =
+        nack;
     name("queue", &queue)?;
-    text("reason", &reason)?;
-    if skip_attempt_count && !reason.is_empty() {
-        return invalid("reason", "must be empty with `skip_attempt_count`, because the message is not dead-lettered");
+    size_at_most("worker", worker.len(), WORKER_BYTES_MAX)?;
+    for (field, text, max) in [("error", &error, ERROR_BYTES_MAX), ("stack_trace", &stack_trace, STACK_TRACE_BYTES_MAX)]
+    {
+        size_at_most(field, text.len(), max)?;
+        if skip_attempt_count && !text.is_empty() {
+            return invalid(field, "must be empty with `skip_attempt_count`, because no attempt has failed");
+        }
     }
+    // Each message stores its own copy. Refusing the nack instead would leave the messages leased.
+    stack_trace.truncate(stack_trace.floor_char_boundary(STACK_TRACES_BYTES_MAX / named.len().max(1)));
     if reject && delay_ms.is_some() {
         return invalid("delay_ms", "cannot be combined with `reject`");
     }
@@ -38,13 +46,16 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     }
     let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
     Ok(machine::Nack {
-        abandoned,
+        abandoned: nack.abandoned,
+        default_backoff: nack.default_backoff,
         queue,
         leases: leases(named)?,
         delay_ms: delay.unwrap_or(0),
         reject,
         immediate: delay == Some(0),
-        reason,
+        error,
+        stack_trace,
+        worker,
         skip_attempt_count,
     })
 }
@@ -81,15 +92,19 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_is_limited_to_255_bytes_and_conflicts_with_skip_attempt_count() {
-        let with = |skip_attempt_count, bytes| {
-            let (leases, reason) = (vec![v1::Lease::default()], "r".repeat(bytes));
-            let nack = nack("q".into(), v1::SettleNack { leases, skip_attempt_count, reason, ..Default::default() });
-            nack.map(|nack| nack.reason.len()).map_err(|error| error.to_string())
+    fn failure_details_are_limited_and_conflict_with_skip_attempt_count() {
+        let with = |leases, skip_attempt_count, sizes: [usize; 3]| {
+            let (leases, [error, stack_trace, worker]) =
+                (vec![v1::Lease::default(); leases], sizes.map(|it| "x".repeat(it)));
+            let given = v1::SettleNack { leases, skip_attempt_count, error, stack_trace, worker, ..Default::default() };
+            nack("q".into(), given).map(|nack| nack.stack_trace.len()).map_err(|invalid| invalid.field)
         };
-        assert_eq!(with(false, 255), Ok(255));
-        assert_eq!(with(false, 256).unwrap_err(), "`reason` must be at most 255 bytes (got 256 bytes)");
-        assert!(with(true, 1).unwrap_err().starts_with("`reason` must be empty with `skip_attempt_count`"));
+        assert_eq!(with(128, false, [1024, 8192, 255]), Ok(8192));
+        assert_eq!(with(1000, false, [1024, 8192, 255]), Ok(1048));
+        assert_eq!(with(1, false, [1025, 0, 0]).unwrap_err(), "error");
+        assert_eq!(with(1, false, [0, 8193, 0]).unwrap_err(), "stack_trace");
+        assert_eq!(with(1, false, [0, 0, 256]).unwrap_err(), "worker");
+        assert_eq!(with(1, true, [1, 0, 0]).unwrap_err(), "error");
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub(super) async fn run(client: &Client) -> Result<(), Error> {
 async fn create_dead_letters(client: &Client) -> Result<(), Error> {
     publish(client, (FIRST_NUMBER..).take(DEAD_LETTERS as usize).map(messages::webhook)).await?;
     let deliveries = client.receive(WEBHOOKS, DEAD_LETTERS, Duration::from_secs(5)).await?;
-    try_join_all(deliveries.iter().map(|delivery| delivery.reject_with_reason(messages::webhook_error()))).await?;
+    try_join_all(deliveries.iter().map(|delivery| delivery.reject_with_error(messages::webhook_error()))).await?;
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use dwell_consensus::group::Consistency;
 use dwell_machine::limits::HISTORY_EVENTS_MAX;
 use dwell_machine::{Disposition, HistoryEvent, HistoryEventKind, HistoryPage, Refusal};
+use dwell_proto::failure_limits::STACK_TRACES_BYTES_MAX;
 use dwell_proto::v1;
 
 use crate::broker::convert::signed;
@@ -19,10 +20,12 @@ pub(super) async fn read(
 ) -> Result<v1::GetHistoryResponse, RequestError> {
     let mut page = read_page(permit, request.clone(), None).await?;
     let mut events = std::mem::take(&mut page.events);
+    drop_old_stack_traces(&mut events);
     while page.next.is_some() && events.len() <= HISTORY_EVENTS_MAX {
         // Later pages hold older events, which this replica had already applied when it read the first page.
         page = read_page(executor.read_permit(Consistency::Stale).await, request.clone(), page.next).await?;
         events.append(&mut page.events);
+        drop_old_stack_traces(&mut events);
     }
     Ok(v1::GetHistoryResponse {
         truncated: events.len() > HISTORY_EVENTS_MAX,
@@ -32,6 +35,17 @@ pub(super) async fn read(
         complete: page.complete,
         since_at_ms: signed(page.since_at_ms),
     })
+}
+
+/// Bounds the size of a response. `events` are ordered newest first.
+fn drop_old_stack_traces(events: &mut [HistoryEvent]) {
+    let mut bytes = 0;
+    for event in events {
+        bytes += event.stack_trace.len();
+        if bytes > STACK_TRACES_BYTES_MAX {
+            event.stack_trace = String::new();
+        }
+    }
 }
 
 async fn read_page(
@@ -54,7 +68,9 @@ fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
         sequence: event.sequence,
         attempt: event.attempt,
         due_at_ms: signed(event.due_at_ms),
-        reason: event.reason,
+        error: event.error,
+        stack_trace: event.stack_trace,
+        worker: event.worker,
     }
 }
 

@@ -1,0 +1,63 @@
+//! The default backoff, and the error, stack trace and worker of a failed attempt.
+
+use dwell_machine::*;
+
+use super::fixture::*;
+
+fn largest_failure() -> Nack {
+    Nack { error: "e".repeat(1024), stack_trace: "é".repeat(4096), worker: "w".repeat(255), ..Nack::default() }
+}
+
+#[test]
+fn the_default_backoff_doubles_up_to_a_minute_unless_another_delay_applies() {
+    let starts_s = |backoff, delay_ms| {
+        let mut node = Node::new(QueueSettings { backoff, ..Default::default() });
+        node.attach(1, 1);
+        node.publish([job("a")]);
+        for run in 0..8 {
+            node.nack(run, Nack { delay_ms, default_backoff: true, ..Nack::default() });
+            node.run_until((run as u64 + 1) * HOUR_MS);
+        }
+        node.times()[1..].iter().map(|at_ms| at_ms % HOUR_MS / 1000).collect::<Vec<_>>()
+    };
+    assert_eq!(starts_s(None, 0), [1, 2, 4, 8, 16, 32, 60, 60]);
+    assert_eq!(starts_s(None, 3000), [3; 8]);
+    assert_eq!(
+        starts_s(Some(Backoff { kind: BackoffKind::Fixed.into(), base_ms: 5000, ..Default::default() }), 0),
+        [5; 8]
+    );
+}
+
+#[test]
+fn large_failures_stay_within_the_size_limits_and_leave_the_newest_event() {
+    let history = Some(HistorySettings { bytes_max: 4096, ..Default::default() });
+    let failed = Some(FailedSettings { bytes_max: 30_000, ..Default::default() });
+    let mut node = Node::new(QueueSettings { history, failed, ..Default::default() });
+    node.publish(vec![job("a"); 100]);
+    node.receive(100);
+    let leases = node.runs.iter().map(|run| run.lease).collect();
+    node.apply(Command::Nack(Nack { queue: QUEUE.into(), leases, reject: true, ..largest_failure() }));
+    assert!(node.view().history_bytes <= 4096);
+    assert_eq!(node.view().counts.failed, 3);
+    let page = node.machine.history(&node.store, QUEUE, HistorySubject::Sequence(100), None).unwrap().unwrap();
+    assert_eq!(page.events[0].failure_bytes(), 1024 + 4096 / 16 + 255);
+    let kept = node.machine.message(&node.store, QUEUE, 100).unwrap().unwrap();
+    assert_eq!(kept.record.deaths[0].stack_trace, largest_failure().stack_trace);
+    node.assert_deletes_cleanly();
+}
+
+#[test]
+fn a_dead_letter_keeps_only_its_newest_stack_trace_and_none_in_its_headers() {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(QUEUE.into()) });
+    let mut node =
+        Node::new(QueueSettings { dead_letter, delivery_limit: QueueSettings::TRIED_ONCE, ..Default::default() });
+    node.attach(1, 1);
+    node.publish([job("a")]);
+    node.nack(0, Nack { reject: true, ..largest_failure() });
+    node.nack(1, largest_failure());
+    let letter = node.machine.message(&node.store, QUEUE, node.runs[2].lease.sequence).unwrap().unwrap().record;
+    let sizes: Vec<_> =
+        letter.deaths.iter().map(|it| (it.error.len(), it.stack_trace.len(), it.worker.len())).collect();
+    assert_eq!(sizes, [(1024, 8192, 255), (1024, 0, 255)]);
+    assert!(letter.content.headers_bytes() < 2500, "the headers must fit in AMQP's smallest frame");
+}
