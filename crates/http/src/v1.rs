@@ -26,8 +26,8 @@ pub mod resources;
 use std::sync::LazyLock;
 
 use axum::Router;
-use axum::extract::{MatchedPath, Request};
-use axum::middleware::{from_fn_with_state, map_request};
+use axum::extract::{FromRequest as _, MatchedPath, Request};
+use axum::middleware::{from_extractor, from_fn_with_state, map_request};
 use axum::routing::{any, get};
 use http::header::CONTENT_TYPE;
 use http::{Method, Uri};
@@ -37,7 +37,7 @@ use utoipa_axum::router::OpenApiRouter;
 use self::openapi::{BASE_PATH, Document};
 use crate::authentication;
 use crate::caller::Caller;
-use crate::extract::parse_query;
+use crate::extract::{Json, Query, parse_query};
 use crate::problem::{ErrorCode, Problem, Result};
 use crate::state::AppState;
 
@@ -69,7 +69,7 @@ pub fn routes(app: &AppState) -> Router<AppState> {
         .route_layer(map_request(apply_query))
         .route_layer(map_request(reject_mistakes))
         .route_layer(from_fn_with_state(app.clone(), authentication::require))
-        .merge(session::login_route())
+        .merge(Router::from(session::login_route()).route_layer(from_extractor::<Query<NoFields>>()))
         .route("/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], DOCUMENT.text())))
         .route("/", any(not_found))
         .route("/{*path}", any(not_found))
@@ -97,8 +97,12 @@ async fn apply_query(route: MatchedPath, caller: Caller, mut request: Request) -
     Ok(request)
 }
 
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoFields {}
+
 /// Rejects requests that would otherwise succeed with an unintended effect.
-async fn reject_mistakes(request: Request) -> Result<Request> {
+async fn reject_mistakes(route: MatchedPath, request: Request) -> Result<Request> {
     // To the broker, an empty name means the default exchange or all exchanges.
     if request.uri().path().contains("//") {
         return Err(Problem::invalid("a name in the path is empty"));
@@ -106,7 +110,12 @@ async fn reject_mistakes(request: Request) -> Result<Request> {
     if request.method() == Method::DELETE && !request.body().is_end_stream() {
         return Err(Problem::invalid("a DELETE request must not have a body; put its options in the query string"));
     }
-    Ok(request)
+    if request.body().is_end_stream() || DOCUMENT.takes_body(request.method(), route.as_str()) {
+        return Ok(request);
+    }
+    let (head, body) = request.into_parts();
+    Json::<NoFields>::from_request(Request::from_parts(head.clone(), body), &()).await?;
+    Ok(Request::from_parts(head, axum::body::Body::empty()))
 }
 
 async fn not_found(uri: Uri) -> Problem {

@@ -1,8 +1,11 @@
-//! Decodes requests with bounded memory use.
+//! Decodes requests with bounded memory use, and rejects unknown fields.
 //!
 //! An empty message takes two bytes on the wire but hundreds in memory, so a request within the size limit could
 //! allocate gigabytes before it is validated. To prevent this, the elements of repeated fields are counted in the
 //! encoded request first, using the schema in [`FILE_DESCRIPTOR_SET`].
+//!
+//! The same pass rejects unknown fields in `dwell.v1`, so that a server never ignores part of what a newer client asks
+//! for. The other protocols allow them, because nodes and KEDA are upgraded independently.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -16,7 +19,7 @@ use prost_types::{DescriptorProto, FileDescriptorSet, MethodDescriptorProto};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::v1::ErrorReason;
+use crate::v1::{ErrorReason, Failure};
 
 /// The encoded descriptors of all files in `proto/`, used for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
@@ -28,12 +31,20 @@ pub const ELEMENTS_MAX: usize = 1 << 18;
 /// The maximum nesting depth. Deeper messages fail to decode.
 const DEPTH_MAX: usize = 100;
 
+const UNKNOWN_FIELD: &str = "is a field number that this server does not know; omit the field, or upgrade the server";
+
 /// The reason that a request was rejected during decoding.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     /// The request's repeated fields have too many elements.
     #[error("too many elements in the request's repeated fields (limit {ELEMENTS_MAX})")]
     Elements,
+    /// The request has a field that is not in this build's schema.
+    #[error("`{path}` {UNKNOWN_FIELD}")]
+    UnknownField {
+        /// The path of the field, which ends with its number, such as `messages[1].timing.99`.
+        path: String,
+    },
     /// The request's elements cannot be counted, because its framing is invalid.
     #[error("cannot decode the request: a field is truncated, nested too deeply, or has an unexpected wire type")]
     Framing,
@@ -44,7 +55,12 @@ pub enum RequestError {
 
 impl From<RequestError> for Status {
     fn from(error: RequestError) -> Status {
-        ErrorReason::InvalidRequest.status(error)
+        match &error {
+            RequestError::UnknownField { path } => {
+                Failure::new(ErrorReason::UnknownField, &error).with_violation(path, UNKNOWN_FIELD).into()
+            }
+            _ => ErrorReason::InvalidRequest.status(error),
+        }
     }
 }
 
@@ -54,11 +70,16 @@ impl From<RequestError> for Status {
 /// controls their size.
 pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, RequestError> {
     // Each element takes at least one byte, so a request of at most `ELEMENTS_MAX` bytes cannot have too many elements.
-    if bytes.len() > ELEMENTS_MAX
+    let (is_small, is_strict) = (bytes.len() <= ELEMENTS_MAX, M::PACKAGE == "dwell.v1");
+    if (is_strict || !is_small)
         && let Some(shape) = REQUESTS.get(M::PACKAGE, M::NAME)
+        && let Err(error) = REQUESTS.check(shape, &bytes, &mut Scan { elements_left: ELEMENTS_MAX, is_strict }, 0)
     {
-        let mut left = ELEMENTS_MAX;
-        REQUESTS.count(shape, &bytes, &mut left, 0)?;
+        if is_small && !matches!(error, RequestError::UnknownField { .. }) {
+            // Prefer the decoder's error, which names the malformed field.
+            M::decode(bytes)?;
+        }
+        return Err(error);
     }
     Ok(M::decode(bytes)?)
 }
@@ -121,16 +142,22 @@ impl<D: Message + Name + Default + 'static> Decoder for RequestDecoder<D> {
     }
 }
 
-/// An index of the protobuf fields that are repeated or contain a nested message.
+/// The state of one pass over a request.
+struct Scan {
+    elements_left: usize,
+    is_strict: bool,
+}
+
+/// An index of the protobuf fields.
 struct Shapes {
-    /// For each message type, the fields that are repeated or hold a nested message, keyed by field number.
-    messages: Vec<BTreeMap<u32, FieldShape>>,
+    /// For each message type, the fields, indexed by field number.
+    messages: Vec<Vec<Option<FieldShape>>>,
     /// The index in `messages` of each request type, keyed by package and name.
     requests: BTreeMap<String, BTreeMap<String, usize>>,
 }
 
-#[derive(Clone, Copy)]
 struct FieldShape {
+    name: String,
     is_repeated: bool,
     content: Content,
 }
@@ -159,15 +186,16 @@ impl Shapes {
         }
         let places: BTreeMap<&str, usize> = types.keys().map(String::as_str).zip(0..).collect();
         let shape = |message: &DescriptorProto| {
-            let fields = message.field.iter().filter_map(|field| {
+            let last = message.field.iter().map(|field| field.number()).max().unwrap_or(0);
+            let fields = (0..=last).map(|number| {
+                let field = message.field.iter().find(|field| field.number() == number)?;
                 let is_repeated = field.label() == Label::Repeated;
                 let content = match field.r#type() {
                     Type::Message => Content::Message(*places.get(field.type_name())?),
                     Type::String | Type::Bytes => Content::Opaque,
                     _ => Content::Numbers,
                 };
-                let matters = is_repeated || matches!(content, Content::Message(_));
-                matters.then_some((field.number() as u32, FieldShape { is_repeated, content }))
+                Some(FieldShape { name: field.name().to_owned(), is_repeated, content })
             });
             fields.collect()
         };
@@ -187,40 +215,64 @@ impl Shapes {
         self.requests.get(package)?.get(name).copied()
     }
 
-    /// Counts the elements of an encoded message's repeated fields, and deducts them from the remaining budget, `left`.
+    /// Counts the elements of an encoded message's repeated fields, and looks for unknown fields.
     ///
     /// Fails if any part of the input cannot be parsed. If this function stopped silently instead, the decoder might
     /// read further and allocate elements that were never counted.
-    fn count(&self, shape: usize, mut bytes: &[u8], left: &mut usize, depth: usize) -> Result<(), RequestError> {
+    fn check(&self, shape: usize, message: &[u8], scan: &mut Scan, depth: usize) -> Result<(), RequestError> {
         let fields = self.messages.get(shape).filter(|_| depth < DEPTH_MAX).ok_or(RequestError::Framing)?;
+        let mut bytes = message;
         while bytes.has_remaining() {
-            let (number, wire_type) = decode_key(&mut bytes)?;
-            let length = match wire_type {
-                WireType::Varint => decode_varint(&mut bytes).map(|_| 0)?,
-                WireType::SixtyFourBit => 8,
-                WireType::ThirtyTwoBit => 4,
-                WireType::LengthDelimited => usize::try_from(decode_varint(&mut bytes)?).unwrap_or(usize::MAX),
-                // Groups are a proto2 feature that proto3 does not support.
-                WireType::StartGroup | WireType::EndGroup => return Err(RequestError::Framing),
+            let (number, wire_type, content) = next_field(&mut bytes)?;
+            let field = match fields.get(number as usize) {
+                Some(Some(field)) => field,
+                _ if scan.is_strict => return Err(RequestError::UnknownField { path: number.to_string() }),
+                _ => continue,
             };
-            let content = bytes.split_off(..length).ok_or(RequestError::Framing)?;
-            let Some(field) = fields.get(&number) else { continue };
             if field.is_repeated {
                 let elements = match field.content {
                     Content::Numbers if wire_type == WireType::LengthDelimited => content.len(),
                     _ => 1,
                 };
-                *left = left.checked_sub(elements).ok_or(RequestError::Elements)?;
+                scan.elements_left = scan.elements_left.checked_sub(elements).ok_or(RequestError::Elements)?;
             }
             if let Content::Message(inner) = field.content {
                 if wire_type != WireType::LengthDelimited {
                     return Err(RequestError::Framing);
                 }
-                self.count(inner, content, left, depth + 1)?;
+                let read = &message[..message.len() - bytes.len()];
+                self.check(inner, content, scan, depth + 1).map_err(|error| field.locate(error, number, read))?;
             }
         }
         Ok(())
     }
+}
+
+impl FieldShape {
+    /// Prepends this field to the path in `error`. `read` is the enclosing message up to the end of this field.
+    #[cold]
+    fn locate(&self, error: RequestError, number: u32, mut read: &[u8]) -> RequestError {
+        let RequestError::UnknownField { path } = error else { return error };
+        let earlier = std::iter::from_fn(|| next_field(&mut read).ok()).filter(|field| field.0 == number).skip(1);
+        let index = if self.is_repeated { format!("[{}]", earlier.count()) } else { String::new() };
+        RequestError::UnknownField { path: format!("{}{index}.{path}", self.name) }
+    }
+}
+
+/// Reads a field's number, wire type and content. The content of a varint is empty.
+#[inline]
+fn next_field<'b>(bytes: &mut &'b [u8]) -> Result<(u32, WireType, &'b [u8]), RequestError> {
+    let (number, wire_type) = decode_key(bytes)?;
+    let length = match wire_type {
+        WireType::Varint => decode_varint(bytes).map(|_| 0)?,
+        WireType::SixtyFourBit => 8,
+        WireType::ThirtyTwoBit => 4,
+        WireType::LengthDelimited => usize::try_from(decode_varint(bytes)?).unwrap_or(usize::MAX),
+        // Groups are a proto2 feature that proto3 does not support.
+        WireType::StartGroup | WireType::EndGroup => return Err(RequestError::Framing),
+    };
+    let content = bytes.split_off(..length).ok_or(RequestError::Framing)?;
+    Ok((number, wire_type, content))
 }
 
 /// Adds `messages` and their nested types to `types`, keyed by fully qualified name with a leading dot.
@@ -300,5 +352,18 @@ mod tests {
     fn malformed_requests_name_the_field() {
         let error = decode::<PublishRequest>(Bytes::from_static(&[0x12, 0x05, 0x01])).unwrap_err();
         assert!(matches!(error, RequestError::Decode(_)));
+    }
+
+    #[test]
+    fn unknown_fields_are_rejected_only_in_the_client_api() {
+        let field_99 = [0x98, 0x06, 0x00];
+        for (prefix, expected) in [(&[][..], "99"), (&[0x12, 0x00, 0x12, 0x03], "messages[1].99")] {
+            let decoded = decode::<PublishRequest>([prefix, &field_99].concat().into());
+            assert!(matches!(decoded, Err(RequestError::UnknownField { path }) if path == expected));
+        }
+        let large = Bytes::from(field_99.repeat(ELEMENTS_MAX));
+        assert!(decode::<crate::v1::PublishResponse>(large.clone()).is_ok());
+        assert!(decode::<crate::peer::AppendRequest>(large.clone()).is_ok());
+        assert!(decode::<crate::externalscaler::ScaledObjectRef>(large).is_ok());
     }
 }

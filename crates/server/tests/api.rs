@@ -17,3 +17,4 @@ mod schedules;
 mod per_user_limits;
 mod time;
 mod time_zones;
+mod unknown_fields;

@@ -103,9 +103,10 @@ impl Request {
     /// Returns `true` if some messages might succeed when resent separately after `error`. This is the case for an
     /// authentication error, because the token may have been renewed since. It is also the case for a permission error
     /// if the request has several destinations, because the user may have access to some of them, and for a
-    /// feature that needs an upgrade, which an older leader ignores.
+    /// feature that needs an upgrade.
     pub(super) fn may_succeed_if_split(&self, error: &Error) -> bool {
         matches!(error, Error::Unauthenticated(_) | Error::FailedPrecondition(_))
+            || error.reason() == Some(v1::ErrorReason::UnknownField)
             || matches!(error, Error::PermissionDenied(_)) && self.is_mixed
     }
 

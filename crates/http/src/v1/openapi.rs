@@ -1,6 +1,6 @@
 //! Completes the generated OpenAPI document with the parts that all operations share.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use http::Method;
 use serde_json::{Value, json};
@@ -23,6 +23,8 @@ pub struct Document {
     text: String,
     /// The names of the query parameters, by lowercase method and path template.
     query_parameters: HashMap<(String, String), Vec<String>>,
+    /// The operations that take a request body.
+    with_body: HashSet<(String, String)>,
 }
 
 impl Document {
@@ -40,22 +42,28 @@ impl Document {
             "content": {PROBLEM_JSON: {"schema": {"$ref": "#/components/schemas/Problem"}}},
         });
         let mut query_parameters = HashMap::new();
+        let mut with_body = HashSet::new();
         for (path, methods) in document["paths"].as_object_mut().into_iter().flatten() {
             for (method, operation) in methods.as_object_mut().into_iter().flatten() {
                 let mut parameters = shared_parameters(path, namespaced_paths.contains(path));
                 parameters.extend(operation["parameters"].as_array().into_iter().flatten().cloned());
                 let names = parameters.iter().filter(|it| it["in"] == "query").filter_map(|it| it["name"].as_str());
                 query_parameters.insert((method.clone(), path.clone()), names.map(str::to_owned).collect());
+                with_body.extend(operation.get("requestBody").map(|_| (method.clone(), path.clone())));
                 operation["parameters"] = parameters.into();
                 operation["responses"]["default"] = json!({"$ref": "#/components/responses/Problem"});
             }
         }
         document.sort_all_objects();
-        Document { text: format!("{document:#}\n"), query_parameters }
+        Document { text: format!("{document:#}\n"), query_parameters, with_body }
     }
 
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    pub fn takes_body(&self, method: &Method, path: &str) -> bool {
+        self.with_body.contains(&(method.as_str().to_lowercase(), path.to_owned()))
     }
 
     pub fn query_parameters(&self, method: &Method, path: &str) -> &[String] {

@@ -383,6 +383,7 @@ impl ConsumerStream {
                     self.is_forwarder_stopping = true;
                     break;
                 }
+                Err(status) if status.code() == tonic::Code::InvalidArgument => return Err(StreamEnd::Refused(status)),
                 Err(_) => return Err(StreamEnd::Gone),
             }
             if !self.may_read() {

@@ -69,6 +69,7 @@ impl PublishHandler {
         let mut unconfirmed = FuturesOrdered::new();
         let mut open = true;
         let mut stopping = false;
+        let mut end = Ok(());
         let mut since_yield = 0;
         let mut is_pipelined = false;
         // This timer pauses reading after a flood of rejected requests, and while publishes are throttled. Confirms
@@ -92,6 +93,11 @@ impl PublishHandler {
                 }
                 () = &mut rest => {}
                 request = requests.message(), if open && rest.is_terminated() && unconfirmed.len() < UNCONFIRMED_MAX => {
+                    // Confirm the earlier requests first, or the client would take them to be invalid too.
+                    if request.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
+                        (open, end) = (false, request.map(drop));
+                        continue;
+                    }
                     // Keep waiting for pending requests even if the client cancels the stream. Once a request has been
                     // proposed to Raft, it occupies memory until it is applied.
                     let is_cancelled = request.as_ref().is_err_and(|status| status.code() == Code::Cancelled);
@@ -123,7 +129,7 @@ impl PublishHandler {
                 }
             }
         }
-        if stopping { Err(unavailable("this node is stopping")) } else { Ok(()) }
+        if stopping { Err(unavailable("this node is stopping")) } else { end }
     }
 
     /// Proposes one publish request to Raft. Returns a future for the response, and the size of the messages in bytes.
