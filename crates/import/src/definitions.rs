@@ -38,9 +38,10 @@ pub struct Definitions {
     pub bindings: Vec<Binding>,
     /// The users who are administrators or have permissions in the virtual host.
     pub users: Vec<ImportedUser>,
-    /// One warning for each definition that is skipped or will behave differently in Dwell. Warnings about users must
-    /// start with the word `user`, because the import uses that prefix to deduplicate them.
+    /// One warning for each definition that is skipped or will behave differently in Dwell.
     pub warnings: Vec<String>,
+    /// The warnings about users, which other virtual hosts may repeat.
+    pub user_warnings: Vec<String>,
 }
 
 /// A queue to import.
@@ -89,7 +90,7 @@ impl Definitions {
         definitions.add_exchanges(&file, vhost, &mut skipped);
         definitions.add_queues(&file, vhost, &mut skipped);
         definitions.add_bindings(&file, vhost, &skipped);
-        definitions.users = users::convert(&file, vhost, &mut definitions.warnings);
+        definitions.users = users::convert(&file, vhost, &mut definitions.user_warnings);
         for parameter in file.parameters.iter().filter(|it| it.component != OPERATOR_POLICY && is_in(&it.vhost, vhost))
         {
             definitions
@@ -281,7 +282,8 @@ mod tests {
 
     #[test]
     fn skipped_definitions_are_reported() {
-        let Definitions { queues, exchanges, bindings, warnings, .. } = read();
+        let Definitions { queues, exchanges, bindings, warnings, user_warnings, .. } = read();
+        let warnings = [warnings, user_warnings].concat();
         assert!(queues.iter().all(|queue| queue.name != "events"));
         let names: Vec<&str> = exchanges.iter().map(|(name, _)| &**name).collect();
         assert_eq!(names, ["orders", "lost", "amq.headers", "amq.topic"]);

@@ -24,6 +24,8 @@ pub struct Planner {
     replicas: Option<u32>,
     /// The users that are already planned. A user can appear in several virtual hosts.
     planned_users: BTreeSet<String>,
+    /// The warnings about users that an earlier plan contains.
+    user_warnings: BTreeSet<String>,
     namespace: String,
     state: NamespaceState,
     plan: Plan,
@@ -39,7 +41,17 @@ impl Planner {
     /// # Errors
     /// Fails if the namespace cannot be created.
     pub fn plan(&mut self, definitions: Definitions, namespace: &str, state: NamespaceState) -> Result<Plan> {
-        let Definitions { default_queue_type, policies, exchanges, queues, bindings, users, warnings } = definitions;
+        let Definitions {
+            default_queue_type,
+            policies,
+            exchanges,
+            queues,
+            bindings,
+            users,
+            mut warnings,
+            user_warnings,
+        } = definitions;
+        warnings.extend(user_warnings.into_iter().filter(|warning| self.user_warnings.insert(warning.clone())));
         (self.namespace, self.state, self.plan.warnings) = (namespace.to_owned(), state, warnings);
         self.add_namespace()?;
         self.add_importer_permission();

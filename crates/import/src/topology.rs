@@ -1,7 +1,5 @@
 //! Creates the namespaces, policies, exchanges, queues, bindings and users of a definitions file.
 
-use std::collections::BTreeSet;
-
 use anyhow::Context as _;
 use dwell_admin::{Report, plural};
 use dwell_client::{Client, DEFAULT_NAMESPACE, Error};
@@ -37,7 +35,7 @@ pub async fn import_definitions(
         ClusterState::read(cluster).await?
     };
     let has_headings = vhosts.iter().any(|vhost| vhost.namespace != DEFAULT_NAMESPACE);
-    let (mut planner, mut reported, mut rejected) = (Planner::new(state, replicas), BTreeSet::new(), 0_usize);
+    let (mut planner, mut rejected) = (Planner::new(state, replicas), 0_usize);
     for VirtualHost { name, namespace, definitions } in vhosts {
         if has_headings {
             let value = json!({ "vhost": name, "namespace": namespace });
@@ -49,8 +47,6 @@ pub async fn import_definitions(
             false => NamespaceState::read(cluster, &namespace).await.with_context(context)?,
         };
         let mut plan = planner.plan(definitions, &namespace, state).with_context(context)?;
-        // Users are cluster-wide, so report each warning about a user only once.
-        plan.warnings.retain(|warning| !warning.starts_with("user ") || reported.insert(warning.clone()));
         if !dry_run {
             plan.execute(cluster, &namespace).await.with_context(context)?;
         }
