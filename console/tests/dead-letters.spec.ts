@@ -37,3 +37,14 @@ test("failed messages are retried from their own queue", async ({ page, broker, 
   await ui.expectText("Finished: 1 message rescheduled");
   expect(await broker.counts("jobs")).toMatchObject({ ready: 1, failed: 0 });
 });
+
+test("a dead letter shows the worker and the stack trace", async ({ page, broker, ui }) => {
+  await broker.createQueue("dead");
+  await broker.createQueue("hooks", [], { dead_letter: { routing_key: "dead" } });
+  await broker.deadLetter("hooks", ["timeout"], { worker: "web-1", stack_trace: "at send (hooks.ts:7)" });
+  await page.goto("/messages?queue=dead&state=ready");
+  await page.getByRole("table").getByRole("link").first().click();
+  await expect(ui.value("Worker")).toHaveText("web-1");
+  await page.getByText("Stack trace").click();
+  await ui.expectText("at send (hooks.ts:7)");
+});

@@ -41,12 +41,12 @@ export class Broker {
     return message;
   }
 
-  /** Publishes and rejects one message per reason. */
-  async deadLetter(queue: string, reasons: string[]) {
-    for (const reason of reasons) {
+  /** Publishes and rejects one message per error. */
+  async deadLetter(queue: string, errors: string[], details = {}) {
+    for (const error of errors) {
       await this.publish(queue, [{}]);
       const { lease } = await this.receive(queue);
-      await this.call("POST", `${queuePath(queue)}/nack`, { leases: [lease], reject: true, reason });
+      await this.call("POST", `${queuePath(queue)}/nack`, { leases: [lease], reject: true, error, ...details });
     }
   }
 

@@ -43,7 +43,7 @@ function GroupTable({ queue, result }: { queue: string; result: DeadLetterGroups
   const errorLink = ({ error }: DeadLetterGroup) => {
     if (!error) return <span class="muted">No error reported</span>;
     return (
-      <a href={href("/messages", { queue, state: "ready", header: `x-last-death-explanation=${error}` })}>{error}</a>
+      <a href={href("/messages", { queue, state: "ready", header: `x-last-death-error=${error}` })}>{error}</a>
     );
   };
   const redrive = (group: DeadLetterGroup) => (

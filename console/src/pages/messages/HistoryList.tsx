@@ -3,6 +3,7 @@ import { humanize } from "../../lib/format";
 import { formatTime } from "../../lib/time";
 import { Badge, Empty, type Tone } from "../../ui/feedback";
 import { Time } from "../../ui/time";
+import { StackTrace } from "./StackTrace";
 
 const TONES: Partial<Record<HistoryEventKind, Tone>> = {
   acknowledged: "success",
@@ -21,7 +22,7 @@ const DISPOSITIONS: Record<Disposition, string> = {
   dead_lettered: "Dead-lettered",
   failed: "Kept as failed",
   lost: "Lost: reached no queue",
-  retained: "Retained",
+  retained: "Retained until it can be routed",
 };
 
 export function HistoryList({ history: { events, enabled, truncated, complete, since } }: { history: History }) {
@@ -54,9 +55,11 @@ function EventItem({ event }: { event: HistoryEvent }) {
         {event.disposition && <Badge tone="danger">{DISPOSITIONS[event.disposition]}</Badge>}
         {event.due_at && <span>due {formatTime(event.due_at)}</span>}
       </div>
-      {event.reason && <code>{event.reason}</code>}
+      {event.error && <code>{event.error}</code>}
+      {event.stack_trace && <StackTrace text={event.stack_trace} />}
       <p class="muted small">
         <Time at={event.at} />
+        {event.worker && ` · ${event.worker}`}
       </p>
     </li>
   );

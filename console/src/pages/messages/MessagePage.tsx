@@ -13,6 +13,7 @@ import { Content } from "./Content";
 import { HistoryList } from "./HistoryList";
 import { MessageActions } from "./MessageActions";
 import { StateBadge } from "./MessageList";
+import { StackTrace } from "./StackTrace";
 
 async function load(queue: string, sequence: number) {
   const request = api.GET("/api/v1/queues/{queue}/messages/{sequence}", { params: { path: { queue, sequence } } });
@@ -84,6 +85,8 @@ function Details({ message }: { message: Message }) {
       </>
     ),
     "Last error": death?.error,
+    Worker: death?.worker,
+    "Error details": death?.stack_trace && <StackTrace text={death.stack_trace} />,
   };
   return (
     <Card title="Details">

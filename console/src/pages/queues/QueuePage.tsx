@@ -44,13 +44,13 @@ function Depth({ queue }: { queue: Queue }) {
       {STATES.map((state) => (
         <Stat
           key={state}
-          label={humanize(state)}
+          label={state === "retained" ? "Retained (no route)" : humanize(state)}
           value={queue.counts[state]}
           hint={<a href={href("/messages", { queue: queue.name, state })}>Browse {state}</a>}
         />
       ))}
       <Stat label="Lateness" value={lateness(queue) ?? NONE} hint="oldest ready message" />
-      <Stat label="Consumers" value={queue.consumers} hint="streaming" />
+      <Stat label="Consumers" value={queue.consumers} />
     </Stats>
   );
 }
@@ -81,7 +81,7 @@ function Settings({ queue }: { queue: Queue }) {
   const values = {
     Limits: describeLimits(settings) || "None",
     "Current size": formatBytes(queue.counts.bytes),
-    "When full": humanize(settings.overflow ?? "reject"),
+    Overflow: humanize(settings.overflow ?? "reject"),
     "Maximum attempts": settings.attempts_max ?? "No limit",
     Backoff:
       backoff && `${humanize(backoff.kind ?? "fixed")}, ${[backoff.base, backoff.cap].filter(Boolean).join(" to ")}`,
@@ -94,12 +94,13 @@ function Settings({ queue }: { queue: Queue }) {
     "Default delay": settings.default_delay,
     "Message TTL": settings.message_ttl,
     "Idle TTL": settings.idle_ttl,
-    "Deduplication window": settings.dedupe_window,
+    "Dedupe window": settings.dedupe_window,
     "Priority aging": settings.aging,
-    "Leases per group": settings.group_concurrency_max,
+    "Maximum group concurrency": settings.group_concurrency_max,
     "Round robin": settings.round_robin && "Yes",
     "Single active consumer": settings.single_active_consumer && "Yes",
     "Auto-delete": settings.auto_delete && "Yes",
+    Version: queue.version || undefined,
     Policy: queue.policy,
     Owner: queue.owner,
     Created: <Time at={queue.created_at} />,
