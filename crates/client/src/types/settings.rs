@@ -98,7 +98,7 @@ impl QueueSettings {
     }
 
     /// Removes the dead-letter target, so that [`QueueSettings::failed`] applies.
-    pub fn without_dead_letters(self) -> QueueSettings {
+    pub fn without_dead_letter(self) -> QueueSettings {
         self.set("dead_letter", |values| values.dead_letter = None)
     }
 
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn an_update_names_cleared_settings() {
-        let settings = QueueSettings::default().without_backoff().without_dead_letters();
+        let settings = QueueSettings::default().without_backoff().without_dead_letter();
         let (values, fields) = settings.into_proto();
         assert_eq!(values, v1::QueueSettings::default());
         assert_eq!(fields, ["backoff", "dead_letter"]);

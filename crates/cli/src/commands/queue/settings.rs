@@ -87,7 +87,7 @@ impl SettingsArguments {
             (Some(exchange), Some(key)) => settings.dead_letter_exchange_with_key(exchange, key),
             (Some(exchange), None) => settings.dead_letter_exchange(exchange),
             (None, Some(queue)) => settings.dead_letter_queue(queue),
-            (None, None) if self.no_dead_letter => settings.without_dead_letters(),
+            (None, None) if self.no_dead_letter => settings.without_dead_letter(),
             (None, None) => settings,
         }
     }
@@ -197,7 +197,7 @@ mod tests {
     fn settings_can_be_disabled_and_cleared() {
         assert_eq!(parse("--paused").unwrap(), QueueSettings::default().paused(true));
         assert_eq!(parse("--paused=false").unwrap(), QueueSettings::default().paused(false));
-        let expected = QueueSettings::default().without_dead_letters().without_backoff();
+        let expected = QueueSettings::default().without_dead_letter().without_backoff();
         assert_eq!(parse("--no-dead-letter --backoff none").unwrap(), expected);
         let expected = QueueSettings::default().without_rate_limit().without_group_rate_limit();
         assert_eq!(parse("--rate-limit none --group-rate-limit none").unwrap(), expected);
