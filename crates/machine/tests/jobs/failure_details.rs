@@ -49,8 +49,7 @@ fn large_failures_stay_within_the_size_limits_and_leave_the_newest_event() {
 #[test]
 fn a_dead_letter_keeps_only_its_newest_stack_trace_and_none_in_its_headers() {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(QUEUE.into()) });
-    let mut node =
-        Node::new(QueueSettings { dead_letter, delivery_limit: QueueSettings::TRIED_ONCE, ..Default::default() });
+    let mut node = Node::new(QueueSettings { dead_letter, attempts_max: 1, ..Default::default() });
     node.attach(1, 1);
     node.publish([job("a")]);
     node.nack(0, Nack { reject: true, ..largest_failure() });
