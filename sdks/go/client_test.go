@@ -69,13 +69,13 @@ func TestEverySettingCanBeSetAndReset(t *testing.T) {
 	rate := dwell.Rate{Count: 5, Interval: time.Second}
 	ctx, _, jobs := setup(t)
 	before := must(jobs.Describe(ctx)).Details.Settings.String()
-	check(t, jobs.Update(ctx, dwell.Attempts(3), dwell.DeadLetters("failed"), dwell.ExponentialBackoff(time.Second, time.Hour),
+	check(t, jobs.Update(ctx, dwell.AttemptsMax(3), dwell.DeadLetter("failed"), dwell.ExponentialBackoff(time.Second, time.Hour),
 		dwell.LeaseTimeout(time.Hour), dwell.WorkTimeout(time.Hour), dwell.DefaultDelay(time.Hour), dwell.MessageTTL(time.Hour),
 		dwell.IdleTTL(time.Hour), dwell.DedupeWindow(time.Hour), dwell.MessagesMax(9), dwell.BytesMax(1<<20),
 		dwell.Overflow(dwell.DropHead), dwell.Paused(true), dwell.RateLimit(rate), dwell.GroupRateLimit(rate),
 		dwell.ConcurrencyMax(4), dwell.GroupConcurrencyMax(2), dwell.RoundRobin(true), dwell.RecordHistory(false)))
 	equal(t, must(jobs.Describe(ctx)).Details.Settings.Backoff.CapMs, time.Hour.Milliseconds())
-	check(t, jobs.Update(ctx, dwell.Attempts(0), dwell.DeadLetters(""), dwell.FixedBackoff(0),
+	check(t, jobs.Update(ctx, dwell.AttemptsMax(0), dwell.DeadLetter(""), dwell.FixedBackoff(0),
 		dwell.LeaseTimeout(0), dwell.WorkTimeout(0), dwell.DefaultDelay(0), dwell.MessageTTL(0),
 		dwell.IdleTTL(0), dwell.DedupeWindow(0), dwell.MessagesMax(0), dwell.BytesMax(0),
 		dwell.Overflow(0), dwell.Paused(false), dwell.RateLimit(dwell.Rate{}), dwell.GroupRateLimit(dwell.Rate{}),

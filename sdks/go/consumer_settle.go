@@ -113,7 +113,7 @@ func (c *Consumer) settlementRequests() (requests []*pb.ConsumeRequest) {
 			} else {
 				request.Request = &pb.ConsumeRequest_Nack{Nack: &pb.SettleNack{
 					RequestId: c.requestID, Leases: leases,
-					DelayMs: a.delayMillis(), Reject: a.reject, Reason: a.reason, SkipDeliveryCount: a.uncounted,
+					DelayMs: a.delayMillis(), Reject: a.reject, Reason: a.reason, SkipAttemptCount: a.uncounted,
 				}}
 			}
 			requests = append(requests, request)

@@ -110,9 +110,9 @@ var fieldPath = regexp.MustCompile("^`?(?:[a-z_]+(?:\\[\\d+])?\\.)*([a-z_]+)")
 
 // parameters maps the protocol's field names to the options that set them.
 var parameters = map[string]string{
-	"delay_ms": "Delay", "deliver_at_ms": "At", "ttl_ms": "TTL", "expire_at_ms": "ExpireAt", "message_id": "ID",
+	"delay_ms": "Delay", "due_at_ms": "DueAt", "ttl_ms": "TTL", "expires_at_ms": "ExpiresAt", "message_id": "ID",
 	"dedupe_id": "DedupeID", "max_wait_ms": "MaxWait", "credit": "Prefetch", "session_timeout_ms": "SessionTimeout",
-	"attempts_max": "Attempts", "lease_timeout_ms": "LeaseTimeout", "work_timeout_ms": "WorkTimeout",
+	"attempts_max": "AttemptsMax", "lease_timeout_ms": "LeaseTimeout", "work_timeout_ms": "WorkTimeout",
 	"default_delay_ms": "DefaultDelay", "message_ttl_ms": "MessageTTL", "idle_ttl_ms": "IdleTTL",
 	"dedupe_window_ms": "DedupeWindow", "concurrency_max": "ConcurrencyMax", "every_ms": "Every",
 	"group_concurrency_max": "GroupConcurrencyMax", "jitter_ms": "Jitter",

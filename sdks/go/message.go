@@ -27,7 +27,7 @@ type Message struct {
 	Group         string
 	Attempt       int    // starts at 1
 	Exchange      string // empty if the message was published directly to a queue
-	Key           string // the routing key
+	RoutingKey    string
 	PublishedAt   time.Time
 	DueAt         time.Time // the time at which the message became ready
 	Deaths        []Death   // the dead-letter history, newest first
@@ -46,7 +46,7 @@ type Message struct {
 // Death is an entry in a message's dead-letter history.
 type Death struct {
 	Queue       string
-	Reason      string // "expired", "rejected", "delivery_limit" or "overflow"
+	Reason      string // "expired", "rejected", "exhausted" or "overflow"
 	Explanation string // the consumer's reason for the last failure
 	Count       int
 	LastAt      time.Time
@@ -64,8 +64,8 @@ func newMessage(q *Queue, c *Consumer, d *pb.Delivery) *Message {
 		Handle: handleFrom(d.Handle), Body: content.GetBody(), ID: content.GetMessageId(), Headers: content.GetHeaders(),
 		Priority: uint8(content.GetPriority()), ContentType: content.GetContentType(),
 		CorrelationID: content.GetCorrelationId(), ReplyTo: content.GetReplyTo(), Group: d.Group,
-		Attempt: int(d.DeliveryCount) + 1, Exchange: d.Exchange, Key: d.RoutingKey,
-		PublishedAt: fromMillis(d.PublishedAtMs), DueAt: fromMillis(d.ReadyAtMs),
+		Attempt: int(d.Attempt), Exchange: d.Exchange, RoutingKey: d.RoutingKey,
+		PublishedAt: fromMillis(d.PublishedAtMs), DueAt: fromMillis(d.DueAtMs),
 		queue: q, consumer: c, lease: lease{d.Handle.GetSequence(), d.Token},
 	}
 	m.leased, m.revoke = context.WithCancelCause(context.Background())
@@ -105,7 +105,7 @@ func (m *Message) NackAfter(ctx context.Context, delay time.Duration, reason str
 	return m.settle(ctx, action{delayed: true, delay: delay, reason: truncate(reason)})
 }
 
-// Reject fails the message for good; see [KeepFailed] and [DeadLetters]. The reason is truncated to 255 bytes.
+// Reject fails the message for good; see [KeepFailed] and [DeadLetter]. The reason is truncated to 255 bytes.
 func (m *Message) Reject(ctx context.Context, reason string) error {
 	return m.settle(ctx, action{reject: true, reason: truncate(reason)})
 }

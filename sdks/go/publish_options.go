@@ -8,7 +8,7 @@ import (
 	pb "dwell.example/dwell/dwellv1"
 )
 
-// PublishOption sets a property of a published message. [ID], [Delay] and [At] are also options. If an option is
+// PublishOption sets a property of a published message. [ID], [Delay] and [DueAt] are also options. If an option is
 // repeated, the last one applies. Strings must be valid UTF-8 of at most 255 bytes, unless stated otherwise.
 type PublishOption interface {
 	applyTo(*pb.PublishMessage)
@@ -23,7 +23,7 @@ type ID string
 
 func (id ID) applyTo(m *pb.PublishMessage) { m.Message.MessageId = string(id) }
 
-// DueTime is the time at which a message becomes ready: a [Delay] or an [At].
+// DueTime is the time at which a message becomes ready: a [Delay] or a [DueAt].
 type DueTime interface {
 	PublishOption
 	newTime() *pb.NewTime
@@ -40,18 +40,18 @@ func (d Delay) newTime() *pb.NewTime {
 	return &pb.NewTime{Visible: &pb.NewTime_DelayMs{DelayMs: millis(time.Duration(d))}}
 }
 
-// At is an absolute due time within 10 years of now. A time in the past makes the message ready immediately.
-type At time.Time
+// DueAt is an absolute due time within 10 years of now. A time in the past makes the message ready immediately.
+type DueAt time.Time
 
 // millis rounds up, so that a message is never early.
-func (t At) millis() int64 { return time.Time(t).Add(time.Millisecond - 1).UnixMilli() }
+func (t DueAt) millis() int64 { return time.Time(t).Add(time.Millisecond - 1).UnixMilli() }
 
-func (t At) applyTo(m *pb.PublishMessage) {
-	m.Timing.Visible = &pb.Timing_DeliverAtMs{DeliverAtMs: t.millis()}
+func (t DueAt) applyTo(m *pb.PublishMessage) {
+	m.Timing.Visible = &pb.Timing_DueAtMs{DueAtMs: t.millis()}
 }
 
-func (t At) newTime() *pb.NewTime {
-	return &pb.NewTime{Visible: &pb.NewTime_DeliverAtMs{DeliverAtMs: t.millis()}}
+func (t DueAt) newTime() *pb.NewTime {
+	return &pb.NewTime{Visible: &pb.NewTime_DueAtMs{DueAtMs: t.millis()}}
 }
 
 // TTL expires the message if it stays ready for longer than d, from 1 ms to 10 years.
@@ -59,10 +59,10 @@ func TTL(d time.Duration) PublishOption {
 	return publishOption(func(m *pb.PublishMessage) { m.Timing.TtlMs = new(millis(d)) })
 }
 
-// ExpireAt expires the message at t, which must be within 10 years of now, unless it is leased. It must be after the
-// due time that [Delay] or [At] sets.
-func ExpireAt(t time.Time) PublishOption {
-	return publishOption(func(m *pb.PublishMessage) { m.Timing.ExpireAtMs = new(t.UnixMilli()) })
+// ExpiresAt expires the message at t, which must be within 10 years of now, unless it is leased. It must be after the
+// due time that [Delay] or [DueAt] sets.
+func ExpiresAt(t time.Time) PublishOption {
+	return publishOption(func(m *pb.PublishMessage) { m.Timing.ExpiresAtMs = new(t.UnixMilli()) })
 }
 
 // Headers sets up to 256 headers, with a total size of at most 64 KiB.

@@ -102,8 +102,8 @@ func TestAbsoluteTimes(t *testing.T) {
 	equal(t, server.Now().UTC(), start)
 	jobs := server.Client.Queue("jobs")
 	check(t, jobs.Declare(ctx))
-	published := must(jobs.Publish(ctx, nil, dwell.At(start.Add(time.Hour))))
-	equal(t, must(jobs.Reschedule(ctx, published.Handle, dwell.At(start.Add(time.Minute+1)))).Outcome, dwell.OutcomeDone)
+	published := must(jobs.Publish(ctx, nil, dwell.DueAt(start.Add(time.Hour))))
+	equal(t, must(jobs.Reschedule(ctx, published.Handle, dwell.DueAt(start.Add(time.Minute+1)))).Outcome, dwell.OutcomeDone)
 	server.Advance(2 * time.Minute)
 	equal(t, must(jobs.Receive(ctx, 0)).DueAt.UTC(), start.Add(time.Minute+time.Millisecond))
 }
@@ -115,7 +115,7 @@ func TestArgumentErrorsNameTheParameter(t *testing.T) {
 	for parameter, err := range map[string]error{
 		"Delay":          second(jobs.Publish(ctx, nil, dwell.Delay(-time.Nanosecond))),
 		"TTL":            second(jobs.Publish(ctx, nil, dwell.TTL(0))),
-		"At:":            second(jobs.Publish(ctx, nil, dwell.At(time.Time{}))),
+		"DueAt:":         second(jobs.Publish(ctx, nil, dwell.DueAt(time.Time{}))),
 		"wait":           second(jobs.Receive(ctx, time.Hour)),
 		"Prefetch":       second(jobs.Consume(ctx, &dwell.ConsumerOptions{Prefetch: -1})),
 		"SessionTimeout": second(jobs.Consume(ctx, &dwell.ConsumerOptions{SessionTimeout: time.Millisecond})),

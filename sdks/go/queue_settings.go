@@ -27,13 +27,13 @@ func buildSettings(settings []QueueSetting) (values *pb.QueueSettings, fields []
 	return values, fields
 }
 
-// Attempts limits the delivery attempts of a message. After the last one, it is dead-lettered or kept as failed.
-func Attempts(count uint32) QueueSetting {
+// AttemptsMax limits the delivery attempts of a message. After the last one, it is dead-lettered or kept as failed.
+func AttemptsMax(count uint32) QueueSetting {
 	return QueueSetting{"attempts_max", func(s *pb.QueueSettings) { s.AttemptsMax = count }}
 }
 
-// DeadLetters names the queue that receives rejected, exhausted and expired messages.
-func DeadLetters(queue string) QueueSetting {
+// DeadLetter names the queue that receives rejected, exhausted and expired messages.
+func DeadLetter(queue string) QueueSetting {
 	return QueueSetting{"dead_letter", func(s *pb.QueueSettings) {
 		if s.DeadLetter = nil; queue != "" {
 			s.DeadLetter = &pb.DeadLetter{RoutingKey: &queue}
@@ -42,7 +42,7 @@ func DeadLetters(queue string) QueueSetting {
 }
 
 // KeepFailed limits the age and total size of the rejected and exhausted messages that are kept for [Queue.Retry]. The
-// defaults are 7 days and 256 MiB. It cannot be combined with [DeadLetters].
+// defaults are 7 days and 256 MiB. It cannot be combined with [DeadLetter].
 func KeepFailed(retention time.Duration, bytesMax uint64) QueueSetting {
 	return QueueSetting{"failed", func(s *pb.QueueSettings) {
 		s.Failed = &pb.FailedSettings{RetentionMs: millis(retention), BytesMax: bytesMax}
@@ -50,7 +50,7 @@ func KeepFailed(retention time.Duration, bytesMax uint64) QueueSetting {
 }
 
 // DiscardFailed drops rejected and exhausted messages instead of keeping them. It replaces [KeepFailed], and cannot be
-// combined with [DeadLetters].
+// combined with [DeadLetter].
 func DiscardFailed(enabled bool) QueueSetting {
 	return QueueSetting{"failed", func(s *pb.QueueSettings) {
 		if s.Failed = nil; enabled {

@@ -26,7 +26,7 @@ type ScheduleDefinition struct {
 	Queue string
 	// Body is the message body. Together with the headers, it is limited to 64 KiB.
 	Body []byte
-	// Options apply to each message. [At], [ExpireAt] and [OnConflict] are not allowed.
+	// Options apply to each message. [DueAt], [ExpiresAt] and [OnConflict] are not allowed.
 	Options []PublishOption
 
 	// Start (inclusive) and End (exclusive) bound the due times, unless they are zero.

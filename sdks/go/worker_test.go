@@ -54,7 +54,7 @@ func TestRevokeCancelsHandler(t *testing.T) {
 }
 
 func TestShutdownTimeoutRequeuesWithoutAttempt(t *testing.T) {
-	ctx, _, jobs := setup(t, dwell.Attempts(1))
+	ctx, _, jobs := setup(t, dwell.AttemptsMax(1))
 	must(jobs.Publish(ctx, nil))
 	working, stop := context.WithCancel(ctx)
 	check(t, jobs.Work(working, func(ctx context.Context, _ *dwell.Message) error {
@@ -96,7 +96,7 @@ func TestQueueBackoffAppliesIfSettingsAreUnreadable(t *testing.T) {
 }
 
 func TestHandlersRunConcurrently(t *testing.T) {
-	for name, setting := range map[string]dwell.QueueSetting{"prefetch": dwell.Attempts(1), "on demand": dwell.ConcurrencyMax(8)} {
+	for name, setting := range map[string]dwell.QueueSetting{"prefetch": dwell.AttemptsMax(1), "on demand": dwell.ConcurrencyMax(8)} {
 		t.Run(name, func(t *testing.T) {
 			ctx, _, jobs := setup(t, setting)
 			must(jobs.PublishAll(ctx, make([]dwell.Outgoing, 8)))

@@ -670,7 +670,7 @@ type NewTime struct {
 	// Types that are valid to be assigned to Visible:
 	//
 	//	*NewTime_DelayMs
-	//	*NewTime_DeliverAtMs
+	//	*NewTime_DueAtMs
 	Visible       isNewTime_Visible `protobuf_oneof:"visible"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -722,10 +722,10 @@ func (x *NewTime) GetDelayMs() int64 {
 	return 0
 }
 
-func (x *NewTime) GetDeliverAtMs() int64 {
+func (x *NewTime) GetDueAtMs() int64 {
 	if x != nil {
-		if x, ok := x.Visible.(*NewTime_DeliverAtMs); ok {
-			return x.DeliverAtMs
+		if x, ok := x.Visible.(*NewTime_DueAtMs); ok {
+			return x.DueAtMs
 		}
 	}
 	return 0
@@ -740,14 +740,14 @@ type NewTime_DelayMs struct {
 	DelayMs int64 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3,oneof"`
 }
 
-type NewTime_DeliverAtMs struct {
+type NewTime_DueAtMs struct {
 	// The absolute due time, within 10 years of now. A time in the past makes the messages ready immediately.
-	DeliverAtMs int64 `protobuf:"varint,2,opt,name=deliver_at_ms,json=deliverAtMs,proto3,oneof"`
+	DueAtMs int64 `protobuf:"varint,2,opt,name=due_at_ms,json=dueAtMs,proto3,oneof"`
 }
 
 func (*NewTime_DelayMs) isNewTime_Visible() {}
 
-func (*NewTime_DeliverAtMs) isNewTime_Visible() {}
+func (*NewTime_DueAtMs) isNewTime_Visible() {}
 
 // Request message for `Inventory.Recall`.
 type RecallRequest struct {
@@ -1453,12 +1453,12 @@ type StoredMessage struct {
 	Message *Message `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	// The size of the body, in bytes.
 	BodyBytes uint64 `protobuf:"varint,4,opt,name=body_bytes,json=bodyBytes,proto3" json:"body_bytes,omitempty"`
-	// The number of previous delivery attempts. See `Delivery.delivery_count`.
-	DeliveryCount uint32 `protobuf:"varint,5,opt,name=delivery_count,json=deliveryCount,proto3" json:"delivery_count,omitempty"`
+	// The number of the current or latest delivery attempt, starting at 1. It is 0 if there has been none.
+	Attempt uint32 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The time at which the publish was committed.
 	PublishedAtMs int64 `protobuf:"varint,6,opt,name=published_at_ms,json=publishedAtMs,proto3" json:"published_at_ms,omitempty"`
 	// The time at which the message became ready, or will become ready.
-	ReadyAtMs int64 `protobuf:"varint,7,opt,name=ready_at_ms,json=readyAtMs,proto3" json:"ready_at_ms,omitempty"`
+	DueAtMs int64 `protobuf:"varint,7,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	// The time at which the message expires, or 0 if it never does.
 	ExpiresAtMs int64 `protobuf:"varint,8,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
 	// For a leased message, the time at which the lease expires, or 0 if the lease lasts as long as the consumer's
@@ -1537,9 +1537,9 @@ func (x *StoredMessage) GetBodyBytes() uint64 {
 	return 0
 }
 
-func (x *StoredMessage) GetDeliveryCount() uint32 {
+func (x *StoredMessage) GetAttempt() uint32 {
 	if x != nil {
-		return x.DeliveryCount
+		return x.Attempt
 	}
 	return 0
 }
@@ -1551,9 +1551,9 @@ func (x *StoredMessage) GetPublishedAtMs() int64 {
 	return 0
 }
 
-func (x *StoredMessage) GetReadyAtMs() int64 {
+func (x *StoredMessage) GetDueAtMs() int64 {
 	if x != nil {
-		return x.ReadyAtMs
+		return x.DueAtMs
 	}
 	return 0
 }
@@ -2679,10 +2679,10 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0e\n" +
 	"\f_due_from_msB\x10\n" +
 	"\x0e_due_before_msB\x0f\n" +
-	"\r_priority_max\"W\n" +
+	"\r_priority_max\"O\n" +
 	"\aNewTime\x12\x1b\n" +
-	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12$\n" +
-	"\rdeliver_at_ms\x18\x02 \x01(\x03H\x00R\vdeliverAtMsB\t\n" +
+	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
+	"\tdue_at_ms\x18\x02 \x01(\x03H\x00R\adueAtMsB\t\n" +
 	"\avisible\"w\n" +
 	"\rRecallRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
@@ -2741,16 +2741,16 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\arevoked\x18\r \x01(\x04R\arevoked\x12\x1e\n" +
 	"\n" +
 	"superseded\x18\x0e \x01(\x04R\n" +
-	"superseded\"\x8f\x04\n" +
+	"superseded\"\xfe\x03\n" +
 	"\rStoredMessage\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12+\n" +
 	"\amessage\x18\x03 \x01(\v2\x11.dwell.v1.MessageR\amessage\x12\x1d\n" +
 	"\n" +
-	"body_bytes\x18\x04 \x01(\x04R\tbodyBytes\x12%\n" +
-	"\x0edelivery_count\x18\x05 \x01(\rR\rdeliveryCount\x12&\n" +
-	"\x0fpublished_at_ms\x18\x06 \x01(\x03R\rpublishedAtMs\x12\x1e\n" +
-	"\vready_at_ms\x18\a \x01(\x03R\treadyAtMs\x12\"\n" +
+	"body_bytes\x18\x04 \x01(\x04R\tbodyBytes\x12\x18\n" +
+	"\aattempt\x18\x05 \x01(\rR\aattempt\x12&\n" +
+	"\x0fpublished_at_ms\x18\x06 \x01(\x03R\rpublishedAtMs\x12\x1a\n" +
+	"\tdue_at_ms\x18\a \x01(\x03R\adueAtMs\x12\"\n" +
 	"\rexpires_at_ms\x18\b \x01(\x03R\vexpiresAtMs\x12*\n" +
 	"\x11lease_deadline_ms\x18\t \x01(\x03R\x0fleaseDeadlineMs\x12\x1f\n" +
 	"\vconsumer_id\x18\n" +
@@ -3044,7 +3044,7 @@ func file_dwell_v1_inventory_proto_init() {
 	file_dwell_v1_inventory_proto_msgTypes[3].OneofWrappers = []any{}
 	file_dwell_v1_inventory_proto_msgTypes[4].OneofWrappers = []any{
 		(*NewTime_DelayMs)(nil),
-		(*NewTime_DeliverAtMs)(nil),
+		(*NewTime_DueAtMs)(nil),
 	}
 	file_dwell_v1_inventory_proto_msgTypes[26].OneofWrappers = []any{}
 	type x struct{}

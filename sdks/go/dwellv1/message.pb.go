@@ -126,7 +126,7 @@ const (
 	// A consumer rejected the message.
 	DeathReason_DEATH_REASON_REJECTED DeathReason = 2
 	// The message exceeded the queue's delivery limit.
-	DeathReason_DEATH_REASON_DELIVERY_LIMIT DeathReason = 3
+	DeathReason_DEATH_REASON_EXHAUSTED DeathReason = 3
 	// The message was evicted from a full queue.
 	DeathReason_DEATH_REASON_OVERFLOW DeathReason = 4
 )
@@ -137,15 +137,15 @@ var (
 		0: "DEATH_REASON_UNSPECIFIED",
 		1: "DEATH_REASON_EXPIRED",
 		2: "DEATH_REASON_REJECTED",
-		3: "DEATH_REASON_DELIVERY_LIMIT",
+		3: "DEATH_REASON_EXHAUSTED",
 		4: "DEATH_REASON_OVERFLOW",
 	}
 	DeathReason_value = map[string]int32{
-		"DEATH_REASON_UNSPECIFIED":    0,
-		"DEATH_REASON_EXPIRED":        1,
-		"DEATH_REASON_REJECTED":       2,
-		"DEATH_REASON_DELIVERY_LIMIT": 3,
-		"DEATH_REASON_OVERFLOW":       4,
+		"DEATH_REASON_UNSPECIFIED": 0,
+		"DEATH_REASON_EXPIRED":     1,
+		"DEATH_REASON_REJECTED":    2,
+		"DEATH_REASON_EXHAUSTED":   3,
+		"DEATH_REASON_OVERFLOW":    4,
 	}
 )
 
@@ -374,15 +374,15 @@ type Timing struct {
 	// Types that are valid to be assigned to Visible:
 	//
 	//	*Timing_DelayMs
-	//	*Timing_DeliverAtMs
+	//	*Timing_DueAtMs
 	Visible isTiming_Visible `protobuf_oneof:"visible"`
 	// The time to live (TTL), measured from when the message becomes ready. Must be between 1 ms and 10 years. If the
 	// queue also has a `message_ttl_ms`, the shorter TTL applies. It starts again after a snooze, backoff or reschedule.
 	TtlMs *int64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3,oneof" json:"ttl_ms,omitempty"`
 	// The absolute expiry time, within 10 years of now. It applies to scheduled and ready messages, but a message does
 	// not expire while it is leased. If `ttl_ms` is also set, the earlier expiry applies. It must be after the due
-	// time that `delay_ms` or `deliver_at_ms` sets. A reschedule does not move it.
-	ExpireAtMs *int64 `protobuf:"varint,4,opt,name=expire_at_ms,json=expireAtMs,proto3,oneof" json:"expire_at_ms,omitempty"`
+	// time that `delay_ms` or `due_at_ms` sets. A reschedule does not move it.
+	ExpiresAtMs *int64 `protobuf:"varint,4,opt,name=expires_at_ms,json=expiresAtMs,proto3,oneof" json:"expires_at_ms,omitempty"`
 	// Set by the AMQP gateway if `delay_ms` comes from the message's `x-delay` header. The delay then applies only at
 	// exchanges with `routes_when_due`.
 	FromXDelay bool `protobuf:"varint,5,opt,name=from_x_delay,json=fromXDelay,proto3" json:"from_x_delay,omitempty"`
@@ -439,10 +439,10 @@ func (x *Timing) GetDelayMs() int64 {
 	return 0
 }
 
-func (x *Timing) GetDeliverAtMs() int64 {
+func (x *Timing) GetDueAtMs() int64 {
 	if x != nil {
-		if x, ok := x.Visible.(*Timing_DeliverAtMs); ok {
-			return x.DeliverAtMs
+		if x, ok := x.Visible.(*Timing_DueAtMs); ok {
+			return x.DueAtMs
 		}
 	}
 	return 0
@@ -455,9 +455,9 @@ func (x *Timing) GetTtlMs() int64 {
 	return 0
 }
 
-func (x *Timing) GetExpireAtMs() int64 {
-	if x != nil && x.ExpireAtMs != nil {
-		return *x.ExpireAtMs
+func (x *Timing) GetExpiresAtMs() int64 {
+	if x != nil && x.ExpiresAtMs != nil {
+		return *x.ExpiresAtMs
 	}
 	return 0
 }
@@ -486,15 +486,15 @@ type Timing_DelayMs struct {
 	DelayMs int64 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3,oneof"`
 }
 
-type Timing_DeliverAtMs struct {
+type Timing_DueAtMs struct {
 	// The absolute due time. A time in the past makes the message ready immediately. A time more than 10 years in the
 	// past or future is rejected, because it usually indicates a wrong unit.
-	DeliverAtMs int64 `protobuf:"varint,2,opt,name=deliver_at_ms,json=deliverAtMs,proto3,oneof"`
+	DueAtMs int64 `protobuf:"varint,2,opt,name=due_at_ms,json=dueAtMs,proto3,oneof"`
 }
 
 func (*Timing_DelayMs) isTiming_Visible() {}
 
-func (*Timing_DeliverAtMs) isTiming_Visible() {}
+func (*Timing_DueAtMs) isTiming_Visible() {}
 
 // The identifier of a stored message, unique for the lifetime of its namespace.
 type Handle struct {
@@ -626,15 +626,15 @@ type Delivery struct {
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	// The message content.
 	Message *Message `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// The number of previous delivery attempts. It is 0 on the first delivery.
-	DeliveryCount uint32 `protobuf:"varint,4,opt,name=delivery_count,json=deliveryCount,proto3" json:"delivery_count,omitempty"`
+	// The number of this delivery attempt, starting at 1.
+	Attempt uint32 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The number of times that the message was requeued because its consumer closed or detached cleanly. Such requeues do
-	// not count as delivery attempts and are not included in `delivery_count`.
+	// not count as delivery attempts.
 	RequeuedCount uint32 `protobuf:"varint,12,opt,name=requeued_count,json=requeuedCount,proto3" json:"requeued_count,omitempty"`
 	// The time at which the publish was committed, according to the leader.
 	PublishedAtMs int64 `protobuf:"varint,5,opt,name=published_at_ms,json=publishedAtMs,proto3" json:"published_at_ms,omitempty"`
 	// The time at which the message became ready. For a delayed message, this is its due time.
-	ReadyAtMs int64 `protobuf:"varint,6,opt,name=ready_at_ms,json=readyAtMs,proto3" json:"ready_at_ms,omitempty"`
+	DueAtMs int64 `protobuf:"varint,6,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	// The time at which the lease expires and the message returns to the queue, unless the lease is extended. If 0, the
 	// lease lasts as long as the consumer's stream.
 	LeaseDeadlineMs int64 `protobuf:"varint,7,opt,name=lease_deadline_ms,json=leaseDeadlineMs,proto3" json:"lease_deadline_ms,omitempty"`
@@ -707,9 +707,9 @@ func (x *Delivery) GetMessage() *Message {
 	return nil
 }
 
-func (x *Delivery) GetDeliveryCount() uint32 {
+func (x *Delivery) GetAttempt() uint32 {
 	if x != nil {
-		return x.DeliveryCount
+		return x.Attempt
 	}
 	return 0
 }
@@ -728,9 +728,9 @@ func (x *Delivery) GetPublishedAtMs() int64 {
 	return 0
 }
 
-func (x *Delivery) GetReadyAtMs() int64 {
+func (x *Delivery) GetDueAtMs() int64 {
 	if x != nil {
-		return x.ReadyAtMs
+		return x.DueAtMs
 	}
 	return 0
 }
@@ -928,34 +928,33 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aT\n" +
 	"\x10HeaderTypesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\x0e2\x14.dwell.v1.HeaderTypeR\x05value:\x028\x01\"\xf2\x01\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x14.dwell.v1.HeaderTypeR\x05value:\x028\x01\"\xed\x01\n" +
 	"\x06Timing\x12\x1b\n" +
-	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12$\n" +
-	"\rdeliver_at_ms\x18\x02 \x01(\x03H\x00R\vdeliverAtMs\x12\x1a\n" +
-	"\x06ttl_ms\x18\x03 \x01(\x03H\x01R\x05ttlMs\x88\x01\x01\x12%\n" +
-	"\fexpire_at_ms\x18\x04 \x01(\x03H\x02R\n" +
-	"expireAtMs\x88\x01\x01\x12 \n" +
+	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
+	"\tdue_at_ms\x18\x02 \x01(\x03H\x00R\adueAtMs\x12\x1a\n" +
+	"\x06ttl_ms\x18\x03 \x01(\x03H\x01R\x05ttlMs\x88\x01\x01\x12'\n" +
+	"\rexpires_at_ms\x18\x04 \x01(\x03H\x02R\vexpiresAtMs\x88\x01\x01\x12 \n" +
 	"\ffrom_x_delay\x18\x05 \x01(\bR\n" +
 	"fromXDelay\x12\x19\n" +
 	"\bzero_ttl\x18\x06 \x01(\bR\azeroTtlB\t\n" +
 	"\avisibleB\t\n" +
-	"\a_ttl_msB\x0f\n" +
-	"\r_expire_at_ms\"X\n" +
+	"\a_ttl_msB\x10\n" +
+	"\x0e_expires_at_ms\"X\n" +
 	"\x06Handle\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\"9\n" +
 	"\x05Lease\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"\xda\x03\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\"\xc9\x03\n" +
 	"\bDelivery\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12+\n" +
-	"\amessage\x18\x03 \x01(\v2\x11.dwell.v1.MessageR\amessage\x12%\n" +
-	"\x0edelivery_count\x18\x04 \x01(\rR\rdeliveryCount\x12%\n" +
+	"\amessage\x18\x03 \x01(\v2\x11.dwell.v1.MessageR\amessage\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\rR\aattempt\x12%\n" +
 	"\x0erequeued_count\x18\f \x01(\rR\rrequeuedCount\x12&\n" +
-	"\x0fpublished_at_ms\x18\x05 \x01(\x03R\rpublishedAtMs\x12\x1e\n" +
-	"\vready_at_ms\x18\x06 \x01(\x03R\treadyAtMs\x12*\n" +
+	"\x0fpublished_at_ms\x18\x05 \x01(\x03R\rpublishedAtMs\x12\x1a\n" +
+	"\tdue_at_ms\x18\x06 \x01(\x03R\adueAtMs\x12*\n" +
 	"\x11lease_deadline_ms\x18\a \x01(\x03R\x0fleaseDeadlineMs\x12\x1a\n" +
 	"\bexchange\x18\b \x01(\tR\bexchange\x12\x1f\n" +
 	"\vrouting_key\x18\t \x01(\tR\n" +
@@ -991,12 +990,12 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x10HEADER_TYPE_LIST\x10\b\x12\x15\n" +
 	"\x11HEADER_TYPE_TABLE\x10\t\x12\x14\n" +
 	"\x10HEADER_TYPE_VOID\x10\n" +
-	"*\x9c\x01\n" +
+	"*\x97\x01\n" +
 	"\vDeathReason\x12\x1c\n" +
 	"\x18DEATH_REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14DEATH_REASON_EXPIRED\x10\x01\x12\x19\n" +
-	"\x15DEATH_REASON_REJECTED\x10\x02\x12\x1f\n" +
-	"\x1bDEATH_REASON_DELIVERY_LIMIT\x10\x03\x12\x19\n" +
+	"\x15DEATH_REASON_REJECTED\x10\x02\x12\x1a\n" +
+	"\x16DEATH_REASON_EXHAUSTED\x10\x03\x12\x19\n" +
 	"\x15DEATH_REASON_OVERFLOW\x10\x04*\xb3\x01\n" +
 	"\fMessageState\x12\x1d\n" +
 	"\x19MESSAGE_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
@@ -1056,7 +1055,7 @@ func file_dwell_v1_message_proto_init() {
 	}
 	file_dwell_v1_message_proto_msgTypes[1].OneofWrappers = []any{
 		(*Timing_DelayMs)(nil),
-		(*Timing_DeliverAtMs)(nil),
+		(*Timing_DueAtMs)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

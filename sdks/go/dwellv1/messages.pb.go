@@ -506,7 +506,7 @@ type OnConflict struct {
 	Action ConflictAction `protobuf:"varint,1,opt,name=action,proto3,enum=dwell.v1.ConflictAction" json:"action,omitempty"`
 	// The longest time for which repeated replacements can postpone delivery, measured from the first publish. It must be
 	// at least the message's delay and at most 10 years. If 0, there is no limit. Requires `CONFLICT_ACTION_REPLACE` or
-	// `CONFLICT_ACTION_REPLACE_DUE_TIME`, and cannot be combined with `Timing.deliver_at_ms`. After a delivery, it is
+	// `CONFLICT_ACTION_REPLACE_DUE_TIME`, and cannot be combined with `Timing.due_at_ms`. After a delivery, it is
 	// measured from the next publish.
 	MaxWaitMs     int64 `protobuf:"varint,2,opt,name=max_wait_ms,json=maxWaitMs,proto3" json:"max_wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1710,12 +1710,12 @@ type SettleNack struct {
 	Reject bool `protobuf:"varint,4,opt,name=reject,proto3" json:"reject,omitempty"`
 	// An explanation of the failure, at most 255 bytes. If a message is dead-lettered because it is rejected or has no
 	// attempts left, the explanation is stored in `Death.explanation` and in the `x-last-death-explanation` header. Must
-	// be empty if `skip_delivery_count` is set. The explanation also appears in the message's history.
+	// be empty if `skip_attempt_count` is set. The explanation also appears in the message's history.
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
-	// If true, the deliveries do not count as attempts, so `delivery_count` is unchanged. If `delay_ms` specifies a
+	// If true, the deliveries do not count as attempts, so `attempt` is unchanged. If `delay_ms` specifies a
 	// delay, the messages become ready after it. Otherwise, they return to their original positions immediately. Cannot
 	// be combined with `reject`. With a delay, this is called snoozing.
-	SkipDeliveryCount bool `protobuf:"varint,11,opt,name=skip_delivery_count,json=skipDeliveryCount,proto3" json:"skip_delivery_count,omitempty"`
+	SkipAttemptCount bool `protobuf:"varint,11,opt,name=skip_attempt_count,json=skipAttemptCount,proto3" json:"skip_attempt_count,omitempty"`
 	// For a nack on behalf of handlers that may still be running, the number of deliveries that they left unsettled
 	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
 	// above 1, another message may be to blame, so the last attempt is made in isolation.
@@ -1789,9 +1789,9 @@ func (x *SettleNack) GetReason() string {
 	return ""
 }
 
-func (x *SettleNack) GetSkipDeliveryCount() bool {
+func (x *SettleNack) GetSkipAttemptCount() bool {
 	if x != nil {
-		return x.SkipDeliveryCount
+		return x.SkipAttemptCount
 	}
 	return false
 }
@@ -2832,14 +2832,14 @@ type NackRequest struct {
 	DelayMs *int64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
 	// If true, the messages are dead-lettered or kept as failed instead of retried. `delay_ms` must be unset.
 	Reject bool `protobuf:"varint,5,opt,name=reject,proto3" json:"reject,omitempty"`
-	// An explanation of the failure, at most 255 bytes. Must be empty if `skip_delivery_count` is set. If a message is
+	// An explanation of the failure, at most 255 bytes. Must be empty if `skip_attempt_count` is set. If a message is
 	// dead-lettered after a rejection or after its last attempt, the explanation is stored in `Death.explanation` and in
 	// the `x-last-death-explanation` header. It also appears in the message's history.
 	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
-	// If true, the delivery does not count as an attempt and `delivery_count` is unchanged. If `delay_ms` is set, the
+	// If true, the delivery does not count as an attempt and `attempt` is unchanged. If `delay_ms` is set, the
 	// messages become ready after that delay. Otherwise, they immediately return to their original positions. Cannot be
 	// combined with `reject`. With a delay, this is called snoozing.
-	SkipDeliveryCount bool `protobuf:"varint,11,opt,name=skip_delivery_count,json=skipDeliveryCount,proto3" json:"skip_delivery_count,omitempty"`
+	SkipAttemptCount bool `protobuf:"varint,11,opt,name=skip_attempt_count,json=skipAttemptCount,proto3" json:"skip_attempt_count,omitempty"`
 	// For a nack on behalf of handlers that may still be running, the number of deliveries that they left unsettled
 	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
 	// above 1, another message may be to blame, so the last attempt is made in isolation.
@@ -2913,9 +2913,9 @@ func (x *NackRequest) GetReason() string {
 	return ""
 }
 
-func (x *NackRequest) GetSkipDeliveryCount() bool {
+func (x *NackRequest) GetSkipAttemptCount() bool {
 	if x != nil {
-		return x.SkipDeliveryCount
+		return x.SkipAttemptCount
 	}
 	return false
 }
@@ -3658,7 +3658,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\tSettleAck\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12'\n" +
-	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xff\x01\n" +
+	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xfd\x01\n" +
 	"\n" +
 	"SettleNack\x12\x1d\n" +
 	"\n" +
@@ -3667,8 +3667,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\bdelay_ms\x18\x03 \x01(\x03H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
 	"\x06reject\x18\x04 \x01(\bR\x06reject\x12\x16\n" +
 	"\x06reason\x18\n" +
-	" \x01(\tR\x06reason\x12.\n" +
-	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCount\x12\x1c\n" +
+	" \x01(\tR\x06reason\x12,\n" +
+	"\x12skip_attempt_count\x18\v \x01(\bR\x10skipAttemptCount\x12\x1c\n" +
 	"\tabandoned\x18\f \x01(\rR\tabandonedB\v\n" +
 	"\t_delay_ms\"\x80\x01\n" +
 	"\fSettleExtend\x12\x1d\n" +
@@ -3736,15 +3736,15 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leasesJ\x04\b\x01\x10\x02\"2\n" +
 	"\vAckResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xfd\x01\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xfb\x01\n" +
 	"\vNackRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
 	"\bdelay_ms\x18\x04 \x01(\x03H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
 	"\x06reject\x18\x05 \x01(\bR\x06reject\x12\x16\n" +
 	"\x06reason\x18\n" +
-	" \x01(\tR\x06reason\x12.\n" +
-	"\x13skip_delivery_count\x18\v \x01(\bR\x11skipDeliveryCount\x12\x1c\n" +
+	" \x01(\tR\x06reason\x12,\n" +
+	"\x12skip_attempt_count\x18\v \x01(\bR\x10skipAttemptCount\x12\x1c\n" +
 	"\tabandoned\x18\f \x01(\rR\tabandonedB\v\n" +
 	"\t_delay_msJ\x04\b\x01\x10\x02\"3\n" +
 	"\fNackResponse\x12#\n" +

@@ -1385,12 +1385,12 @@ type Queue struct {
 	OriginalSettings *QueueSettings `protobuf:"bytes,25,opt,name=original_settings,json=originalSettings,proto3" json:"original_settings,omitempty"`
 	// The number of ready messages that additional workers could start, given the queue's limits and groups. Equal to
 	// `counts.ready` for a queue without them.
-	Startable uint64 `protobuf:"varint,26,opt,name=startable,proto3" json:"startable,omitempty"`
+	Deliverable uint64 `protobuf:"varint,26,opt,name=deliverable,proto3" json:"deliverable,omitempty"`
 	// The size of the queue's message history, in bytes.
 	HistoryBytes uint64 `protobuf:"varint,27,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
 	// The time at which the oldest deliverable message became ready, or 0 if there is none. With `round_robin`, this
 	// refers to the message whose turn is next.
-	OldestReadyAtMs int64 `protobuf:"varint,28,opt,name=oldest_ready_at_ms,json=oldestReadyAtMs,proto3" json:"oldest_ready_at_ms,omitempty"`
+	OldestDueAtMs int64 `protobuf:"varint,28,opt,name=oldest_due_at_ms,json=oldestDueAtMs,proto3" json:"oldest_due_at_ms,omitempty"`
 	// True if a message that may have crashed a consumer waits for an idle consumer, so that it can run alone.
 	HasSuspect    bool `protobuf:"varint,35,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1532,9 +1532,9 @@ func (x *Queue) GetOriginalSettings() *QueueSettings {
 	return nil
 }
 
-func (x *Queue) GetStartable() uint64 {
+func (x *Queue) GetDeliverable() uint64 {
 	if x != nil {
-		return x.Startable
+		return x.Deliverable
 	}
 	return 0
 }
@@ -1546,9 +1546,9 @@ func (x *Queue) GetHistoryBytes() uint64 {
 	return 0
 }
 
-func (x *Queue) GetOldestReadyAtMs() int64 {
+func (x *Queue) GetOldestDueAtMs() int64 {
 	if x != nil {
-		return x.OldestReadyAtMs
+		return x.OldestDueAtMs
 	}
 	return 0
 }
@@ -2260,10 +2260,10 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x06policy\x18\x14 \x01(\tR\x06policy\x12'\n" +
 	"\x0foperator_policy\x18\x15 \x01(\tR\x0eoperatorPolicy\x12:\n" +
 	"\fown_settings\x18\x16 \x01(\v2\x17.dwell.v1.QueueSettingsR\vownSettings\x12D\n" +
-	"\x11original_settings\x18\x19 \x01(\v2\x17.dwell.v1.QueueSettingsR\x10originalSettings\x12\x1c\n" +
-	"\tstartable\x18\x1a \x01(\x04R\tstartable\x12#\n" +
-	"\rhistory_bytes\x18\x1b \x01(\x04R\fhistoryBytes\x12+\n" +
-	"\x12oldest_ready_at_ms\x18\x1c \x01(\x03R\x0foldestReadyAtMs\x12\x1f\n" +
+	"\x11original_settings\x18\x19 \x01(\v2\x17.dwell.v1.QueueSettingsR\x10originalSettings\x12 \n" +
+	"\vdeliverable\x18\x1a \x01(\x04R\vdeliverable\x12#\n" +
+	"\rhistory_bytes\x18\x1b \x01(\x04R\fhistoryBytes\x12'\n" +
+	"\x10oldest_due_at_ms\x18\x1c \x01(\x03R\roldestDueAtMs\x12\x1f\n" +
 	"\vhas_suspect\x18# \x01(\bR\n" +
 	"hasSuspect\"\x8b\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +

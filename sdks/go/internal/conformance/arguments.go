@@ -61,8 +61,8 @@ func encodeBody(body []byte) string {
 }
 
 func (a arguments) dueTime() dwell.DueTime {
-	if at := take[*int64](a, "at"); at != nil {
-		return dwell.At(time.UnixMilli(*at))
+	if at := take[*int64](a, "due_at"); at != nil {
+		return dwell.DueAt(time.UnixMilli(*at))
 	}
 	if delay := take[*float64](a, "delay"); delay != nil {
 		return dwell.Delay(seconds(*delay))
@@ -98,8 +98,8 @@ func (a arguments) queueSettings() (list []dwell.QueueSetting) {
 	overflows := map[string]dwell.OverflowAction{
 		"reject": dwell.RejectNew, "drop_head": dwell.DropHead, "dead_letter_head": dwell.DeadLetterHead,
 	}
-	option(&list, a, "attempts", dwell.Attempts)
-	option(&list, a, "dead_letters", dwell.DeadLetters)
+	option(&list, a, "attempts_max", dwell.AttemptsMax)
+	option(&list, a, "dead_letter", dwell.DeadLetter)
 	option(&list, a, "backoff", inSeconds(dwell.FixedBackoff))
 	option(&list, a, "lease_timeout", inSeconds(dwell.LeaseTimeout))
 	option(&list, a, "work_timeout", inSeconds(dwell.WorkTimeout))

@@ -172,7 +172,7 @@ func (r *runner) delivered(m *dwell.Message, as string) any {
 	return object{
 		"body": encodeBody(m.Body), "id": m.ID, "headers": headers, "priority": m.Priority, "content_type": m.ContentType,
 		"correlation_id": m.CorrelationID, "reply_to": m.ReplyTo, "group": m.Group, "attempt": m.Attempt,
-		"exchange": m.Exchange, "key": m.Key, "due_at": m.DueAt.UnixMilli(), "deaths": deaths,
+		"exchange": m.Exchange, "routing_key": m.RoutingKey, "due_at": m.DueAt.UnixMilli(), "deaths": deaths,
 	}
 }
 
