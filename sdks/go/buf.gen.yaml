@@ -1,5 +1,4 @@
 version: v2
-clean: true
 managed:
   enabled: true
   override:
@@ -15,3 +14,6 @@ plugins:
   - local: [go, tool, protoc-gen-go-grpc]
     out: dwellv1
     opt: module=dwell.example/dwell/dwellv1
+  # Do not enable `clean`, which would empty this directory.
+  - local: [go, run, ./internal/settingsgen]
+    out: .

@@ -72,7 +72,7 @@ func TestEverySettingCanBeSetAndReset(t *testing.T) {
 	check(t, jobs.Update(ctx, dwell.AttemptsMax(3), dwell.DeadLetter("failed"), dwell.ExponentialBackoff(time.Second, time.Hour),
 		dwell.LeaseTimeout(time.Hour), dwell.WorkTimeout(time.Hour), dwell.DefaultDelay(time.Hour), dwell.MessageTTL(time.Hour),
 		dwell.IdleTTL(time.Hour), dwell.DedupeWindow(time.Hour), dwell.MessagesMax(9), dwell.BytesMax(1<<20),
-		dwell.Overflow(dwell.DropHead), dwell.Paused(true), dwell.RateLimit(rate), dwell.GroupRateLimit(rate),
+		dwell.Overflow(dwell.OverflowDropHead), dwell.Paused(true), dwell.RateLimit(rate), dwell.GroupRateLimit(rate),
 		dwell.ConcurrencyMax(4), dwell.GroupConcurrencyMax(2), dwell.RoundRobin(true), dwell.RecordHistory(false)))
 	equal(t, must(jobs.Describe(ctx)).Details.Settings.Backoff.CapMs, time.Hour.Milliseconds())
 	check(t, jobs.Update(ctx, dwell.AttemptsMax(0), dwell.DeadLetter(""), dwell.FixedBackoff(0),

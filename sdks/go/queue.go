@@ -19,18 +19,17 @@ func (q *Queue) Name() string { return q.name }
 // Declare creates the queue unless it exists. It returns [ErrAlreadyExists] if the queue has different settings.
 // It logs a warning if the settings can lose messages.
 func (q *Queue) Declare(ctx context.Context, settings ...QueueSetting) error {
-	values, _ := buildSettings(settings)
-	response, err := pb.NewQueuesClient(q.client.caller(creates)).DeclareQueue(ctx,
-		&pb.DeclareQueueRequest{Queue: q.name, Settings: values})
+	request, _ := q.declaration(settings)
+	response, err := pb.NewQueuesClient(q.client.caller(creates)).DeclareQueue(ctx, request)
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
 	return err
 }
 
 // Update changes the given settings and keeps the others. It returns [ErrFailedPrecondition] for an immutable setting.
 func (q *Queue) Update(ctx context.Context, settings ...QueueSetting) error {
-	values, fields := buildSettings(settings)
+	d, fields := q.declaration(settings)
 	response, err := pb.NewQueuesClient(q.client.caller(idempotent)).UpdateQueue(ctx,
-		&pb.UpdateQueueRequest{Queue: q.name, Settings: values, Fields: fields})
+		&pb.UpdateQueueRequest{Queue: q.name, Settings: d.Settings, Fields: fields})
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
 	return err
 }

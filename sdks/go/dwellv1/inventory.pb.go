@@ -44,7 +44,7 @@ const (
 	MutationOutcome_MUTATION_OUTCOME_ACKNOWLEDGED MutationOutcome = 6
 	// The message has already expired.
 	MutationOutcome_MUTATION_OUTCOME_EXPIRED MutationOutcome = 7
-	// The message was dead-lettered or dropped because it was rejected, exceeded the delivery limit, or was evicted from
+	// The message was dead-lettered or dropped because it was rejected, ran out of attempts, or was evicted from
 	// a full queue.
 	MutationOutcome_MUTATION_OUTCOME_DISCARDED MutationOutcome = 8
 	// The message was leased, and the operation was applied because `revoke` was set. A consumer may have processed the
@@ -567,11 +567,11 @@ type Filter struct {
 	States []MessageState `protobuf:"varint,1,rep,packed,name=states,proto3,enum=dwell.v1.MessageState" json:"states,omitempty"`
 	// The headers that a message must have, with exactly these values.
 	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The inclusive lower bound on a message's ready time, in milliseconds since the Unix epoch. For a scheduled message,
-	// the ready time is its due time. The bound must be within 10 years of now.
+	// The inclusive lower bound on a message's due time, in milliseconds since the Unix epoch. The bound must be within
+	// 10 years of now.
 	DueFromMs *int64 `protobuf:"varint,3,opt,name=due_from_ms,json=dueFromMs,proto3,oneof" json:"due_from_ms,omitempty"`
-	// Matches messages that become ready before this time, in milliseconds since the Unix epoch. For a message that is
-	// already ready, the time at which it became ready is used. The value must be within 10 years of the current time.
+	// The exclusive upper bound on a message's due time, in milliseconds since the Unix epoch. The bound must be within
+	// 10 years of now.
 	DueBeforeMs *int64 `protobuf:"varint,4,opt,name=due_before_ms,json=dueBeforeMs,proto3,oneof" json:"due_before_ms,omitempty"`
 	// The minimum priority, inclusive.
 	PriorityMin uint32 `protobuf:"varint,5,opt,name=priority_min,json=priorityMin,proto3" json:"priority_min,omitempty"`
@@ -1905,10 +1905,15 @@ type HistoryEvent struct {
 	Attempt uint32 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// The due time after a publish, a reschedule or a delayed retry, and 0 otherwise.
 	DueAtMs int64 `protobuf:"varint,5,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
-	// The explanation that the consumer gave for a failure, if any.
-	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The error that the consumer reported for a failed attempt, if any.
+	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	// What became of a message that expired, was rejected, ran out of attempts, was evicted or was due to be routed.
-	Disposition   Disposition `protobuf:"varint,8,opt,name=disposition,proto3,enum=dwell.v1.Disposition" json:"disposition,omitempty"`
+	Disposition Disposition `protobuf:"varint,8,opt,name=disposition,proto3,enum=dwell.v1.Disposition" json:"disposition,omitempty"`
+	// The stack trace of `error`, if any. It is truncated to 1/16 of the history's size limit. A response has only the
+	// newest 1 MiB of stack traces.
+	StackTrace string `protobuf:"bytes,13,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
+	// The name of the worker that reported the failure, if any.
+	Worker        string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1978,9 +1983,9 @@ func (x *HistoryEvent) GetDueAtMs() int64 {
 	return 0
 }
 
-func (x *HistoryEvent) GetReason() string {
+func (x *HistoryEvent) GetError() string {
 	if x != nil {
-		return x.Reason
+		return x.Error
 	}
 	return ""
 }
@@ -1990,6 +1995,20 @@ func (x *HistoryEvent) GetDisposition() Disposition {
 		return x.Disposition
 	}
 	return Disposition_DISPOSITION_UNSPECIFIED
+}
+
+func (x *HistoryEvent) GetStackTrace() string {
+	if x != nil {
+		return x.StackTrace
+	}
+	return ""
+}
+
+func (x *HistoryEvent) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
 }
 
 // Request message for `Inventory.BrowseMessages`.
@@ -2783,15 +2802,18 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
 	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x1a\n" +
 	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x1e\n" +
-	"\vsince_at_ms\x18\x05 \x01(\x03R\tsinceAtMs\"\xfc\x01\n" +
+	"\vsince_at_ms\x18\x05 \x01(\x03R\tsinceAtMs\"\xb3\x02\n" +
 	"\fHistoryEvent\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.dwell.v1.HistoryEventKindR\x04kind\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12\x1a\n" +
-	"\tdue_at_ms\x18\x05 \x01(\x03R\adueAtMs\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\x127\n" +
-	"\vdisposition\x18\b \x01(\x0e2\x15.dwell.v1.DispositionR\vdispositionJ\x04\b\a\x10\b\"\xe8\x01\n" +
+	"\tdue_at_ms\x18\x05 \x01(\x03R\adueAtMs\x12\x14\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x127\n" +
+	"\vdisposition\x18\b \x01(\x0e2\x15.dwell.v1.DispositionR\vdisposition\x12\x1f\n" +
+	"\vstack_trace\x18\r \x01(\tR\n" +
+	"stackTrace\x12\x16\n" +
+	"\x06worker\x18\x0e \x01(\tR\x06workerJ\x04\b\a\x10\b\"\xe8\x01\n" +
 	"\x15BrowseMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12,\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1b\n" +

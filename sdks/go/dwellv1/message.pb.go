@@ -125,7 +125,7 @@ const (
 	DeathReason_DEATH_REASON_EXPIRED DeathReason = 1
 	// A consumer rejected the message.
 	DeathReason_DEATH_REASON_REJECTED DeathReason = 2
-	// The message exceeded the queue's delivery limit.
+	// The message ran out of attempts.
 	DeathReason_DEATH_REASON_EXHAUSTED DeathReason = 3
 	// The message was evicted from a full queue.
 	DeathReason_DEATH_REASON_OVERFLOW DeathReason = 4
@@ -794,15 +794,19 @@ type Death struct {
 	FirstAtMs int64 `protobuf:"varint,6,opt,name=first_at_ms,json=firstAtMs,proto3" json:"first_at_ms,omitempty"`
 	// The most recent time at which `queue` dead-lettered the message with this `reason`.
 	LastAtMs int64 `protobuf:"varint,7,opt,name=last_at_ms,json=lastAtMs,proto3" json:"last_at_ms,omitempty"`
-	// The explanation that the consumer gave for the most recent rejection, if any.
-	Explanation string `protobuf:"bytes,10,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	// The error that the consumer reported for the last attempt, if any.
+	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
 	// Whether the message was redriven (moved out of the dead-letter queue for another attempt) after this event and
 	// before any later dead-letter event.
 	Redriven bool `protobuf:"varint,11,opt,name=redriven,proto3" json:"redriven,omitempty"`
 	// Whether an AMQP message reached the queue with additional routing keys (`CC` or `BCC`).
 	HadAdditionalKeys bool `protobuf:"varint,12,opt,name=had_additional_keys,json=hadAdditionalKeys,proto3" json:"had_additional_keys,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The stack trace of `error`, if any. Only the most recent death that has a stack trace keeps it.
+	StackTrace string `protobuf:"bytes,13,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
+	// The name of the worker that reported the failure, if any.
+	Worker        string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Death) Reset() {
@@ -884,9 +888,9 @@ func (x *Death) GetLastAtMs() int64 {
 	return 0
 }
 
-func (x *Death) GetExplanation() string {
+func (x *Death) GetError() string {
 	if x != nil {
-		return x.Explanation
+		return x.Error
 	}
 	return ""
 }
@@ -903,6 +907,20 @@ func (x *Death) GetHadAdditionalKeys() bool {
 		return x.HadAdditionalKeys
 	}
 	return false
+}
+
+func (x *Death) GetStackTrace() string {
+	if x != nil {
+		return x.StackTrace
+	}
+	return ""
+}
+
+func (x *Death) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
 }
 
 var File_dwell_v1_message_proto protoreflect.FileDescriptor
@@ -962,7 +980,7 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x05group\x18\n" +
 	" \x01(\tR\x05group\x12'\n" +
 	"\x06deaths\x18\v \x03(\v2\x0f.dwell.v1.DeathR\x06deaths\x12#\n" +
-	"\romitted_bytes\x18\r \x01(\x04R\fomittedBytes\"\xcb\x02\n" +
+	"\romitted_bytes\x18\r \x01(\x04R\fomittedBytes\"\xf8\x02\n" +
 	"\x05Death\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12-\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x15.dwell.v1.DeathReasonR\x06reason\x12\x1a\n" +
@@ -972,11 +990,14 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x05count\x18\x05 \x01(\x04R\x05count\x12\x1e\n" +
 	"\vfirst_at_ms\x18\x06 \x01(\x03R\tfirstAtMs\x12\x1c\n" +
 	"\n" +
-	"last_at_ms\x18\a \x01(\x03R\blastAtMs\x12 \n" +
-	"\vexplanation\x18\n" +
-	" \x01(\tR\vexplanation\x12\x1a\n" +
+	"last_at_ms\x18\a \x01(\x03R\blastAtMs\x12\x14\n" +
+	"\x05error\x18\n" +
+	" \x01(\tR\x05error\x12\x1a\n" +
 	"\bredriven\x18\v \x01(\bR\bredriven\x12.\n" +
-	"\x13had_additional_keys\x18\f \x01(\bR\x11hadAdditionalKeys*\x96\x02\n" +
+	"\x13had_additional_keys\x18\f \x01(\bR\x11hadAdditionalKeys\x12\x1f\n" +
+	"\vstack_trace\x18\r \x01(\tR\n" +
+	"stackTrace\x12\x16\n" +
+	"\x06worker\x18\x0e \x01(\tR\x06worker*\x96\x02\n" +
 	"\n" +
 	"HeaderType\x12\x1b\n" +
 	"\x17HEADER_TYPE_UNSPECIFIED\x10\x00\x12\x14\n" +

@@ -1142,61 +1142,6 @@ func (*PublishStreamResponse_Confirmed) isPublishStreamResponse_Outcome() {}
 
 func (*PublishStreamResponse_Refused) isPublishStreamResponse_Outcome() {}
 
-// An error reported within a stream, without ending the stream.
-type Failure struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The gRPC status code (`google.rpc.Code`) that the equivalent unary call would return.
-	Code int32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
-	// A description of the error, including any relevant field and limit.
-	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Failure) Reset() {
-	*x = Failure{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Failure) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Failure) ProtoMessage() {}
-
-func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
-func (*Failure) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *Failure) GetCode() int32 {
-	if x != nil {
-		return x.Code
-	}
-	return 0
-}
-
-func (x *Failure) GetMessage() string {
-	if x != nil {
-		return x.Message
-	}
-	return ""
-}
-
 // Request message for `Messages.Consume`.
 type ConsumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1229,7 +1174,7 @@ type ConsumeRequest struct {
 
 func (x *ConsumeRequest) Reset() {
 	*x = ConsumeRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[11]
+	mi := &file_dwell_v1_messages_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1186,7 @@ func (x *ConsumeRequest) String() string {
 func (*ConsumeRequest) ProtoMessage() {}
 
 func (x *ConsumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[11]
+	mi := &file_dwell_v1_messages_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1199,7 @@ func (x *ConsumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeRequest.ProtoReflect.Descriptor instead.
 func (*ConsumeRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConsumeRequest) GetRequest() isConsumeRequest_Request {
@@ -1472,7 +1417,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[12]
+	mi := &file_dwell_v1_messages_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1429,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[12]
+	mi := &file_dwell_v1_messages_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1442,7 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Attach) GetQueue() string {
@@ -1606,7 +1551,7 @@ type Demand struct {
 
 func (x *Demand) Reset() {
 	*x = Demand{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	mi := &file_dwell_v1_messages_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1563,7 @@ func (x *Demand) String() string {
 func (*Demand) ProtoMessage() {}
 
 func (x *Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	mi := &file_dwell_v1_messages_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1576,7 @@ func (x *Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Demand.ProtoReflect.Descriptor instead.
 func (*Demand) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Demand) GetCount() uint32 {
@@ -1654,7 +1599,7 @@ type SettleAck struct {
 
 func (x *SettleAck) Reset() {
 	*x = SettleAck{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[14]
+	mi := &file_dwell_v1_messages_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1611,7 @@ func (x *SettleAck) String() string {
 func (*SettleAck) ProtoMessage() {}
 
 func (x *SettleAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[14]
+	mi := &file_dwell_v1_messages_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1624,7 @@ func (x *SettleAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleAck.ProtoReflect.Descriptor instead.
 func (*SettleAck) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SettleAck) GetRequestId() uint64 {
@@ -1708,10 +1653,10 @@ type SettleNack struct {
 	DelayMs *int64 `protobuf:"varint,3,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
 	// If true, the messages are dead-lettered or kept as failed instead of retried. `delay_ms` must be unset.
 	Reject bool `protobuf:"varint,4,opt,name=reject,proto3" json:"reject,omitempty"`
-	// An explanation of the failure, at most 255 bytes. If a message is dead-lettered because it is rejected or has no
-	// attempts left, the explanation is stored in `Death.explanation` and in the `x-last-death-explanation` header. Must
-	// be empty if `skip_attempt_count` is set. The explanation also appears in the message's history.
-	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The error and its causes, at most 1,024 bytes. It appears in the message's history. If the message is rejected or
+	// has no attempts left, it is also stored in `Death.error` and in a dead letter's `x-last-death-error` header. Must
+	// be empty if `skip_attempt_count` is set.
+	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
 	// If true, the deliveries do not count as attempts, so `attempt` is unchanged. If `delay_ms` specifies a
 	// delay, the messages become ready after it. Otherwise, they return to their original positions immediately. Cannot
 	// be combined with `reject`. With a delay, this is called snoozing.
@@ -1719,14 +1664,22 @@ type SettleNack struct {
 	// For a nack on behalf of handlers that may still be running, the number of deliveries that they left unsettled
 	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
 	// above 1, another message may be to blame, so the last attempt is made in isolation.
-	Abandoned     uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	Abandoned uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	// If true, `delay_ms` is unset and the queue has no backoff, the delay is 1 second after the first attempt, and
+	// doubles with each attempt up to 1 minute. Has no effect with `reject` or `skip_attempt_count`.
+	DefaultBackoff bool `protobuf:"varint,13,opt,name=default_backoff,json=defaultBackoff,proto3" json:"default_backoff,omitempty"`
+	// The stack trace of the error, at most 8,192 bytes. It is stored with `error`, but never in a header. Must be empty
+	// if `skip_attempt_count` is set. It is truncated to 1 MiB divided by the number of leases.
+	StackTrace string `protobuf:"bytes,14,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
+	// The name of the worker that made the attempt, such as `host:pid`, at most 255 bytes. It is stored with `error`.
+	Worker        string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettleNack) Reset() {
 	*x = SettleNack{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[15]
+	mi := &file_dwell_v1_messages_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1738,7 +1691,7 @@ func (x *SettleNack) String() string {
 func (*SettleNack) ProtoMessage() {}
 
 func (x *SettleNack) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[15]
+	mi := &file_dwell_v1_messages_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1751,7 +1704,7 @@ func (x *SettleNack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleNack.ProtoReflect.Descriptor instead.
 func (*SettleNack) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SettleNack) GetRequestId() uint64 {
@@ -1782,9 +1735,9 @@ func (x *SettleNack) GetReject() bool {
 	return false
 }
 
-func (x *SettleNack) GetReason() string {
+func (x *SettleNack) GetError() string {
 	if x != nil {
-		return x.Reason
+		return x.Error
 	}
 	return ""
 }
@@ -1803,6 +1756,27 @@ func (x *SettleNack) GetAbandoned() uint32 {
 	return 0
 }
 
+func (x *SettleNack) GetDefaultBackoff() bool {
+	if x != nil {
+		return x.DefaultBackoff
+	}
+	return false
+}
+
+func (x *SettleNack) GetStackTrace() string {
+	if x != nil {
+		return x.StackTrace
+	}
+	return ""
+}
+
+func (x *SettleNack) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
 // A request to extend leases on a `Messages.Consume` stream.
 type SettleExtend struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1819,7 +1793,7 @@ type SettleExtend struct {
 
 func (x *SettleExtend) Reset() {
 	*x = SettleExtend{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[16]
+	mi := &file_dwell_v1_messages_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1805,7 @@ func (x *SettleExtend) String() string {
 func (*SettleExtend) ProtoMessage() {}
 
 func (x *SettleExtend) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[16]
+	mi := &file_dwell_v1_messages_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +1818,7 @@ func (x *SettleExtend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleExtend.ProtoReflect.Descriptor instead.
 func (*SettleExtend) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SettleExtend) GetRequestId() uint64 {
@@ -1875,8 +1849,7 @@ type SetCredit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new limit on unacknowledged messages, from 1 to 10,000. Lowering the limit does not revoke existing leases.
 	Credit uint32 `protobuf:"varint,1,opt,name=credit,proto3" json:"credit,omitempty"`
-	// If true, deliveries stop until the credit is set again. Servers that do not support pausing ignore this field and
-	// apply `credit` instead.
+	// If true, deliveries stop until the credit is set again.
 	Pause bool `protobuf:"varint,2,opt,name=pause,proto3" json:"pause,omitempty"`
 	// If true, the consumer receives no more messages but can still settle its leases. It no longer counts as a consumer
 	// of the queue. If it was the exclusive consumer or the single active consumer, it loses that role. When setting this
@@ -1892,7 +1865,7 @@ type SetCredit struct {
 
 func (x *SetCredit) Reset() {
 	*x = SetCredit{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[17]
+	mi := &file_dwell_v1_messages_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1877,7 @@ func (x *SetCredit) String() string {
 func (*SetCredit) ProtoMessage() {}
 
 func (x *SetCredit) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[17]
+	mi := &file_dwell_v1_messages_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +1890,7 @@ func (x *SetCredit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCredit.ProtoReflect.Descriptor instead.
 func (*SetCredit) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetCredit) GetCredit() uint32 {
@@ -1958,7 +1931,7 @@ type CloseConsumer struct {
 
 func (x *CloseConsumer) Reset() {
 	*x = CloseConsumer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[18]
+	mi := &file_dwell_v1_messages_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +1943,7 @@ func (x *CloseConsumer) String() string {
 func (*CloseConsumer) ProtoMessage() {}
 
 func (x *CloseConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[18]
+	mi := &file_dwell_v1_messages_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +1956,7 @@ func (x *CloseConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConsumer.ProtoReflect.Descriptor instead.
 func (*CloseConsumer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{17}
 }
 
 // A request to disconnect a consumer from the stream. The consumer keeps its leases until its session times out. The
@@ -1996,7 +1969,7 @@ type DetachConsumer struct {
 
 func (x *DetachConsumer) Reset() {
 	*x = DetachConsumer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[19]
+	mi := &file_dwell_v1_messages_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +1981,7 @@ func (x *DetachConsumer) String() string {
 func (*DetachConsumer) ProtoMessage() {}
 
 func (x *DetachConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[19]
+	mi := &file_dwell_v1_messages_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +1994,7 @@ func (x *DetachConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetachConsumer.ProtoReflect.Descriptor instead.
 func (*DetachConsumer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{18}
 }
 
 // Response message for `Messages.Consume`.
@@ -2047,7 +2020,7 @@ type ConsumeResponse struct {
 
 func (x *ConsumeResponse) Reset() {
 	*x = ConsumeResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[20]
+	mi := &file_dwell_v1_messages_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2032,7 @@ func (x *ConsumeResponse) String() string {
 func (*ConsumeResponse) ProtoMessage() {}
 
 func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[20]
+	mi := &file_dwell_v1_messages_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2045,7 @@ func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeResponse.ProtoReflect.Descriptor instead.
 func (*ConsumeResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConsumeResponse) GetResponse() isConsumeResponse_Response {
@@ -2218,7 +2191,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[21]
+	mi := &file_dwell_v1_messages_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2230,7 +2203,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[21]
+	mi := &file_dwell_v1_messages_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2216,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Heartbeat) GetPrecedesLargeResponse() bool {
@@ -2265,7 +2238,7 @@ type ConsumerEnded struct {
 
 func (x *ConsumerEnded) Reset() {
 	*x = ConsumerEnded{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[22]
+	mi := &file_dwell_v1_messages_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2277,7 +2250,7 @@ func (x *ConsumerEnded) String() string {
 func (*ConsumerEnded) ProtoMessage() {}
 
 func (x *ConsumerEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[22]
+	mi := &file_dwell_v1_messages_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2290,7 +2263,7 @@ func (x *ConsumerEnded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEnded.ProtoReflect.Descriptor instead.
 func (*ConsumerEnded) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{22}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConsumerEnded) GetFailure() *Failure {
@@ -2309,8 +2282,7 @@ type Attached struct {
 	Resumed bool `protobuf:"varint,2,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	// The leases in `Attach.holding` that the consumer no longer holds.
 	Lost []*Lease `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`
-	// Whether `Attach.exclusive` is in effect. A server that does not support exclusive consumers returns false, and
-	// still allows other consumers to attach.
+	// Whether `Attach.exclusive` is in effect.
 	Exclusive bool `protobuf:"varint,4,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	// Whether the consumer starts in on-demand mode. See `Attach.supports_demand`.
 	OnDemand      bool `protobuf:"varint,5,opt,name=on_demand,json=onDemand,proto3" json:"on_demand,omitempty"`
@@ -2320,7 +2292,7 @@ type Attached struct {
 
 func (x *Attached) Reset() {
 	*x = Attached{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[23]
+	mi := &file_dwell_v1_messages_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2332,7 +2304,7 @@ func (x *Attached) String() string {
 func (*Attached) ProtoMessage() {}
 
 func (x *Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[23]
+	mi := &file_dwell_v1_messages_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2345,7 +2317,7 @@ func (x *Attached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attached.ProtoReflect.Descriptor instead.
 func (*Attached) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Attached) GetConsumerId() string {
@@ -2400,7 +2372,7 @@ type Revoked struct {
 
 func (x *Revoked) Reset() {
 	*x = Revoked{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[24]
+	mi := &file_dwell_v1_messages_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2412,7 +2384,7 @@ func (x *Revoked) String() string {
 func (*Revoked) ProtoMessage() {}
 
 func (x *Revoked) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[24]
+	mi := &file_dwell_v1_messages_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2425,7 +2397,7 @@ func (x *Revoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoked.ProtoReflect.Descriptor instead.
 func (*Revoked) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Revoked) GetLeases() []*Lease {
@@ -2454,7 +2426,7 @@ type FlowChanged struct {
 
 func (x *FlowChanged) Reset() {
 	*x = FlowChanged{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[25]
+	mi := &file_dwell_v1_messages_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2438,7 @@ func (x *FlowChanged) String() string {
 func (*FlowChanged) ProtoMessage() {}
 
 func (x *FlowChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[25]
+	mi := &file_dwell_v1_messages_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2451,7 @@ func (x *FlowChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowChanged.ProtoReflect.Descriptor instead.
 func (*FlowChanged) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FlowChanged) GetOnDemand() bool {
@@ -2500,7 +2472,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[26]
+	mi := &file_dwell_v1_messages_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2512,7 +2484,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[26]
+	mi := &file_dwell_v1_messages_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2525,7 +2497,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Deliveries) GetDeliveries() []*Delivery {
@@ -2550,7 +2522,7 @@ type Settled struct {
 
 func (x *Settled) Reset() {
 	*x = Settled{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[27]
+	mi := &file_dwell_v1_messages_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2562,7 +2534,7 @@ func (x *Settled) String() string {
 func (*Settled) ProtoMessage() {}
 
 func (x *Settled) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[27]
+	mi := &file_dwell_v1_messages_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2575,7 +2547,7 @@ func (x *Settled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settled.ProtoReflect.Descriptor instead.
 func (*Settled) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Settled) GetRequestId() uint64 {
@@ -2617,7 +2589,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[28]
+	mi := &file_dwell_v1_messages_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2601,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[28]
+	mi := &file_dwell_v1_messages_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2614,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReceiveRequest) GetQueue() string {
@@ -2684,7 +2656,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[29]
+	mi := &file_dwell_v1_messages_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2668,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[29]
+	mi := &file_dwell_v1_messages_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2681,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReceiveResponse) GetDeliveries() []*Delivery {
@@ -2732,7 +2704,7 @@ type AckRequest struct {
 
 func (x *AckRequest) Reset() {
 	*x = AckRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[30]
+	mi := &file_dwell_v1_messages_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2744,7 +2716,7 @@ func (x *AckRequest) String() string {
 func (*AckRequest) ProtoMessage() {}
 
 func (x *AckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[30]
+	mi := &file_dwell_v1_messages_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2757,7 +2729,7 @@ func (x *AckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckRequest.ProtoReflect.Descriptor instead.
 func (*AckRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AckRequest) GetQueue() string {
@@ -2785,7 +2757,7 @@ type AckResponse struct {
 
 func (x *AckResponse) Reset() {
 	*x = AckResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[31]
+	mi := &file_dwell_v1_messages_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2797,7 +2769,7 @@ func (x *AckResponse) String() string {
 func (*AckResponse) ProtoMessage() {}
 
 func (x *AckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[31]
+	mi := &file_dwell_v1_messages_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2810,7 +2782,7 @@ func (x *AckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckResponse.ProtoReflect.Descriptor instead.
 func (*AckResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{31}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AckResponse) GetLost() []*Lease {
@@ -2832,10 +2804,10 @@ type NackRequest struct {
 	DelayMs *int64 `protobuf:"varint,4,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
 	// If true, the messages are dead-lettered or kept as failed instead of retried. `delay_ms` must be unset.
 	Reject bool `protobuf:"varint,5,opt,name=reject,proto3" json:"reject,omitempty"`
-	// An explanation of the failure, at most 255 bytes. Must be empty if `skip_attempt_count` is set. If a message is
-	// dead-lettered after a rejection or after its last attempt, the explanation is stored in `Death.explanation` and in
-	// the `x-last-death-explanation` header. It also appears in the message's history.
-	Reason string `protobuf:"bytes,10,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The error and its causes, at most 1,024 bytes. It appears in the message's history. If the message is rejected or
+	// has no attempts left, it is also stored in `Death.error` and in a dead letter's `x-last-death-error` header. Must
+	// be empty if `skip_attempt_count` is set.
+	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
 	// If true, the delivery does not count as an attempt and `attempt` is unchanged. If `delay_ms` is set, the
 	// messages become ready after that delay. Otherwise, they immediately return to their original positions. Cannot be
 	// combined with `reject`. With a delay, this is called snoozing.
@@ -2843,14 +2815,22 @@ type NackRequest struct {
 	// For a nack on behalf of handlers that may still be running, the number of deliveries that they left unsettled
 	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
 	// above 1, another message may be to blame, so the last attempt is made in isolation.
-	Abandoned     uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	Abandoned uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
+	// If true, `delay_ms` is unset and the queue has no backoff, the delay is 1 second after the first attempt, and
+	// doubles with each attempt up to 1 minute. Has no effect with `reject` or `skip_attempt_count`.
+	DefaultBackoff bool `protobuf:"varint,13,opt,name=default_backoff,json=defaultBackoff,proto3" json:"default_backoff,omitempty"`
+	// The stack trace of the error, at most 8,192 bytes. It is stored with `error`, but never in a header. Must be empty
+	// if `skip_attempt_count` is set. It is truncated to 1 MiB divided by the number of leases.
+	StackTrace string `protobuf:"bytes,14,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
+	// The name of the worker that made the attempt, such as `host:pid`, at most 255 bytes. It is stored with `error`.
+	Worker        string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NackRequest) Reset() {
 	*x = NackRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[32]
+	mi := &file_dwell_v1_messages_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2862,7 +2842,7 @@ func (x *NackRequest) String() string {
 func (*NackRequest) ProtoMessage() {}
 
 func (x *NackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[32]
+	mi := &file_dwell_v1_messages_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2875,7 +2855,7 @@ func (x *NackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NackRequest.ProtoReflect.Descriptor instead.
 func (*NackRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NackRequest) GetQueue() string {
@@ -2906,9 +2886,9 @@ func (x *NackRequest) GetReject() bool {
 	return false
 }
 
-func (x *NackRequest) GetReason() string {
+func (x *NackRequest) GetError() string {
 	if x != nil {
-		return x.Reason
+		return x.Error
 	}
 	return ""
 }
@@ -2927,6 +2907,27 @@ func (x *NackRequest) GetAbandoned() uint32 {
 	return 0
 }
 
+func (x *NackRequest) GetDefaultBackoff() bool {
+	if x != nil {
+		return x.DefaultBackoff
+	}
+	return false
+}
+
+func (x *NackRequest) GetStackTrace() string {
+	if x != nil {
+		return x.StackTrace
+	}
+	return ""
+}
+
+func (x *NackRequest) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
 // Response message for `Messages.Nack`.
 type NackResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2938,7 +2939,7 @@ type NackResponse struct {
 
 func (x *NackResponse) Reset() {
 	*x = NackResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[33]
+	mi := &file_dwell_v1_messages_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +2951,7 @@ func (x *NackResponse) String() string {
 func (*NackResponse) ProtoMessage() {}
 
 func (x *NackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[33]
+	mi := &file_dwell_v1_messages_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +2964,7 @@ func (x *NackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NackResponse.ProtoReflect.Descriptor instead.
 func (*NackResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NackResponse) GetLost() []*Lease {
@@ -2989,7 +2990,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[34]
+	mi := &file_dwell_v1_messages_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3002,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[34]
+	mi := &file_dwell_v1_messages_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3015,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExtendRequest) GetQueue() string {
@@ -3049,7 +3050,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[35]
+	mi := &file_dwell_v1_messages_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3062,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[35]
+	mi := &file_dwell_v1_messages_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3075,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExtendResponse) GetLost() []*Lease {
@@ -3095,7 +3096,7 @@ type GetProducerRequest struct {
 
 func (x *GetProducerRequest) Reset() {
 	*x = GetProducerRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[36]
+	mi := &file_dwell_v1_messages_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3107,7 +3108,7 @@ func (x *GetProducerRequest) String() string {
 func (*GetProducerRequest) ProtoMessage() {}
 
 func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[36]
+	mi := &file_dwell_v1_messages_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3120,7 +3121,7 @@ func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProducerRequest.ProtoReflect.Descriptor instead.
 func (*GetProducerRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetProducerRequest) GetProducerId() string {
@@ -3148,7 +3149,7 @@ type GetProducerResponse struct {
 
 func (x *GetProducerResponse) Reset() {
 	*x = GetProducerResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3161,7 @@ func (x *GetProducerResponse) String() string {
 func (*GetProducerResponse) ProtoMessage() {}
 
 func (x *GetProducerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3174,7 @@ func (x *GetProducerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProducerResponse.ProtoReflect.Descriptor instead.
 func (*GetProducerResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetProducerResponse) GetNextSequence() uint64 {
@@ -3215,7 +3216,7 @@ type GetQueueCountsRequest struct {
 
 func (x *GetQueueCountsRequest) Reset() {
 	*x = GetQueueCountsRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3227,7 +3228,7 @@ func (x *GetQueueCountsRequest) String() string {
 func (*GetQueueCountsRequest) ProtoMessage() {}
 
 func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3241,7 @@ func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetQueueCountsRequest) GetQueue() string {
@@ -3261,7 +3262,7 @@ type GetQueueCountsResponse struct {
 
 func (x *GetQueueCountsResponse) Reset() {
 	*x = GetQueueCountsResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3273,7 +3274,7 @@ func (x *GetQueueCountsResponse) String() string {
 func (*GetQueueCountsResponse) ProtoMessage() {}
 
 func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3286,7 +3287,7 @@ func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetQueueCountsResponse) GetCounts() *QueueCounts {
@@ -3318,7 +3319,7 @@ type QueueCounts struct {
 
 func (x *QueueCounts) Reset() {
 	*x = QueueCounts{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3331,7 @@ func (x *QueueCounts) String() string {
 func (*QueueCounts) ProtoMessage() {}
 
 func (x *QueueCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3344,7 @@ func (x *QueueCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCounts.ProtoReflect.Descriptor instead.
 func (*QueueCounts) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *QueueCounts) GetScheduled() uint64 {
@@ -3401,7 +3402,7 @@ type QueueLeases struct {
 
 func (x *QueueLeases) Reset() {
 	*x = QueueLeases{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3413,7 +3414,7 @@ func (x *QueueLeases) String() string {
 func (*QueueLeases) ProtoMessage() {}
 
 func (x *QueueLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3426,7 +3427,7 @@ func (x *QueueLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLeases.ProtoReflect.Descriptor instead.
 func (*QueueLeases) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *QueueLeases) GetQueue() string {
@@ -3458,7 +3459,7 @@ type TransactRequest struct {
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3471,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,7 +3484,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TransactRequest) GetAcks() []*QueueLeases {
@@ -3518,7 +3519,7 @@ type TransactResponse struct {
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[43]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3531,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[43]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3544,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{43}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TransactResponse) GetResults() []*PublishResult {
@@ -3557,7 +3558,7 @@ var File_dwell_v1_messages_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\n" +
-	"\x17dwell/v1/messages.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\"\xb4\x03\n" +
+	"\x17dwell/v1/messages.proto\x12\bdwell.v1\x1a\x15dwell/v1/errors.proto\x1a\x16dwell/v1/message.proto\"\xb4\x03\n" +
 	"\x0ePublishMessage\x12\x1f\n" +
 	"\vrouting_key\x18\x01 \x01(\tR\n" +
 	"routingKey\x12+\n" +
@@ -3618,10 +3619,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x129\n" +
 	"\tconfirmed\x18\x02 \x01(\v2\x19.dwell.v1.PublishResponseH\x00R\tconfirmed\x12-\n" +
 	"\arefused\x18\x03 \x01(\v2\x11.dwell.v1.FailureH\x00R\arefusedB\t\n" +
-	"\aoutcome\"7\n" +
-	"\aFailure\x12\x12\n" +
-	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xd5\x03\n" +
+	"\aoutcome\"\xd5\x03\n" +
 	"\x0eConsumeRequest\x12*\n" +
 	"\x06attach\x18\x01 \x01(\v2\x10.dwell.v1.AttachH\x00R\x06attach\x12'\n" +
 	"\x03ack\x18\x02 \x01(\v2\x13.dwell.v1.SettleAckH\x00R\x03ack\x12*\n" +
@@ -3658,18 +3656,22 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\tSettleAck\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12'\n" +
-	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xfd\x01\n" +
+	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xdd\x02\n" +
 	"\n" +
 	"SettleNack\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12'\n" +
 	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
 	"\bdelay_ms\x18\x03 \x01(\x03H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
-	"\x06reject\x18\x04 \x01(\bR\x06reject\x12\x16\n" +
-	"\x06reason\x18\n" +
-	" \x01(\tR\x06reason\x12,\n" +
+	"\x06reject\x18\x04 \x01(\bR\x06reject\x12\x14\n" +
+	"\x05error\x18\n" +
+	" \x01(\tR\x05error\x12,\n" +
 	"\x12skip_attempt_count\x18\v \x01(\bR\x10skipAttemptCount\x12\x1c\n" +
-	"\tabandoned\x18\f \x01(\rR\tabandonedB\v\n" +
+	"\tabandoned\x18\f \x01(\rR\tabandoned\x12'\n" +
+	"\x0fdefault_backoff\x18\r \x01(\bR\x0edefaultBackoff\x12\x1f\n" +
+	"\vstack_trace\x18\x0e \x01(\tR\n" +
+	"stackTrace\x12\x16\n" +
+	"\x06worker\x18\x0f \x01(\tR\x06workerB\v\n" +
 	"\t_delay_ms\"\x80\x01\n" +
 	"\fSettleExtend\x12\x1d\n" +
 	"\n" +
@@ -3736,16 +3738,20 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leasesJ\x04\b\x01\x10\x02\"2\n" +
 	"\vAckResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xfb\x01\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xdb\x02\n" +
 	"\vNackRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
 	"\bdelay_ms\x18\x04 \x01(\x03H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
-	"\x06reject\x18\x05 \x01(\bR\x06reject\x12\x16\n" +
-	"\x06reason\x18\n" +
-	" \x01(\tR\x06reason\x12,\n" +
+	"\x06reject\x18\x05 \x01(\bR\x06reject\x12\x14\n" +
+	"\x05error\x18\n" +
+	" \x01(\tR\x05error\x12,\n" +
 	"\x12skip_attempt_count\x18\v \x01(\bR\x10skipAttemptCount\x12\x1c\n" +
-	"\tabandoned\x18\f \x01(\rR\tabandonedB\v\n" +
+	"\tabandoned\x18\f \x01(\rR\tabandoned\x12'\n" +
+	"\x0fdefault_backoff\x18\r \x01(\bR\x0edefaultBackoff\x12\x1f\n" +
+	"\vstack_trace\x18\x0e \x01(\tR\n" +
+	"stackTrace\x12\x16\n" +
+	"\x06worker\x18\x0f \x01(\tR\x06workerB\v\n" +
 	"\t_delay_msJ\x04\b\x01\x10\x02\"3\n" +
 	"\fNackResponse\x12#\n" +
 	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"~\n" +
@@ -3840,7 +3846,7 @@ func file_dwell_v1_messages_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_messages_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_dwell_v1_messages_proto_goTypes = []any{
 	(ConflictAction)(0),            // 0: dwell.v1.ConflictAction
 	(ConflictOutcome)(0),           // 1: dwell.v1.ConflictOutcome
@@ -3857,92 +3863,92 @@ var file_dwell_v1_messages_proto_goTypes = []any{
 	(*PublishResponse)(nil),        // 12: dwell.v1.PublishResponse
 	(*PublishStreamRequest)(nil),   // 13: dwell.v1.PublishStreamRequest
 	(*PublishStreamResponse)(nil),  // 14: dwell.v1.PublishStreamResponse
-	(*Failure)(nil),                // 15: dwell.v1.Failure
-	(*ConsumeRequest)(nil),         // 16: dwell.v1.ConsumeRequest
-	(*Attach)(nil),                 // 17: dwell.v1.Attach
-	(*Demand)(nil),                 // 18: dwell.v1.Demand
-	(*SettleAck)(nil),              // 19: dwell.v1.SettleAck
-	(*SettleNack)(nil),             // 20: dwell.v1.SettleNack
-	(*SettleExtend)(nil),           // 21: dwell.v1.SettleExtend
-	(*SetCredit)(nil),              // 22: dwell.v1.SetCredit
-	(*CloseConsumer)(nil),          // 23: dwell.v1.CloseConsumer
-	(*DetachConsumer)(nil),         // 24: dwell.v1.DetachConsumer
-	(*ConsumeResponse)(nil),        // 25: dwell.v1.ConsumeResponse
-	(*Heartbeat)(nil),              // 26: dwell.v1.Heartbeat
-	(*ConsumerEnded)(nil),          // 27: dwell.v1.ConsumerEnded
-	(*Attached)(nil),               // 28: dwell.v1.Attached
-	(*Revoked)(nil),                // 29: dwell.v1.Revoked
-	(*FlowChanged)(nil),            // 30: dwell.v1.FlowChanged
-	(*Deliveries)(nil),             // 31: dwell.v1.Deliveries
-	(*Settled)(nil),                // 32: dwell.v1.Settled
-	(*ReceiveRequest)(nil),         // 33: dwell.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),        // 34: dwell.v1.ReceiveResponse
-	(*AckRequest)(nil),             // 35: dwell.v1.AckRequest
-	(*AckResponse)(nil),            // 36: dwell.v1.AckResponse
-	(*NackRequest)(nil),            // 37: dwell.v1.NackRequest
-	(*NackResponse)(nil),           // 38: dwell.v1.NackResponse
-	(*ExtendRequest)(nil),          // 39: dwell.v1.ExtendRequest
-	(*ExtendResponse)(nil),         // 40: dwell.v1.ExtendResponse
-	(*GetProducerRequest)(nil),     // 41: dwell.v1.GetProducerRequest
-	(*GetProducerResponse)(nil),    // 42: dwell.v1.GetProducerResponse
-	(*GetQueueCountsRequest)(nil),  // 43: dwell.v1.GetQueueCountsRequest
-	(*GetQueueCountsResponse)(nil), // 44: dwell.v1.GetQueueCountsResponse
-	(*QueueCounts)(nil),            // 45: dwell.v1.QueueCounts
-	(*QueueLeases)(nil),            // 46: dwell.v1.QueueLeases
-	(*TransactRequest)(nil),        // 47: dwell.v1.TransactRequest
-	(*TransactResponse)(nil),       // 48: dwell.v1.TransactResponse
-	(*Message)(nil),                // 49: dwell.v1.Message
-	(*Timing)(nil),                 // 50: dwell.v1.Timing
-	(*Handle)(nil),                 // 51: dwell.v1.Handle
+	(*ConsumeRequest)(nil),         // 15: dwell.v1.ConsumeRequest
+	(*Attach)(nil),                 // 16: dwell.v1.Attach
+	(*Demand)(nil),                 // 17: dwell.v1.Demand
+	(*SettleAck)(nil),              // 18: dwell.v1.SettleAck
+	(*SettleNack)(nil),             // 19: dwell.v1.SettleNack
+	(*SettleExtend)(nil),           // 20: dwell.v1.SettleExtend
+	(*SetCredit)(nil),              // 21: dwell.v1.SetCredit
+	(*CloseConsumer)(nil),          // 22: dwell.v1.CloseConsumer
+	(*DetachConsumer)(nil),         // 23: dwell.v1.DetachConsumer
+	(*ConsumeResponse)(nil),        // 24: dwell.v1.ConsumeResponse
+	(*Heartbeat)(nil),              // 25: dwell.v1.Heartbeat
+	(*ConsumerEnded)(nil),          // 26: dwell.v1.ConsumerEnded
+	(*Attached)(nil),               // 27: dwell.v1.Attached
+	(*Revoked)(nil),                // 28: dwell.v1.Revoked
+	(*FlowChanged)(nil),            // 29: dwell.v1.FlowChanged
+	(*Deliveries)(nil),             // 30: dwell.v1.Deliveries
+	(*Settled)(nil),                // 31: dwell.v1.Settled
+	(*ReceiveRequest)(nil),         // 32: dwell.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),        // 33: dwell.v1.ReceiveResponse
+	(*AckRequest)(nil),             // 34: dwell.v1.AckRequest
+	(*AckResponse)(nil),            // 35: dwell.v1.AckResponse
+	(*NackRequest)(nil),            // 36: dwell.v1.NackRequest
+	(*NackResponse)(nil),           // 37: dwell.v1.NackResponse
+	(*ExtendRequest)(nil),          // 38: dwell.v1.ExtendRequest
+	(*ExtendResponse)(nil),         // 39: dwell.v1.ExtendResponse
+	(*GetProducerRequest)(nil),     // 40: dwell.v1.GetProducerRequest
+	(*GetProducerResponse)(nil),    // 41: dwell.v1.GetProducerResponse
+	(*GetQueueCountsRequest)(nil),  // 42: dwell.v1.GetQueueCountsRequest
+	(*GetQueueCountsResponse)(nil), // 43: dwell.v1.GetQueueCountsResponse
+	(*QueueCounts)(nil),            // 44: dwell.v1.QueueCounts
+	(*QueueLeases)(nil),            // 45: dwell.v1.QueueLeases
+	(*TransactRequest)(nil),        // 46: dwell.v1.TransactRequest
+	(*TransactResponse)(nil),       // 47: dwell.v1.TransactResponse
+	(*Message)(nil),                // 48: dwell.v1.Message
+	(*Timing)(nil),                 // 49: dwell.v1.Timing
+	(*Handle)(nil),                 // 50: dwell.v1.Handle
+	(*Failure)(nil),                // 51: dwell.v1.Failure
 	(*Lease)(nil),                  // 52: dwell.v1.Lease
 	(*Delivery)(nil),               // 53: dwell.v1.Delivery
 }
 var file_dwell_v1_messages_proto_depIdxs = []int32{
-	49, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
-	50, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
+	48, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
+	49, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
 	6,  // 2: dwell.v1.PublishMessage.on_conflict:type_name -> dwell.v1.OnConflict
 	0,  // 3: dwell.v1.OnConflict.action:type_name -> dwell.v1.ConflictAction
 	1,  // 4: dwell.v1.ConflictResult.outcome:type_name -> dwell.v1.ConflictOutcome
 	5,  // 5: dwell.v1.PublishRequest.messages:type_name -> dwell.v1.PublishMessage
 	8,  // 6: dwell.v1.PublishRequest.producer:type_name -> dwell.v1.ProducerSequence
-	51, // 7: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
+	50, // 7: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
 	3,  // 8: dwell.v1.PublishResult.outcome:type_name -> dwell.v1.PublishOutcome
 	11, // 9: dwell.v1.PublishResult.additional:type_name -> dwell.v1.PublishCopy
 	2,  // 10: dwell.v1.PublishResult.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 11: dwell.v1.PublishResult.conflict:type_name -> dwell.v1.ConflictResult
-	51, // 12: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
+	50, // 12: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
 	2,  // 13: dwell.v1.PublishCopy.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 14: dwell.v1.PublishCopy.conflict:type_name -> dwell.v1.ConflictResult
 	10, // 15: dwell.v1.PublishResponse.results:type_name -> dwell.v1.PublishResult
 	9,  // 16: dwell.v1.PublishStreamRequest.publish:type_name -> dwell.v1.PublishRequest
 	12, // 17: dwell.v1.PublishStreamResponse.confirmed:type_name -> dwell.v1.PublishResponse
-	15, // 18: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
-	17, // 19: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
-	19, // 20: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
-	20, // 21: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
-	21, // 22: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
-	22, // 23: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
-	23, // 24: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
-	24, // 25: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
-	18, // 26: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
+	51, // 18: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
+	16, // 19: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
+	18, // 20: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
+	19, // 21: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
+	20, // 22: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
+	21, // 23: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
+	22, // 24: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
+	23, // 25: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
+	17, // 26: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
 	52, // 27: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
 	52, // 28: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
 	52, // 29: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
 	52, // 30: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
-	28, // 31: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
-	31, // 32: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
-	32, // 33: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
-	27, // 34: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
-	26, // 35: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
-	29, // 36: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
-	30, // 37: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
-	15, // 38: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
+	27, // 31: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
+	30, // 32: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
+	31, // 33: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
+	26, // 34: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
+	25, // 35: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
+	28, // 36: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
+	29, // 37: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
+	51, // 38: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
 	52, // 39: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
 	52, // 40: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
 	4,  // 41: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
 	53, // 42: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
 	52, // 43: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
-	15, // 44: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
+	51, // 44: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
 	53, // 45: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
 	52, // 46: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
 	52, // 47: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
@@ -3950,32 +3956,32 @@ var file_dwell_v1_messages_proto_depIdxs = []int32{
 	52, // 49: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
 	52, // 50: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
 	52, // 51: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
-	45, // 52: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
+	44, // 52: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
 	52, // 53: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
-	46, // 54: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
+	45, // 54: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
 	5,  // 55: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
 	8,  // 56: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
 	10, // 57: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
 	9,  // 58: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
 	13, // 59: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
-	16, // 60: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
-	33, // 61: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
-	35, // 62: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
-	37, // 63: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
-	39, // 64: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
-	47, // 65: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
-	41, // 66: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
-	43, // 67: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
+	15, // 60: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
+	32, // 61: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
+	34, // 62: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
+	36, // 63: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
+	38, // 64: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
+	46, // 65: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
+	40, // 66: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
+	42, // 67: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
 	12, // 68: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
 	14, // 69: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
-	25, // 70: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
-	34, // 71: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
-	36, // 72: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
-	38, // 73: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
-	40, // 74: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
-	48, // 75: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
-	42, // 76: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
-	44, // 77: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
+	24, // 70: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
+	33, // 71: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
+	35, // 72: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
+	37, // 73: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
+	39, // 74: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
+	47, // 75: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
+	41, // 76: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
+	43, // 77: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
 	68, // [68:78] is the sub-list for method output_type
 	58, // [58:68] is the sub-list for method input_type
 	58, // [58:58] is the sub-list for extension type_name
@@ -3988,12 +3994,13 @@ func file_dwell_v1_messages_proto_init() {
 	if File_dwell_v1_messages_proto != nil {
 		return
 	}
+	file_dwell_v1_errors_proto_init()
 	file_dwell_v1_message_proto_init()
 	file_dwell_v1_messages_proto_msgTypes[9].OneofWrappers = []any{
 		(*PublishStreamResponse_Confirmed)(nil),
 		(*PublishStreamResponse_Refused)(nil),
 	}
-	file_dwell_v1_messages_proto_msgTypes[11].OneofWrappers = []any{
+	file_dwell_v1_messages_proto_msgTypes[10].OneofWrappers = []any{
 		(*ConsumeRequest_Attach)(nil),
 		(*ConsumeRequest_Ack)(nil),
 		(*ConsumeRequest_Nack)(nil),
@@ -4003,8 +4010,8 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeRequest_Detach)(nil),
 		(*ConsumeRequest_Demand)(nil),
 	}
-	file_dwell_v1_messages_proto_msgTypes[15].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[20].OneofWrappers = []any{
+	file_dwell_v1_messages_proto_msgTypes[14].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[19].OneofWrappers = []any{
 		(*ConsumeResponse_Attached)(nil),
 		(*ConsumeResponse_Deliveries)(nil),
 		(*ConsumeResponse_Settled)(nil),
@@ -4013,14 +4020,14 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeResponse_Revoked)(nil),
 		(*ConsumeResponse_FlowChanged)(nil),
 	}
-	file_dwell_v1_messages_proto_msgTypes[32].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_messages_proto_rawDesc), len(file_dwell_v1_messages_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   44,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

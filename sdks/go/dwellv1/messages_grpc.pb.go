@@ -43,10 +43,10 @@ const (
 // (`host:port`) in the `dwell-leader` metadata, so that clients can connect to it directly. While there is no leader,
 // calls fail with `UNAVAILABLE` and the `dwell-retry-after-ms` metadata.
 //
-// Errors:
+// Errors (`ErrorReason` identifies the exact cause):
 //
 //   - `INVALID_ARGUMENT`: A field is invalid. The error message names the field and its limit.
-//   - `NOT_FOUND`: The queue named in the error message does not exist.
+//   - `NOT_FOUND`: The queue does not exist.
 //   - `RESOURCE_EXHAUSTED`: The node has too much work in flight. Retry with backoff.
 //   - `UNAVAILABLE`: A write may or may not have been applied. Retry with the same producer sequence number, so that the
 //     write is not applied twice.
@@ -124,7 +124,7 @@ type MessagesClient interface {
 	// Requeues or rejects leased messages.
 	//
 	// A requeued message becomes ready immediately at its original position, after a delay, or after the queue's backoff.
-	// Each requeue increments the message's delivery count. A message that is rejected or exceeds the delivery limit goes
+	// Each requeue uses one of the message's attempts. A message that is rejected or runs out of attempts goes
 	// to the queue's dead-letter exchange. Without one, `QueueSettings.failed` applies.
 	// As with `Ack`, check `lost` even if the call
 	// succeeds.
@@ -275,10 +275,10 @@ func (c *messagesClient) GetQueueCounts(ctx context.Context, in *GetQueueCountsR
 // (`host:port`) in the `dwell-leader` metadata, so that clients can connect to it directly. While there is no leader,
 // calls fail with `UNAVAILABLE` and the `dwell-retry-after-ms` metadata.
 //
-// Errors:
+// Errors (`ErrorReason` identifies the exact cause):
 //
 //   - `INVALID_ARGUMENT`: A field is invalid. The error message names the field and its limit.
-//   - `NOT_FOUND`: The queue named in the error message does not exist.
+//   - `NOT_FOUND`: The queue does not exist.
 //   - `RESOURCE_EXHAUSTED`: The node has too much work in flight. Retry with backoff.
 //   - `UNAVAILABLE`: A write may or may not have been applied. Retry with the same producer sequence number, so that the
 //     write is not applied twice.
@@ -356,7 +356,7 @@ type MessagesServer interface {
 	// Requeues or rejects leased messages.
 	//
 	// A requeued message becomes ready immediately at its original position, after a delay, or after the queue's backoff.
-	// Each requeue increments the message's delivery count. A message that is rejected or exceeds the delivery limit goes
+	// Each requeue uses one of the message's attempts. A message that is rejected or runs out of attempts goes
 	// to the queue's dead-letter exchange. Without one, `QueueSettings.failed` applies.
 	// As with `Ack`, check `lost` even if the call
 	// succeeds.

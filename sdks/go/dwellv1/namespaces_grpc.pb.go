@@ -45,7 +45,7 @@ const (
 // Errors:
 //
 // - `INVALID_ARGUMENT`: A field is invalid. The error message names the field and its limit.
-// - `NOT_FOUND`: The namespace or node named in the error message does not exist.
+// - `NOT_FOUND`: The namespace or node does not exist.
 // - `UNAVAILABLE`: There is no leader.
 type NamespacesClient interface {
 	// Creates a namespace and waits until it is ready to serve requests. Also succeeds if the namespace already exists
@@ -211,7 +211,7 @@ func (c *namespacesClient) GetPlacement(ctx context.Context, in *GetPlacementReq
 // Errors:
 //
 // - `INVALID_ARGUMENT`: A field is invalid. The error message names the field and its limit.
-// - `NOT_FOUND`: The namespace or node named in the error message does not exist.
+// - `NOT_FOUND`: The namespace or node does not exist.
 // - `UNAVAILABLE`: There is no leader.
 type NamespacesServer interface {
 	// Creates a namespace and waits until it is ready to serve requests. Also succeeds if the namespace already exists

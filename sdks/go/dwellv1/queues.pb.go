@@ -30,9 +30,9 @@ const (
 	// Defaults to `DEAD_LETTER_STRATEGY_AT_LEAST_ONCE`, or to `DEAD_LETTER_STRATEGY_AT_MOST_ONCE` if `QueueSettings.amqp`
 	// is set.
 	DeadLetterStrategy_DEAD_LETTER_STRATEGY_UNSPECIFIED DeadLetterStrategy = 0
-	// Keeps the dead letter in its queue, in `MESSAGE_STATE_RETAINED`, until it can be routed.
+	// Keeps the dead letter in its queue, as retained, until it can be routed.
 	DeadLetterStrategy_DEAD_LETTER_STRATEGY_AT_LEAST_ONCE DeadLetterStrategy = 1
-	// Drops the dead letter and counts it in `QueueTotals.dead_letters_lost`.
+	// Drops the dead letter and counts it in the total `dead_letters_lost`.
 	DeadLetterStrategy_DEAD_LETTER_STRATEGY_AT_MOST_ONCE DeadLetterStrategy = 2
 )
 
@@ -358,33 +358,36 @@ func (ExclusiveOwner) EnumDescriptor() ([]byte, []int) {
 // The settings of a queue. Unless stated otherwise, a zero or unset value disables the feature.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The timeout for acknowledging a message leased with `Messages.Receive`, from 100 ms to 24 hours. After the timeout,
-	// the message is requeued. If 0, the default of 30 seconds is used. For streaming consumers, see `work_timeout_ms`.
+	// The time to settle a message leased with `receive` before it is requeued, from 100 ms to 24 hours. Defaults to 30
+	// seconds.
+	//
+	// For streaming consumers, see `work_timeout_ms`.
 	LeaseTimeoutMs int64 `protobuf:"varint,1,opt,name=lease_timeout_ms,json=leaseTimeoutMs,proto3" json:"lease_timeout_ms,omitempty"`
 	// The delay for messages published without a delay or due time. At most 10 years.
 	DefaultDelayMs int64 `protobuf:"varint,3,opt,name=default_delay_ms,json=defaultDelayMs,proto3" json:"default_delay_ms,omitempty"`
 	// The time to live (TTL) of ready messages, at most 10 years. If a message has its own TTL, the shorter TTL applies.
 	MessageTtlMs int64 `protobuf:"varint,4,opt,name=message_ttl_ms,json=messageTtlMs,proto3" json:"message_ttl_ms,omitempty"`
-	// The time after which an idle queue is deleted, at most 10 years. A queue is idle while all of the following are
-	// true:
+	// The time after which an empty, unused queue is deleted, at most 10 years.
+	//
+	// A queue is idle while all of the following are true:
 	//
 	// - It has no consumers and no messages.
 	// - No client declares it, publishes to it or receives from it.
 	// - It is not the direct destination of a schedule or of another queue's dead letters.
 	IdleTtlMs int64 `protobuf:"varint,5,opt,name=idle_ttl_ms,json=idleTtlMs,proto3" json:"idle_ttl_ms,omitempty"`
-	// The maximum number of messages, including scheduled and leased ones. Retained dead letters count toward the queue's
-	// limits only with `OVERFLOW_REJECT`.
+	// The maximum number of messages, including scheduled and leased ones.
+	//
+	// Retained dead letters count toward the queue's limits only if `overflow` rejects new messages.
 	MessagesMax uint64 `protobuf:"varint,6,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
 	// The maximum total size of message bodies and headers, including those of scheduled and leased messages.
 	BytesMax uint64 `protobuf:"varint,7,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
-	// The action to take when the queue is full.
+	// The action to take when the queue is full. By default, the new message is rejected.
 	Overflow Overflow `protobuf:"varint,8,opt,name=overflow,proto3,enum=dwell.v1.Overflow" json:"overflow,omitempty"`
 	// The destination for dead letters. If unset, `failed` applies, and expired or evicted messages are dropped.
 	DeadLetter *DeadLetter `protobuf:"bytes,9,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
 	// Immutable. The maximum message priority. Higher priorities are lowered to this value. Defaults to 255.
 	PriorityMax *uint32 `protobuf:"varint,10,opt,name=priority_max,json=priorityMax,proto3,oneof" json:"priority_max,omitempty"`
-	// The deduplication window: the period during which the queue remembers a `dedupe_id`. At most 7 days. If 0, the
-	// default of 5 minutes is used.
+	// The period during which the queue remembers a `dedupe_id`, at most 7 days. Defaults to 5 minutes.
 	DedupeWindowMs int64 `protobuf:"varint,11,opt,name=dedupe_window_ms,json=dedupeWindowMs,proto3" json:"dedupe_window_ms,omitempty"`
 	// Immutable. If true, the consumer that attached first receives all messages until its session ends.
 	SingleActiveConsumer bool `protobuf:"varint,12,opt,name=single_active_consumer,json=singleActiveConsumer,proto3" json:"single_active_consumer,omitempty"`
@@ -393,32 +396,43 @@ type QueueSettings struct {
 	// The retry delay for requeued messages. If unset, requeued messages are ready immediately at their original
 	// positions.
 	Backoff *Backoff `protobuf:"bytes,14,opt,name=backoff,proto3" json:"backoff,omitempty"`
-	// The priority aging interval, which must be at least 100 ms. One priority level is worth this much waiting, without
-	// an upper bound, both between groups and within a group.
+	// The waiting time that is worth one priority level, at least 100 ms.
+	//
+	// Aging has no upper bound, and applies both between groups and within a group.
 	AgingMs int64 `protobuf:"varint,15,opt,name=aging_ms,json=agingMs,proto3" json:"aging_ms,omitempty"`
-	// The timeout for a streaming consumer to settle a message, from 100 ms to 10 years. After the timeout, the message
-	// is requeued. The timeout starts at delivery, so it includes time spent in the consumer's prefetch buffer, unless
-	// the consumer sets `Attach.supports_demand`. If 0, leases last until the stream ends and the consumer's session
-	// times out.
+	// The time for a streaming consumer to settle a message before it is requeued, from 100 ms to 10 years.
+	//
+	// The timeout starts at delivery, so it includes time spent in the consumer's prefetch buffer, unless the consumer
+	// sets `Attach.supports_demand`, as Dwell's clients do. If 0, leases last until the stream ends and the consumer's
+	// session times out.
 	WorkTimeoutMs int64 `protobuf:"varint,16,opt,name=work_timeout_ms,json=workTimeoutMs,proto3" json:"work_timeout_ms,omitempty"`
-	// The maximum number of delivery attempts before a message fails for good, up to 2,147,483,648. A value of 1
-	// disables retries, and 0 means unlimited. A delivery does not count as an attempt if the message is requeued
-	// because its consumer closes or detaches cleanly.
+	// The maximum number of delivery attempts, including the first, before a message fails for good. The default, 0,
+	// means unlimited.
+	//
+	// At most 2,147,483,648. A delivery does not count as an attempt if the message is requeued because its consumer
+	// closes or detaches cleanly.
 	AttemptsMax uint32 `protobuf:"varint,17,opt,name=attempts_max,json=attemptsMax,proto3" json:"attempts_max,omitempty"`
 	// If true, the queue and its messages are deleted when the last consumer closes its session or the session times out.
+	//
 	// A queue that has never had a consumer is not deleted.
 	AutoDelete bool `protobuf:"varint,18,opt,name=auto_delete,json=autoDelete,proto3" json:"auto_delete,omitempty"`
 	// If true, the queue is deleted after `idle_ttl_ms` even if it is not empty, is still receiving messages, is the
 	// destination of a schedule, or is used as a dead-letter queue.
 	IdleDiscards bool `protobuf:"varint,19,opt,name=idle_discards,json=idleDiscards,proto3" json:"idle_discards,omitempty"`
-	// If true, only ready messages count toward `messages_max`. A queue that is configured to evict messages on overflow
-	// can then accept a new message no matter how many messages are scheduled or leased.
+	// If true, only ready messages count toward `messages_max`.
+	//
+	// A queue that evicts messages on overflow can then accept a new message no matter how many messages are scheduled or
+	// leased.
 	LimitsReady bool `protobuf:"varint,20,opt,name=limits_ready,json=limitsReady,proto3" json:"limits_ready,omitempty"`
-	// The maximum total body size of all ready messages, in bytes. If the limit is enabled on a queue that already has
-	// ready messages, their total size is underestimated until the queue runs out of ready messages.
+	// The maximum total body size of all ready messages.
+	//
+	// If the limit is enabled on a queue that already has ready messages, their total size is underestimated until the
+	// queue runs out of ready messages.
 	ReadyBytesMax uint64 `protobuf:"varint,21,opt,name=ready_bytes_max,json=readyBytesMax,proto3" json:"ready_bytes_max,omitempty"`
-	// The action to take when `dead_letter` is set but a dead letter cannot be routed to any queue. Reported as declared,
-	// without the default filled in.
+	// The action to take when a dead letter cannot be routed. By default, it is retained, unless the queue was declared
+	// over AMQP.
+	//
+	// Reported as declared, without the default filled in.
 	DeadLetterStrategy DeadLetterStrategy `protobuf:"varint,22,opt,name=dead_letter_strategy,json=deadLetterStrategy,proto3,enum=dwell.v1.DeadLetterStrategy" json:"dead_letter_strategy,omitempty"`
 	// Immutable. If set, the queue follows RabbitMQ's semantics where they differ from Dwell's. The AMQP gateway sets
 	// this field for the queues that it declares.
@@ -429,11 +443,14 @@ type QueueSettings struct {
 	ConcurrencyMax uint32 `protobuf:"varint,25,opt,name=concurrency_max,json=concurrencyMax,proto3" json:"concurrency_max,omitempty"`
 	// The maximum rate of deliveries for each `PublishMessage.group`. A group at its limit does not block other groups.
 	GroupRateLimit *RateLimit `protobuf:"bytes,26,opt,name=group_rate_limit,json=groupRateLimit,proto3" json:"group_rate_limit,omitempty"`
-	// The maximum number of messages per group that are leased at a time, up to 1,000,000. If 0 or 1, each group is
-	// delivered in order, one message at a time, and the setting is reported as 0.
+	// The maximum number of messages per group that are leased at a time, up to 1,000,000. Defaults to 1, which keeps
+	// each group in order.
+	//
+	// A value of 1 is reported as 0.
 	GroupConcurrencyMax uint32 `protobuf:"varint,27,opt,name=group_concurrency_max,json=groupConcurrencyMax,proto3" json:"group_concurrency_max,omitempty"`
-	// If true, groups take turns: after a delivery, the group moves behind the others of the same priority. A retry also
-	// uses a turn. The messages without a group take turns like one more group.
+	// If true, groups take turns: after a delivery, the group moves behind the others of the same priority.
+	//
+	// A retry also uses a turn. The messages without a group take turns like one more group.
 	RoundRobin bool `protobuf:"varint,28,opt,name=round_robin,json=roundRobin,proto3" json:"round_robin,omitempty"`
 	// The retention of message history. If unset, history is enabled with the default limits. Defaults are reported as
 	// unset.
@@ -748,9 +765,9 @@ func (x *FailedSettings) GetBytesMax() uint64 {
 // `count + burst - 1` deliveries.
 type RateLimit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of deliveries per interval, from 1 to 1,000,000.
+	// Required. The number of deliveries per interval, from 1 to 1,000,000.
 	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
-	// The interval, from 100 ms to 31 days.
+	// Required. The interval, from 100 ms to 31 days.
 	IntervalMs int64 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
 	// The number of messages that can be delivered at once after an idle period, at most 1,000,000. If 0, the default of
 	// 1 is used, which spaces deliveries evenly. Above 10 per second, up to 20 ms worth of deliveries may be batched.
@@ -1038,9 +1055,9 @@ func (x *DeadLetter) GetRoutingKey() string {
 // A retry policy that delays a requeued message based on its number of delivery attempts.
 type Backoff struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The backoff strategy: fixed, linear or exponential.
+	// The backoff strategy: fixed (the default), linear or exponential.
 	Kind BackoffKind `protobuf:"varint,1,opt,name=kind,proto3,enum=dwell.v1.BackoffKind" json:"kind,omitempty"`
-	// The delay before the first retry, from 1 ms to 10 years.
+	// Required. The delay before the first retry, from 1 ms to 10 years.
 	BaseMs int64 `protobuf:"varint,2,opt,name=base_ms,json=baseMs,proto3" json:"base_ms,omitempty"`
 	// The maximum delay. If 0, the maximum is 10 years.
 	CapMs int64 `protobuf:"varint,3,opt,name=cap_ms,json=capMs,proto3" json:"cap_ms,omitempty"`
@@ -1121,7 +1138,7 @@ type QueueTotals struct {
 	Returned uint64 `protobuf:"varint,4,opt,name=returned,proto3" json:"returned,omitempty"`
 	// The number of messages that expired.
 	Expired uint64 `protobuf:"varint,5,opt,name=expired,proto3" json:"expired,omitempty"`
-	// The number of messages that exceeded the delivery limit.
+	// The number of messages that ran out of attempts.
 	Exhausted uint64 `protobuf:"varint,6,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
 	// The number of messages rejected by consumers.
 	Rejected uint64 `protobuf:"varint,7,opt,name=rejected,proto3" json:"rejected,omitempty"`
@@ -1129,7 +1146,7 @@ type QueueTotals struct {
 	Overflowed uint64 `protobuf:"varint,8,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
 	// The number of messages recalled.
 	Recalled uint64 `protobuf:"varint,9,opt,name=recalled,proto3" json:"recalled,omitempty"`
-	// The number of messages that were dead-lettered because of expiry, the delivery limit, rejection or queue overflow.
+	// The number of messages that were dead-lettered because of expiry, exhausted attempts, rejection or queue overflow.
 	DeadLettered uint64 `protobuf:"varint,10,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	// The number of publishes rejected because the queue was full.
 	Refused uint64 `protobuf:"varint,11,opt,name=refused,proto3" json:"refused,omitempty"`
@@ -1381,7 +1398,7 @@ type Queue struct {
 	OperatorPolicy string `protobuf:"bytes,21,opt,name=operator_policy,json=operatorPolicy,proto3" json:"operator_policy,omitempty"`
 	// The settings without the policies, which a redeclaration must match. Set only if a policy applies.
 	OwnSettings *QueueSettings `protobuf:"bytes,22,opt,name=own_settings,json=ownSettings,proto3" json:"own_settings,omitempty"`
-	// The settings that the queue was created with, which a redeclaration can also match. Set only after an update.
+	// The settings of the queue's latest declaration, which a redeclaration can also match. Set only after an update.
 	OriginalSettings *QueueSettings `protobuf:"bytes,25,opt,name=original_settings,json=originalSettings,proto3" json:"original_settings,omitempty"`
 	// The number of ready messages that additional workers could start, given the queue's limits and groups. Equal to
 	// `counts.ready` for a queue without them.
@@ -1392,7 +1409,9 @@ type Queue struct {
 	// refers to the message whose turn is next.
 	OldestDueAtMs int64 `protobuf:"varint,28,opt,name=oldest_due_at_ms,json=oldestDueAtMs,proto3" json:"oldest_due_at_ms,omitempty"`
 	// True if a message that may have crashed a consumer waits for an idle consumer, so that it can run alone.
-	HasSuspect    bool `protobuf:"varint,35,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
+	HasSuspect bool `protobuf:"varint,35,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
+	// The highest `DeclareQueueRequest.version` that the queue was declared with.
+	Version       uint32 `protobuf:"varint,36,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1560,6 +1579,13 @@ func (x *Queue) GetHasSuspect() bool {
 	return false
 }
 
+func (x *Queue) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // Request message for `Queues.DeclareQueue`.
 type DeclareQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1570,7 +1596,13 @@ type DeclareQueueRequest struct {
 	// Protocol-specific declaration arguments that have no equivalent setting, such as AMQP's `durable`. At most 255
 	// bytes. If the queue already exists with a different value, the call fails with `ALREADY_EXISTS`, unless either
 	// value is empty.
-	DeclaredWith  string `protobuf:"bytes,4,opt,name=declared_with,json=declaredWith,proto3" json:"declared_with,omitempty"`
+	DeclaredWith string `protobuf:"bytes,4,opt,name=declared_with,json=declaredWith,proto3" json:"declared_with,omitempty"`
+	// The version of this declaration. Increase it whenever you change `settings`.
+	//
+	// A version higher than the queue's applies the settings that differ from the previous declaration, and keeps other
+	// changes made with `UpdateQueue`. A lower version changes nothing, so that old instances of a service neither fail
+	// nor revert the settings. Must be 0 if `settings.amqp` is set.
+	Version       uint32 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1626,13 +1658,25 @@ func (x *DeclareQueueRequest) GetDeclaredWith() string {
 	return ""
 }
 
+func (x *DeclareQueueRequest) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // Response message for `Queues.DeclareQueue`.
 type DeclareQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False if the queue already existed with these settings.
+	// False if the queue already existed.
 	Created bool `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
-	// Configuration problems that cause messages to be lost or retained. See `Queue.problems`.
-	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Configuration problems that cause messages to be lost or retained (see `Queue.problems`), and the settings in
+	// which an updated queue, or the declaration that supersedes this one, differs from the request.
+	Warnings []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// True if the queue had a lower version, and now has this one.
+	Updated bool `protobuf:"varint,3,opt,name=updated,proto3" json:"updated,omitempty"`
+	// True if the queue has a higher version, so that the declaration changed nothing.
+	Superseded    bool `protobuf:"varint,4,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1679,6 +1723,20 @@ func (x *DeclareQueueResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *DeclareQueueResponse) GetUpdated() bool {
+	if x != nil {
+		return x.Updated
+	}
+	return false
+}
+
+func (x *DeclareQueueResponse) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
 }
 
 // Request message for `Queues.UpdateQueue`.
@@ -2243,7 +2301,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\breplaced\x18\x1a \x01(\x04R\breplaced\x12\x18\n" +
 	"\arevoked\x18\x1b \x01(\x04R\arevoked\x12\x18\n" +
 	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\x12%\n" +
-	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\x88\x06\n" +
+	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xa2\x06\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12-\n" +
@@ -2265,14 +2323,20 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\rhistory_bytes\x18\x1b \x01(\x04R\fhistoryBytes\x12'\n" +
 	"\x10oldest_due_at_ms\x18\x1c \x01(\x03R\roldestDueAtMs\x12\x1f\n" +
 	"\vhas_suspect\x18# \x01(\bR\n" +
-	"hasSuspect\"\x8b\x01\n" +
+	"hasSuspect\x12\x18\n" +
+	"\aversion\x18$ \x01(\rR\aversion\"\xa5\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
-	"\rdeclared_with\x18\x04 \x01(\tR\fdeclaredWithJ\x04\b\x01\x10\x02\"L\n" +
+	"\rdeclared_with\x18\x04 \x01(\tR\fdeclaredWith\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\rR\aversionJ\x04\b\x01\x10\x02\"\x86\x01\n" +
 	"\x14DeclareQueueResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"}\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x18\n" +
+	"\aupdated\x18\x03 \x01(\bR\aupdated\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\x04 \x01(\bR\n" +
+	"superseded\"}\n" +
 	"\x12UpdateQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12\x16\n" +

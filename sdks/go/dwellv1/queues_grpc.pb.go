@@ -37,12 +37,14 @@ const (
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
 type QueuesClient interface {
-	// Creates a queue. Redeclaring it with the same settings succeeds and has no effect. The call succeeds even if the
-	// queue's dead letters cannot be routed, so check `warnings` in the response.
+	// Creates a queue, or updates it if `version` is higher than the queue's. Redeclaring it with the same settings or a
+	// lower version succeeds and has no effect. The call succeeds even if the queue's dead letters cannot be routed, so
+	// check `warnings` in the response.
 	//
 	// Errors:
 	//
-	// - `ALREADY_EXISTS`: The queue exists with different settings.
+	// - `ALREADY_EXISTS`: The queue exists with the same version and different settings.
+	// - `FAILED_PRECONDITION`: The queue exists, and an immutable setting differs.
 	// - `INVALID_ARGUMENT`: The name or a setting is invalid.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 100,000 queues.
 	DeclareQueue(ctx context.Context, in *DeclareQueueRequest, opts ...grpc.CallOption) (*DeclareQueueResponse, error)
@@ -138,12 +140,14 @@ func (c *queuesClient) DescribeQueue(ctx context.Context, in *DescribeQueueReque
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
 type QueuesServer interface {
-	// Creates a queue. Redeclaring it with the same settings succeeds and has no effect. The call succeeds even if the
-	// queue's dead letters cannot be routed, so check `warnings` in the response.
+	// Creates a queue, or updates it if `version` is higher than the queue's. Redeclaring it with the same settings or a
+	// lower version succeeds and has no effect. The call succeeds even if the queue's dead letters cannot be routed, so
+	// check `warnings` in the response.
 	//
 	// Errors:
 	//
-	// - `ALREADY_EXISTS`: The queue exists with different settings.
+	// - `ALREADY_EXISTS`: The queue exists with the same version and different settings.
+	// - `FAILED_PRECONDITION`: The queue exists, and an immutable setting differs.
 	// - `INVALID_ARGUMENT`: The name or a setting is invalid.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 100,000 queues.
 	DeclareQueue(context.Context, *DeclareQueueRequest) (*DeclareQueueResponse, error)

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"dwell.example/dwell"
+	pb "dwell.example/dwell/dwellv1"
 )
 
 // arguments holds the fields of an operation that have not been read yet.
@@ -95,9 +96,6 @@ func (a arguments) queueSettings() (list []dwell.QueueSetting) {
 	rate := func(r map[string]float64) dwell.Rate {
 		return dwell.Rate{Count: uint32(r["count"]), Interval: seconds(r["interval"]), Burst: uint32(r["burst"])}
 	}
-	overflows := map[string]dwell.OverflowAction{
-		"reject": dwell.RejectNew, "drop_head": dwell.DropHead, "dead_letter_head": dwell.DeadLetterHead,
-	}
 	option(&list, a, "attempts_max", dwell.AttemptsMax)
 	option(&list, a, "dead_letter", dwell.DeadLetter)
 	option(&list, a, "backoff", inSeconds(dwell.FixedBackoff))
@@ -113,7 +111,9 @@ func (a arguments) queueSettings() (list []dwell.QueueSetting) {
 	option(&list, a, "paused", dwell.Paused)
 	option(&list, a, "history", dwell.RecordHistory)
 	option(&list, a, "failed", func(keep bool) dwell.QueueSetting { return dwell.DiscardFailed(!keep) })
-	option(&list, a, "overflow", func(name string) dwell.QueueSetting { return dwell.Overflow(overflows[name]) })
+	option(&list, a, "overflow", func(name string) dwell.QueueSetting {
+		return dwell.Overflow(pb.Overflow(pb.Overflow_value["OVERFLOW_"+strings.ToUpper(name)]))
+	})
 	option(&list, a, "rate_limit", func(r map[string]float64) dwell.QueueSetting { return dwell.RateLimit(rate(r)) })
 	option(&list, a, "group_rate_limit", func(r map[string]float64) dwell.QueueSetting { return dwell.GroupRateLimit(rate(r)) })
 	return list
