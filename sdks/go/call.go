@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	pb "dwell.example/dwell/dwellv1"
 )
 
 // retryPolicy describes the side effects of a request, which determine how it is retried.
@@ -97,7 +99,7 @@ func (c caller) hidesEarlierAttempt(err error) bool {
 		return c.policy == deletes
 	case errors.Is(err, ErrFailedPrecondition):
 		// An older leader may have accepted the request and ignored the feature that the new leader refuses.
-		return strings.Contains(err.Error(), "upgrade it first")
+		return rejection(status.Convert(err)).reason() == pb.ErrorReason_ERROR_REASON_UPGRADE_REQUIRED
 	}
 	return true
 }
@@ -117,6 +119,9 @@ func (c caller) attempt(ctx context.Context, method string, request, response an
 	if err = conn.Invoke(attempt, method, request, response, opts...); err == nil {
 		c.observe(header)
 		return nil
+	}
+	if err := encodingError(err, request); err != nil {
+		return err
 	}
 	s := status.Convert(err)
 	if s.Code() == codes.ResourceExhausted && c.policy == creates {

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -51,6 +52,9 @@ func TestGeneratedStubs(t *testing.T) {
 	_, err := pb.NewQueuesClient(client.Conn()).DescribeQueue(ctx, request)
 	wantError(t, err, dwell.ErrNotFound, "jobs")
 	equal(t, status.Code(err), codes.NotFound)
+	refused, _ := errors.AsType[*dwell.Error](err)
+	equal(t, refused.Reason, "QUEUE_NOT_FOUND")
+	equal(t, refused.Metadata["queue"], "jobs")
 
 	check(t, client.Queue("jobs").Declare(ctx))
 	must(client.Queue("jobs").Publish(ctx, nil))

@@ -131,7 +131,7 @@ func (c *Consumer) onSettled(settled *pb.Settled) error {
 		if isTransient(s) || s.Code() == codes.ResourceExhausted {
 			return &failure{reason: s.Message(), sent: true}
 		}
-		refused = rejection(s)
+		refused = streamedRejection(settled.Refused)
 	}
 	lost := map[lease]bool{}
 	for _, l := range settled.Lost {

@@ -112,9 +112,12 @@ func (c *Consumer) runStream(ctx context.Context, connectTimeout time.Duration, 
 	if err != nil {
 		return p.classify(conn, status.Convert(err), nil, false)
 	}
-	openedAt := time.Now()
+	attach, openedAt := c.attachRequest(), time.Now()
 	// After io.EOF, Recv reports the cause.
-	if err := stream.Send(c.attachRequest()); err != nil && err != io.EOF {
+	if err := stream.Send(attach); err != nil && err != io.EOF {
+		if err := encodingError(err, attach); err != nil {
+			return err
+		}
 		return p.classify(conn, status.Convert(err), nil, true)
 	}
 	for {
@@ -127,7 +130,9 @@ func (c *Consumer) runStream(ctx context.Context, connectTimeout time.Duration, 
 		case err != nil && streaming.Err() != nil:
 			return p.classify(conn, status.New(codes.Unavailable, "the node is not responding"), nil, true)
 		case status.Code(err) == codes.Aborted:
-			return newError(ErrDisplaced, "%s", status.Convert(err).Message())
+			displaced := rejection(status.Convert(err))
+			displaced.Kind = ErrDisplaced
+			return displaced
 		case err != nil:
 			return p.classify(conn, status.Convert(err), stream.Trailer(), true)
 		case watchdog.onResponse(response):

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -50,11 +48,15 @@ var (
 type Error struct {
 	// Kind is one of the Err variables, such as [ErrNotFound].
 	Kind error
-	// Message describes the problem.
+	// Reason is the server's stable code, such as "QUEUE_NOT_FOUND". It is empty unless the server refused the call.
+	Reason string
+	// Metadata holds the values that are documented for the reason, such as "queue".
+	Metadata map[string]string
+	// Message describes the problem. Its wording can change.
 	Message string
 
-	cause error
-	code  codes.Code
+	cause  error
+	status *status.Status
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("dwell: %v: %s", e.Kind, e.Message) }
@@ -69,10 +71,10 @@ func (e *Error) Unwrap() []error {
 
 // GRPCStatus returns the status with which the server rejected the call, or an Unknown status for other errors.
 func (e *Error) GRPCStatus() *status.Status {
-	if e.code == codes.OK {
+	if e.status == nil {
 		return status.New(codes.Unknown, e.Error())
 	}
-	return status.New(e.code, e.Message)
+	return e.status
 }
 
 func newError(kind error, format string, args ...any) *Error {
@@ -92,60 +94,4 @@ func contextError(ctx context.Context) error {
 	}
 	// The cause is not wrapped, because it may be an Error whose kind says nothing about the current call.
 	return fmt.Errorf("%w: %v", ctx.Err(), cause)
-}
-
-var kinds = map[codes.Code]error{
-	codes.NotFound:           ErrNotFound,
-	codes.AlreadyExists:      ErrAlreadyExists,
-	codes.InvalidArgument:    ErrInvalidArgument,
-	codes.OutOfRange:         ErrInvalidArgument,
-	codes.FailedPrecondition: ErrFailedPrecondition,
-	codes.Aborted:            ErrFailedPrecondition,
-	codes.PermissionDenied:   ErrPermissionDenied,
-	codes.Unauthenticated:    ErrUnauthenticated,
-	codes.ResourceExhausted:  ErrResourceExhausted,
-}
-
-var fieldPath = regexp.MustCompile("^`?(?:[a-z_]+(?:\\[\\d+])?\\.)*([a-z_]+)")
-
-// parameters maps the protocol's field names to the options that set them.
-var parameters = map[string]string{
-	"delay_ms": "Delay", "due_at_ms": "DueAt", "ttl_ms": "TTL", "expires_at_ms": "ExpiresAt", "message_id": "ID",
-	"dedupe_id": "DedupeID", "max_wait_ms": "MaxWait", "credit": "Prefetch", "session_timeout_ms": "SessionTimeout",
-	"attempts_max": "AttemptsMax", "lease_timeout_ms": "LeaseTimeout", "work_timeout_ms": "WorkTimeout",
-	"default_delay_ms": "DefaultDelay", "message_ttl_ms": "MessageTTL", "idle_ttl_ms": "IdleTTL",
-	"dedupe_window_ms": "DedupeWindow", "concurrency_max": "ConcurrencyMax", "every_ms": "Every",
-	"group_concurrency_max": "GroupConcurrencyMax", "jitter_ms": "Jitter",
-}
-
-// rejection converts a status that is not transient to an Error.
-func rejection(s *status.Status) *Error {
-	err := &Error{Kind: kinds[s.Code()], Message: s.Message(), code: s.Code()}
-	switch {
-	case isUnsendable(s):
-		err.Kind = ErrInvalidArgument
-	case s.Code() == codes.Unimplemented && (err.Message == "" || err.Message == "unknown method"):
-		err.Kind, err.Message = ErrServer, "the server does not support this call; upgrade all nodes"
-	case err.Kind == nil:
-		err.Kind = ErrServer
-	case err.Kind == ErrInvalidArgument:
-		if field := fieldPath.FindStringSubmatch(err.Message); field != nil && parameters[field[1]] != "" {
-			err.Message = parameters[field[1]] + ": " + err.Message
-		}
-	}
-	return err
-}
-
-// isTransient reports whether a status indicates a node or network failure rather than a problem with the request.
-func isTransient(s *status.Status) bool {
-	switch s.Code() {
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
-		return !isUnsendable(s)
-	}
-	return false
-}
-
-// isUnsendable reports whether gRPC could not encode the request, for example because a string is not valid UTF-8.
-func isUnsendable(s *status.Status) bool {
-	return s.Code() == codes.Internal && strings.HasPrefix(s.Message(), "grpc: error while marshaling")
 }

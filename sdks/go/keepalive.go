@@ -25,20 +25,22 @@ var errSilent = fmt.Errorf("nothing was received for %v", silenceMax)
 // silenceDetector wraps transport credentials to close silent connections. gRPC's keepalive needs ten seconds.
 type silenceDetector struct {
 	credentials.TransportCredentials
-	probe func() // makes a call that the node answers at once
+	probe     func()       // makes a call that the node answers at once
+	connected *atomic.Bool // set after the handshake
 }
 
 func (k silenceDetector) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	watched := &watchedConn{Conn: raw}
 	conn, info, err := k.TransportCredentials.ClientHandshake(ctx, authority, watched)
 	if err == nil {
+		k.connected.Store(true)
 		go watched.watch(k.probe)
 	}
 	return conn, info, err
 }
 
 func (k silenceDetector) Clone() credentials.TransportCredentials {
-	return silenceDetector{k.TransportCredentials.Clone(), k.probe}
+	return silenceDetector{k.TransportCredentials.Clone(), k.probe, k.connected}
 }
 
 // watchedConn is a connection that records whether bytes arrive.

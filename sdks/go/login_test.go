@@ -92,6 +92,9 @@ func TestClientCertificate(t *testing.T) {
 	_, err := connect(t, dwell.Config{}).Queue("jobs").Describe(ctx)
 	wantError(t, err, dwell.ErrUnauthenticated, "")
 
+	plain := dwell.Config{Servers: []string{os.Getenv("DWELL_SERVER")}, IgnoreEnvironment: true, Timeout: 3 * time.Second}
+	wantError(t, connect(t, plain).Queue("jobs").Declare(ctx), dwell.ErrUnavailable, "DWELL_TLS_CA")
+
 	t.Setenv("DWELL_TLS_CERTIFICATE", certificate)
 	t.Setenv("DWELL_TLS_KEY", key)
 	wantWorker(ctx, t, connect(t, dwell.Config{}))

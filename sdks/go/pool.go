@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -166,9 +166,6 @@ func (p *pool) startDial(address string, interval time.Duration) {
 		p.dialed = make(chan struct{})
 		if err != nil {
 			p.dialError = fmt.Errorf("cannot connect to %s: %s", address, status.Convert(err).Message())
-			if p.tls == nil && strings.Contains(err.Error(), "draining") {
-				p.dialError = fmt.Errorf("%w; if the node requires TLS, set TLS or DWELL_TLS_CA", p.dialError)
-			}
 			return
 		}
 		// Only failures are rate limited, so that a healthy leader is adopted as soon as it is reported.
@@ -190,13 +187,14 @@ func (p *pool) dial(address string) (*conn, *pb.GetClusterStatusResponse, error)
 		security = credentials.NewTLS(p.tls)
 	}
 	var cc *grpc.ClientConn
+	var connected atomic.Bool
 	probe := func() {
 		ctx, cancel := context.WithTimeout(p.ctx, silenceMax)
 		defer cancel()
 		_, _ = grpc_health_v1.NewHealthClient(cc).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
 	}
 	cc, err := grpc.NewClient("passthrough:///"+address,
-		grpc.WithTransportCredentials(silenceDetector{security, probe}),
+		grpc.WithTransportCredentials(silenceDetector{security, probe, &connected}),
 		grpc.WithIdleTimeout(0),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	if err != nil {
@@ -207,6 +205,9 @@ func (p *pool) dial(address string) (*conn, *pb.GetClusterStatusResponse, error)
 	cluster, err := pb.NewClusterClient(cc).GetClusterStatus(p.outgoing(ctx, address), &pb.GetClusterStatusRequest{})
 	if err != nil && isTransient(status.Convert(err)) {
 		_ = cc.Close()
+		if p.tls == nil && connected.Load() {
+			err = fmt.Errorf("%s; if the node requires TLS, set TLS or DWELL_TLS_CA", status.Convert(err).Message())
+		}
 		return nil, nil, err
 	}
 	return &conn{ClientConn: cc, address: address, openedAt: time.Now()}, cluster, nil

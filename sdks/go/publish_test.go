@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,16 +114,22 @@ func TestArgumentErrorsNameTheParameter(t *testing.T) {
 	second := func(_ any, err error) error { return err }
 	idle := func(context.Context, *dwell.Message) error { return nil }
 	for parameter, err := range map[string]error{
-		"Delay":          second(jobs.Publish(ctx, nil, dwell.Delay(-time.Nanosecond))),
-		"TTL":            second(jobs.Publish(ctx, nil, dwell.TTL(0))),
-		"DueAt:":         second(jobs.Publish(ctx, nil, dwell.DueAt(time.Time{}))),
-		"wait":           second(jobs.Receive(ctx, time.Hour)),
-		"Prefetch":       second(jobs.Consume(ctx, &dwell.ConsumerOptions{Prefetch: -1})),
-		"SessionTimeout": second(jobs.Consume(ctx, &dwell.ConsumerOptions{SessionTimeout: time.Millisecond})),
-		"LeaseTimeout":   jobs.Update(ctx, dwell.LeaseTimeout(time.Millisecond)),
-		"Concurrency":    jobs.Work(ctx, idle, &dwell.WorkerOptions{Concurrency: 4, Prefetch: 2}),
-		"Cron":           server.Client.Schedule("s").Declare(ctx, dwell.ScheduleDefinition{Queue: "jobs"}),
+		"Delay":                    second(jobs.Publish(ctx, nil, dwell.Delay(-time.Nanosecond))),
+		"TTL":                      second(jobs.Publish(ctx, nil, dwell.TTL(0))),
+		"DueAt":                    second(jobs.Publish(ctx, nil, dwell.DueAt(time.Time{}))),
+		"wait":                     second(jobs.Receive(ctx, time.Hour)),
+		"Prefetch":                 second(jobs.Consume(ctx, &dwell.ConsumerOptions{Prefetch: -1})),
+		"SessionTimeout":           second(jobs.Consume(ctx, &dwell.ConsumerOptions{SessionTimeout: time.Millisecond})),
+		"LeaseTimeout":             jobs.Update(ctx, dwell.LeaseTimeout(time.Millisecond)),
+		"GroupRateLimit: Interval": jobs.Update(ctx, dwell.GroupRateLimit(dwell.Rate{Count: 1})),
+		"Zone":                     server.Client.Schedule("s").Declare(ctx, dwell.ScheduleDefinition{Queue: "jobs", Cron: "@daily", Zone: "Berlin"}),
+		"UTF-8":                    second(server.Client.Queue("\xff").Consume(ctx, nil)),
+		"Concurrency":              jobs.Work(ctx, idle, &dwell.WorkerOptions{Concurrency: 4, Prefetch: 2}),
+		"Cron":                     server.Client.Schedule("s").Declare(ctx, dwell.ScheduleDefinition{Queue: "jobs"}),
 	} {
-		t.Run(parameter, func(t *testing.T) { wantError(t, err, dwell.ErrInvalidArgument, parameter) })
+		t.Run(parameter, func(t *testing.T) {
+			wantError(t, err, dwell.ErrInvalidArgument, parameter)
+			equal(t, strings.Contains(err.Error(), "_ms"), false)
+		})
 	}
 }

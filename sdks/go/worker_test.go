@@ -123,7 +123,7 @@ func TestConsumerSurvivesInvalidSettlementAndCancelledNext(t *testing.T) {
 	equal(t, err, context.DeadlineExceeded)
 	must(jobs.Publish(ctx, nil))
 	m := must(consumer.Next(ctx))
-	wantError(t, m.Snooze(ctx, 100*365*24*time.Hour), dwell.ErrInvalidArgument, "delay")
+	wantError(t, m.Snooze(ctx, 100*365*24*time.Hour), dwell.ErrInvalidArgument, "Delay must")
 	check(t, m.Ack(ctx))
 	check(t, consumer.Close())
 	for _, err := range consumer.Messages(ctx) {

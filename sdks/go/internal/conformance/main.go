@@ -40,7 +40,7 @@ func main() {
 			if answer, err := r.run(args); err == nil {
 				result["answer"] = answer
 			} else if known, ok := errors.AsType[*dwell.Error](err); ok {
-				result["error"], result["text"] = errorNames[known.Kind], err.Error()
+				result["error"], result["reason"], result["text"] = errorNames[known.Kind], known.Reason, err.Error()
 			} else {
 				result["error"], result["text"] = "RunnerError", err.Error()
 			}
