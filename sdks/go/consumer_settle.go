@@ -112,7 +112,7 @@ func (c *Consumer) settlementRequests() (requests []*pb.ConsumeRequest) {
 				request.Request = &pb.ConsumeRequest_Ack{Ack: &pb.SettleAck{RequestId: c.requestID, Leases: leases}}
 			} else {
 				request.Request = &pb.ConsumeRequest_Nack{Nack: &pb.SettleNack{
-					RequestId: c.requestID, Leases: leases,
+					RequestId: c.requestID, Leases: leases, DefaultBackoff: a.defaultBackoff,
 					DelayMs: a.delayMillis(), Reject: a.reject, Reason: a.reason, SkipAttemptCount: a.uncounted,
 				}}
 			}

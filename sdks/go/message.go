@@ -120,9 +120,9 @@ func (m *Message) Snooze(ctx context.Context, delay time.Duration) error {
 
 // action is a way to settle a message. Equal actions can share a request.
 type action struct {
-	ack, reject, uncounted, delayed bool
-	delay                           time.Duration
-	reason                          string
+	ack, reject, uncounted, delayed, defaultBackoff bool
+	delay                                           time.Duration
+	reason                                          string
 }
 
 var requeue = action{uncounted: true}

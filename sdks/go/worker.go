@@ -167,12 +167,7 @@ func (q *Queue) handle(parent context.Context, handler Handler, m *Message) {
 		a = requeue
 	} else if err != nil {
 		log.ErrorContext(ctx, "dwell: handler failed", attributes(err)...)
-		a = action{reason: describe(err)}
-		// Without a delay, a failing message would be retried in a tight loop. The setting is not cached, because it can
-		// change while the worker runs. If it cannot be read, a delay could override a longer backoff.
-		if info, err := q.Describe(ctx); err == nil && info.Details.GetSettings().GetBackoff() == nil {
-			a.delayed, a.delay = true, min(time.Second<<min(max(m.Attempt-1, 0), 6), time.Minute)
-		}
+		a = action{defaultBackoff: true, reason: describe(err)}
 	}
 	report := func(err error) {
 		log.WarnContext(ctx, "dwell: message was not settled and may be redelivered", attributes(err)...)

@@ -2,14 +2,12 @@ package dwell_test
 
 import (
 	"context"
-	"errors"
 	"runtime"
 	"sync"
 	"testing"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
-	"google.golang.org/grpc/metadata"
 
 	"dwell.example/dwell"
 )
@@ -77,22 +75,6 @@ func TestPanicIsRetriedWithQueueBackoff(t *testing.T) {
 	last := events[len(events)-1]
 	equal(t, last.Reason, "panic: bad \uFFFD byte")
 	equal(t, last.DueAt, server.Now().Add(time.Hour))
-}
-
-func TestQueueBackoffAppliesIfSettingsAreUnreadable(t *testing.T) {
-	ctx, server, jobs := setup(t, dwell.FixedBackoff(time.Hour))
-	must(jobs.Publish(ctx, nil, dwell.ID("a")))
-	// The worker reads the settings with the handler's context, which inherits this metadata. The stream does not.
-	working, stop := context.WithCancel(metadata.AppendToOutgoingContext(ctx, "dwell-namespace", "missing"))
-	var unreadable error
-	check(t, jobs.Work(working, func(ctx context.Context, _ *dwell.Message) error {
-		_, unreadable = jobs.Describe(ctx)
-		stop()
-		return errors.New("failed")
-	}, nil))
-	wantError(t, unreadable, dwell.ErrNotFound, "missing")
-	events := must(jobs.History(ctx, dwell.ID("a"))).Events
-	equal(t, events[len(events)-1].DueAt, server.Now().Add(time.Hour))
 }
 
 func TestHandlersRunConcurrently(t *testing.T) {
