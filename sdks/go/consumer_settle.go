@@ -113,7 +113,8 @@ func (c *Consumer) settlementRequests() (requests []*pb.ConsumeRequest) {
 			} else {
 				request.Request = &pb.ConsumeRequest_Nack{Nack: &pb.SettleNack{
 					RequestId: c.requestID, Leases: leases, DefaultBackoff: a.defaultBackoff,
-					DelayMs: a.delayMillis(), Reject: a.reject, Reason: a.reason, SkipAttemptCount: a.uncounted,
+					DelayMs: a.delayMillis(), Reject: a.reject, SkipAttemptCount: a.uncounted,
+					Error: a.error, StackTrace: a.stackTrace, Worker: a.worker,
 				}}
 			}
 			requests = append(requests, request)

@@ -146,7 +146,8 @@ type Event struct {
 	Sequence uint64    // distinguishes messages with the same ID
 	Attempt  int       // starts at 1; 0 if the event does not concern a delivery
 	DueAt    time.Time // the new due time, if the event set one
-	Reason   string    // the consumer's explanation of a failure
+	// Error, StackTrace and Worker describe a failure as the consumer reported it.
+	Error, StackTrace, Worker string
 	// Disposition is "dead_lettered", "lost" (the message reached no queue), "retained", "failed" or empty. After
 	// "retained" or "failed", the message is still in the queue.
 	Disposition string
@@ -169,13 +170,10 @@ func (q *Queue) History(ctx context.Context, target Target) (History, error) {
 	}
 	history := History{Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceAtMs)}
 	for _, e := range r.Events {
-		disposition := ""
-		if e.Disposition != pb.Disposition_DISPOSITION_UNSPECIFIED {
-			disposition = enumName(e.Disposition, "DISPOSITION_")
-		}
 		history.Events = append(history.Events, Event{
 			Kind: enumName(e.Kind, "HISTORY_EVENT_KIND_"), At: fromMillis(e.AtMs), Sequence: e.Sequence,
-			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Reason: e.Reason, Disposition: disposition,
+			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Disposition: enumName(e.Disposition, "DISPOSITION_"),
+			Error: e.Error, StackTrace: e.StackTrace, Worker: e.Worker,
 		})
 	}
 	return history, nil

@@ -1,8 +1,8 @@
 package dwell
 
 import (
+	"cmp"
 	"context"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +34,7 @@ type Message struct {
 
 	queue    *Queue
 	lease    lease
+	worker   string          // WorkerOptions.Name
 	consumer *Consumer       // nil for a message from Receive
 	leased   context.Context // cancelled when the lease is known to be lost
 	revoke   context.CancelCauseFunc
@@ -45,11 +46,13 @@ type Message struct {
 
 // Death is an entry in a message's dead-letter history.
 type Death struct {
-	Queue       string
-	Reason      string // "expired", "rejected", "exhausted" or "overflow"
-	Explanation string // the consumer's reason for the last failure
-	Count       int
-	LastAt      time.Time
+	Queue      string
+	Reason     string // "expired", "rejected", "exhausted" or "overflow"
+	Error      string // the last failure's error and its causes
+	StackTrace string
+	Worker     string
+	Count      int
+	LastAt     time.Time
 }
 
 type lease struct{ sequence, token uint64 }
@@ -65,17 +68,21 @@ func newMessage(q *Queue, c *Consumer, d *pb.Delivery) *Message {
 		Priority: uint8(content.GetPriority()), ContentType: content.GetContentType(),
 		CorrelationID: content.GetCorrelationId(), ReplyTo: content.GetReplyTo(), Group: d.Group,
 		Attempt: int(d.Attempt), Exchange: d.Exchange, RoutingKey: d.RoutingKey,
-		PublishedAt: fromMillis(d.PublishedAtMs), DueAt: fromMillis(d.DueAtMs),
+		PublishedAt: fromMillis(d.PublishedAtMs), DueAt: fromMillis(d.DueAtMs), Deaths: deathsFrom(d.Deaths),
 		queue: q, consumer: c, lease: lease{d.Handle.GetSequence(), d.Token},
 	}
 	m.leased, m.revoke = context.WithCancelCause(context.Background())
-	for _, death := range d.Deaths {
-		m.Deaths = append(m.Deaths, Death{
-			Queue: death.Queue, Reason: enumName(death.Reason, "DEATH_REASON_"), Explanation: death.Explanation,
-			Count: int(death.Count), LastAt: fromMillis(death.LastAtMs),
+	return m
+}
+
+func deathsFrom(deaths []*pb.Death) (converted []Death) {
+	for _, d := range deaths {
+		converted = append(converted, Death{
+			Queue: d.Queue, Reason: enumName(d.Reason, "DEATH_REASON_"), Error: d.Error, StackTrace: d.StackTrace,
+			Worker: d.Worker, Count: int(d.Count), LastAt: fromMillis(d.LastAtMs),
 		})
 	}
-	return m
+	return converted
 }
 
 // Context returns a context for processing the message, derived from parent. Workers pass it to their handlers.
@@ -95,19 +102,19 @@ func (m *Message) Context(parent context.Context) (context.Context, context.Canc
 func (m *Message) Ack(ctx context.Context) error { return m.settle(ctx, action{ack: true}) }
 
 // Nack records a failed attempt. The message is retried after the queue's backoff, or immediately if there is none. The
-// reason is truncated to 255 bytes and recorded in the history.
-func (m *Message) Nack(ctx context.Context, reason string) error {
-	return m.settle(ctx, action{reason: truncate(reason)})
+// error may be nil, and is recorded as for a [Handler].
+func (m *Message) Nack(ctx context.Context, err error) error {
+	return m.settle(ctx, action{failureReport: m.report(err)})
 }
 
 // NackAfter is like [Message.Nack], but retries the message after delay, from 0 to 10 years.
-func (m *Message) NackAfter(ctx context.Context, delay time.Duration, reason string) error {
-	return m.settle(ctx, action{delayed: true, delay: delay, reason: truncate(reason)})
+func (m *Message) NackAfter(ctx context.Context, delay time.Duration, err error) error {
+	return m.settle(ctx, action{delayed: true, delay: delay, failureReport: m.report(err)})
 }
 
-// Reject fails the message for good; see [KeepFailed] and [DeadLetter]. The reason is truncated to 255 bytes.
-func (m *Message) Reject(ctx context.Context, reason string) error {
-	return m.settle(ctx, action{reject: true, reason: truncate(reason)})
+// Reject fails the message for good; see [KeepFailed] and [DeadLetter]. It records err like Nack.
+func (m *Message) Reject(ctx context.Context, err error) error {
+	return m.settle(ctx, action{reject: true, failureReport: m.report(err)})
 }
 
 // Requeue returns the message to its position in the queue without counting an attempt.
@@ -122,7 +129,7 @@ func (m *Message) Snooze(ctx context.Context, delay time.Duration) error {
 type action struct {
 	ack, reject, uncounted, delayed, defaultBackoff bool
 	delay                                           time.Duration
-	reason                                          string
+	failureReport
 }
 
 var requeue = action{uncounted: true}
@@ -134,9 +141,8 @@ func (a action) delayMillis() *int64 {
 	return new(millis(a.delay))
 }
 
-func truncate(reason string) string {
-	reason = strings.ToValidUTF8(reason, "\uFFFD")
-	return strings.ToValidUTF8(reason[:min(len(reason), 255)], "")
+func (m *Message) report(err error) failureReport {
+	return newFailureReport(err, cmp.Or(m.worker, defaultWorkerName()))
 }
 
 func (m *Message) settle(ctx context.Context, a action) error {

@@ -67,7 +67,8 @@ func (m *Message) settleUnary(ctx context.Context, a action) error {
 	} else {
 		response, err = pb.NewMessagesClient(conn).Nack(ctx, &pb.NackRequest{
 			Queue: m.queue.name, Leases: leases,
-			DelayMs: a.delayMillis(), Reject: a.reject, Reason: a.reason, SkipAttemptCount: a.uncounted,
+			DelayMs: a.delayMillis(), Reject: a.reject, SkipAttemptCount: a.uncounted,
+			Error: a.error, StackTrace: a.stackTrace, Worker: a.worker,
 		})
 	}
 	if *conn.repeated {

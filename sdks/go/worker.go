@@ -5,8 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"go/token"
-	"reflect"
+	"log/slog"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -16,11 +15,16 @@ import (
 // message is retried after the queue's backoff, or else after 1 second, doubling up to a minute. Return [Reject],
 // [RetryAfter] or [Snooze] to override this.
 //
+// A failure is recorded with the error and its causes (up to 1,024 bytes), a stack trace (up to 8,192 bytes) and the
+// worker's name. A panic always has a stack trace. An error has one if it, or one of its causes, prints it for %+v.
+//
 // A message can be delivered more than once. See [Message.Context] for the properties of ctx.
 type Handler func(ctx context.Context, m *Message) error
 
 // WorkerOptions holds the options of [Queue.Work].
 type WorkerOptions struct {
+	// Name identifies the worker in the failures that it reports. It is truncated to 255 bytes. Defaults to host:pid.
+	Name string
 	// Concurrency is the number of handlers that run at a time, from 1 to 10,000. Defaults to 1.
 	Concurrency int
 	// Prefetch limits the unsettled messages that the worker holds, from Concurrency to 10,000. Defaults to twice the
@@ -42,17 +46,17 @@ type verdict struct {
 func (v *verdict) Error() string { return v.err.Error() }
 func (v *verdict) Unwrap() error { return v.err }
 
-// Reject returns an error that makes a worker fail the message without further attempts, with err as the reason.
+// Reject returns an error that makes a worker fail the message without further attempts, and record err.
 func Reject(err error) error {
 	err = cmp.Or(err, errors.New("rejected"))
-	return &verdict{action{reject: true, reason: describe(err)}, err}
+	return &verdict{action{reject: true}, err}
 }
 
-// RetryAfter returns an error that makes a worker count a failed attempt and retry after delay, with err as the reason.
+// RetryAfter returns an error that makes a worker count a failed attempt and retry after delay, and record err.
 // The delay is clamped to the range from 0 to 10 years.
 func RetryAfter(delay time.Duration, err error) error {
 	err = cmp.Or(err, errors.New("retry requested"))
-	return &verdict{action{delayed: true, delay: clampDelay(delay), reason: describe(err)}, err}
+	return &verdict{action{delayed: true, delay: clampDelay(delay)}, err}
 }
 
 // Snooze returns an error that makes a worker postpone the message without counting an attempt. The delay is clamped to
@@ -62,18 +66,6 @@ func Snooze(delay time.Duration) error {
 }
 
 func clampDelay(d time.Duration) time.Duration { return min(max(d, 0), 3650*24*time.Hour) }
-
-// describe formats an error for the message's history. Unexported types, such as that of [errors.New], are not named.
-func describe(err error) string {
-	t := reflect.TypeOf(err)
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if token.IsExported(t.Name()) {
-		return truncate(fmt.Sprintf("%s: %v", t.Name(), err))
-	}
-	return truncate(fmt.Sprint(err))
-}
 
 // Work runs handler for the queue's messages until ctx ends. It then requeues prefetched messages, waits for running
 // handlers and returns the result of [Consumer.Close]. The options may be nil.
@@ -123,6 +115,7 @@ func (q *Queue) work(ctx context.Context, handler Handler, o WorkerOptions) erro
 					}
 					return
 				}
+				m.worker = o.Name
 				q.handle(handling, handler, m)
 			}
 		})
@@ -135,44 +128,64 @@ func (q *Queue) work(ctx context.Context, handler Handler, o WorkerOptions) erro
 func (q *Queue) handle(parent context.Context, handler Handler, m *Message) {
 	ctx, cancel := m.Context(parent)
 	defer cancel()
-	attributes := func(err error) []any {
-		return []any{"queue", q.name, "sequence", m.lease.sequence, "attempt", m.Attempt, "error", err}
+	log := func(level slog.Level, text string, details ...any) {
+		q.client.pool.log.With("queue", q.name, "id", m.ID, "sequence", m.lease.sequence, "attempt", m.Attempt).
+			Log(ctx, level, text, details...)
 	}
-	log := q.client.pool.log
-	// The handler has its own goroutine, so that runtime.Goexit, as called by testing.T.Fatal, cannot end the worker's.
-	result := make(chan error, 1)
+	a := runHandler(ctx, handler, m)
+	failed, interrupted := a.defaultBackoff, parent.Err() != nil || m.leased.Err() != nil
+	if failed && a.stackTrace != "" {
+		log(slog.LevelError, "dwell: handler failed", "error", a.error, "stack_trace", a.stackTrace)
+	} else if failed && !interrupted {
+		log(slog.LevelError, "dwell: handler failed", "error", a.error)
+	}
+	switch {
+	case m.settled.Load():
+		return
+	case m.leased.Err() != nil:
+		log(slog.LevelWarn, "dwell: message was cancelled during processing", "error", context.Cause(m.leased))
+		return
+	case failed && interrupted:
+		a = requeue
+	}
+	unsettled := func(err error) {
+		log(slog.LevelWarn, "dwell: message was not settled and may be redelivered", "error", err)
+	}
+	if _, err := m.consumer.startSettlement(m, a, unsettled); err != nil {
+		unsettled(err)
+	}
+}
+
+// runHandler returns the action that the handler's result selects. The handler has its own goroutine, so that
+// runtime.Goexit, as called by testing.T.Fatal, cannot end the worker's.
+func runHandler(ctx context.Context, handler Handler, m *Message) action {
+	result := make(chan action, 1)
 	go func() {
-		err := errors.New("the handler called runtime.Goexit")
+		returned := false
 		defer func() {
 			if value := recover(); value != nil {
-				err = fmt.Errorf("panic: %v", value)
-				log.ErrorContext(ctx, "dwell: handler panicked", append(attributes(err), "stack", string(debug.Stack()))...)
+				result <- m.actionFor(&panicError{fmt.Sprint("panic: ", value), string(debug.Stack())})
+			} else if !returned {
+				result <- m.actionFor(&panicError{"the handler called runtime.Goexit", string(debug.Stack())})
 			}
-			result <- err
 		}()
-		err = handler(ctx, m)
+		// The error is examined here because its methods can panic too.
+		result <- m.actionFor(handler(ctx, m))
+		returned = true
 	}()
-	err := <-result
-	if cause := context.Cause(m.leased); cause != nil {
-		log.WarnContext(ctx, "dwell: message was cancelled during processing", attributes(cause)...)
-		return
+	return <-result
+}
+
+func (m *Message) actionFor(err error) action {
+	if err == nil {
+		return action{ack: true}
 	}
-	if m.settled.Load() {
-		return
-	}
-	a := action{ack: true}
+	a := action{defaultBackoff: true}
 	if v, ok := errors.AsType[*verdict](err); ok {
 		a = v.action
-	} else if err != nil && parent.Err() != nil {
-		a = requeue
-	} else if err != nil {
-		log.ErrorContext(ctx, "dwell: handler failed", attributes(err)...)
-		a = action{defaultBackoff: true, reason: describe(err)}
 	}
-	report := func(err error) {
-		log.WarnContext(ctx, "dwell: message was not settled and may be redelivered", attributes(err)...)
+	if !a.uncounted {
+		a.failureReport = m.report(err)
 	}
-	if _, err := m.consumer.startSettlement(m, a, report); err != nil {
-		report(err)
-	}
+	return a
 }

@@ -2,7 +2,11 @@ package dwell_test
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
+	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -73,7 +77,9 @@ func TestPanicIsRetriedWithQueueBackoff(t *testing.T) {
 	}, nil))
 	events := must(jobs.History(ctx, dwell.ID("a"))).Events
 	last := events[len(events)-1]
-	equal(t, last.Reason, "panic: bad \uFFFD byte")
+	equal(t, last.Error, "panic: bad \uFFFD byte")
+	equal(t, strings.Contains(last.StackTrace, t.Name()), true)
+	equal(t, last.Worker, fmt.Sprintf("%s:%d", must(os.Hostname()), os.Getpid()))
 	equal(t, last.DueAt, server.Now().Add(time.Hour))
 }
 
@@ -123,4 +129,22 @@ func TestGoexitCountsAsFailure(t *testing.T) {
 		return nil
 	}, nil))
 	equal(t, must(jobs.Describe(ctx)).Details.Counts.Scheduled, 1)
+}
+
+func TestFailureIsLoggedWithIDAndKeptWithDeadLetter(t *testing.T) {
+	ctx, server, jobs := setup(t, dwell.AttemptsMax(1), dwell.DeadLetter("dead"))
+	dead, config := server.Client.Queue("dead"), server.Config
+	check(t, dead.Declare(ctx))
+	must(jobs.Publish(ctx, nil, dwell.ID("order-7")))
+	var log strings.Builder
+	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	working, stop := context.WithCancel(ctx)
+	check(t, connect(t, config).Queue("jobs").Work(working, func(context.Context, *dwell.Message) error {
+		stop()
+		return (*os.PathError)(nil) // Its Unwrap method panics.
+	}, &dwell.WorkerOptions{Name: "mailer"}))
+	equal(t, strings.Contains(log.String(), "id=order-7"), true)
+	death := must(dead.Receive(ctx, time.Minute)).Deaths[0]
+	equal(t, death.Worker, "mailer")
+	equal(t, strings.Contains(death.StackTrace, "PathError"), true)
 }

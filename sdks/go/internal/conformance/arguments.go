@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -41,6 +42,13 @@ func inSeconds[O any](build func(time.Duration) O) func(float64) O {
 
 func (a arguments) text(name string) string            { return take[string](a, name) }
 func (a arguments) duration(name string) time.Duration { return seconds(take[float64](a, name)) }
+
+func (a arguments) failure() error {
+	if text := a.text("with_error"); text != "" {
+		return errors.New(text)
+	}
+	return nil
+}
 
 func decodeBody(text string) []byte {
 	digits, binary := strings.CutPrefix(text, "hex:")

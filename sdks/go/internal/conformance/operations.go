@@ -123,7 +123,10 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		history, err := q.History(ctx, r.target(a))
 		events := []object{}
 		for _, e := range history.Events {
-			events = append(events, object{"kind": e.Kind, "attempt": e.Attempt, "reason": e.Reason, "disposition": e.Disposition})
+			events = append(events, object{
+				"kind": e.Kind, "attempt": e.Attempt, "disposition": e.Disposition,
+				"error": e.Error, "stack_trace": e.StackTrace, "worker": e.Worker,
+			})
 		}
 		return object{"events": events, "enabled": history.Enabled, "complete": history.Complete}, err
 	case "forecast":
@@ -167,7 +170,7 @@ func (r *runner) delivered(m *dwell.Message, as string) any {
 	deaths, headers := []object{}, map[string]string{}
 	maps.Copy(headers, m.Headers)
 	for _, d := range m.Deaths {
-		deaths = append(deaths, object{"queue": d.Queue, "reason": d.Reason, "explanation": d.Explanation})
+		deaths = append(deaths, object{"queue": d.Queue, "reason": d.Reason, "error": d.Error, "stack_trace": d.StackTrace, "worker": d.Worker})
 	}
 	return object{
 		"body": encodeBody(m.Body), "id": m.ID, "headers": headers, "priority": m.Priority, "content_type": m.ContentType,
@@ -198,11 +201,11 @@ func settle(ctx context.Context, m *dwell.Message, method string, a arguments) e
 		return m.Ack(ctx)
 	case "nack":
 		if a["delay"] != nil {
-			return m.NackAfter(ctx, a.duration("delay"), a.text("reason"))
+			return m.NackAfter(ctx, a.duration("delay"), a.failure())
 		}
-		return m.Nack(ctx, a.text("reason"))
+		return m.Nack(ctx, a.failure())
 	case "reject":
-		return m.Reject(ctx, a.text("reason"))
+		return m.Reject(ctx, a.failure())
 	case "requeue":
 		return m.Requeue(ctx)
 	case "snooze":
@@ -281,5 +284,5 @@ func (r *runner) worker(ctx context.Context, client *dwell.Client, name, method 
 			}
 		}
 		return nil
-	}, nil)
+	}, &dwell.WorkerOptions{Name: name})
 }
