@@ -2,7 +2,10 @@ package dwell
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 
 	pb "dwell.example/dwell/dwellv1"
 )
@@ -16,22 +19,49 @@ type Queue struct {
 // Name returns the name of the queue.
 func (q *Queue) Name() string { return q.name }
 
-// Declare creates the queue unless it exists. It returns [ErrAlreadyExists] if the queue has different settings.
-// It logs a warning if the settings can lose messages.
+// Declare creates the queue, and logs a warning if the settings can lose messages. If the queue exists, the effect
+// depends on the declaration's [Version]:
+//
+//   - A higher version than the queue's applies the settings that differ from the previous declaration.
+//   - A lower version changes nothing, so old and new releases of a service can run together.
+//   - The same version returns [ErrAlreadyExists] if the settings differ.
+//
+// An attempt to change an immutable setting returns [ErrFailedPrecondition].
 func (q *Queue) Declare(ctx context.Context, settings ...QueueSetting) error {
 	request, _ := q.declaration(settings)
 	response, err := pb.NewQueuesClient(q.client.caller(creates)).DeclareQueue(ctx, request)
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
-	return err
+	return q.explainConflict(err)
 }
 
 // Update changes the given settings and keeps the others. It returns [ErrFailedPrecondition] for an immutable setting.
 func (q *Queue) Update(ctx context.Context, settings ...QueueSetting) error {
 	d, fields := q.declaration(settings)
+	if slices.Contains(fields, "version") {
+		return newError(ErrInvalidArgument, "Version applies only to Declare; remove it (got %d)", d.Version)
+	}
 	response, err := pb.NewQueuesClient(q.client.caller(idempotent)).UpdateQueue(ctx,
 		&pb.UpdateQueueRequest{Queue: q.name, Settings: d.Settings, Fields: fields})
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
-	return err
+	return q.explainConflict(err)
+}
+
+// explainConflict rewords an error about a changed setting with the name of its option.
+func (q *Queue) explainConflict(err error) error {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return err
+	}
+	setting := fmt.Sprintf("%s of queue %q", optionName(e.Metadata["field"]), q.name)
+	switch e.reason() {
+	case pb.ErrorReason_ERROR_REASON_QUEUE_CONFLICT:
+		version, _ := strconv.ParseUint(e.Metadata["version"], 10, 32)
+		e.Message = fmt.Sprintf("%s is %s, but the declaration has %s; to change it, declare with Version(%d)",
+			setting, e.Metadata["current"], e.Metadata["requested"], version+1)
+	case pb.ErrorReason_ERROR_REASON_SETTING_IMMUTABLE:
+		e.Message = setting + " cannot be changed; declare a queue with a new name"
+	}
+	return e
 }
 
 func (c *Client) warn(ctx context.Context, kind, name string, warnings []string) {
@@ -66,6 +96,8 @@ type QueueInfo struct {
 	Failed int
 	// Consumers includes disconnected consumers whose sessions have not timed out.
 	Consumers int
+	// Version is the highest [Version] that the queue was declared with.
+	Version uint32
 	// Details is the server's full description, including the settings and cumulative counters.
 	Details *pb.Queue
 }
@@ -77,6 +109,6 @@ func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 	counts := queue.GetCounts()
 	return QueueInfo{
 		Scheduled: int(counts.GetScheduled()), Ready: int(counts.GetReady()), Leased: int(counts.GetLeased()),
-		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Details: queue,
+		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Version: queue.GetVersion(), Details: queue,
 	}, err
 }

@@ -31,6 +31,11 @@ func (q *Queue) declaration(settings []QueueSetting) (d *declaration, fields []s
 	return d, fields
 }
 
+// Version numbers a declaration, and defaults to 0. Raise it whenever you change the settings. See [Queue.Declare].
+func Version(version uint32) QueueSetting {
+	return QueueSetting{"version", func(d *declaration) { d.Version = version }}
+}
+
 // DeadLetter names the queue that receives rejected, exhausted and expired messages.
 func DeadLetter(queue string) QueueSetting {
 	return QueueSetting{"dead_letter", func(d *declaration) {

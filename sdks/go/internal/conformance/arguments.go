@@ -104,6 +104,7 @@ func (a arguments) queueSettings() (list []dwell.QueueSetting) {
 	rate := func(r map[string]float64) dwell.Rate {
 		return dwell.Rate{Count: uint32(r["count"]), Interval: seconds(r["interval"]), Burst: uint32(r["burst"])}
 	}
+	option(&list, a, "version", dwell.Version)
 	option(&list, a, "attempts_max", dwell.AttemptsMax)
 	option(&list, a, "dead_letter", dwell.DeadLetter)
 	option(&list, a, "backoff", inSeconds(dwell.FixedBackoff))

@@ -1,0 +1,22 @@
+package dwell_test
+
+import (
+	"testing"
+
+	"dwell.example/dwell"
+)
+
+func TestHighestDeclaredVersionApplies(t *testing.T) {
+	ctx, _, jobs := setup(t, dwell.AttemptsMax(3))
+	wantError(t, jobs.Declare(ctx, dwell.AttemptsMax(5)), dwell.ErrAlreadyExists,
+		`AttemptsMax of queue "jobs" is 3, but the declaration has 5; to change it, declare with Version(1)`)
+	check(t, jobs.Declare(ctx, dwell.AttemptsMax(5), dwell.Version(1)))
+	check(t, jobs.Declare(ctx, dwell.AttemptsMax(3)))
+	info := must(jobs.Describe(ctx))
+	equal(t, info.Version, 1)
+	equal(t, info.Details.Settings.AttemptsMax, 5)
+
+	wantError(t, jobs.Declare(ctx, dwell.PriorityMax(3), dwell.Version(2)), dwell.ErrFailedPrecondition, "PriorityMax")
+	wantError(t, jobs.Update(ctx, dwell.PriorityMax(3)), dwell.ErrFailedPrecondition, "PriorityMax")
+	wantError(t, jobs.Update(ctx, dwell.Version(2)), dwell.ErrInvalidArgument, "Version")
+}
