@@ -11,13 +11,16 @@ import (
 	pb "dwell.example/dwell/dwellv1"
 )
 
-// Each queue has one request in flight while the next batch accumulates. This preserves the order and lets batches grow
+// Each destination has one request in flight while the next batch accumulates. This preserves the order and lets batches grow
 // with the load. The backlog is bounded because every publisher waits for its messages.
 
 const (
 	batchMessagesMax = 1000
 	batchBytesMax    = 1 << 20 // A larger message is sent alone.
 )
+
+// destination is the queue or the exchange that all messages of a batch are published to.
+type destination struct{ queue, exchange string }
 
 // outgoing is a message whose publisher is waiting. Client.mu guards batch, and the result until done is closed.
 type outgoing struct {
@@ -54,25 +57,25 @@ func (o *outgoing) finish(published Published, err error) {
 }
 
 // submit queues messages and returns once each has a result.
-func (q *Queue) submit(ctx context.Context, messages []*outgoing) {
-	c, deadline := q.client, time.Now().Add(q.client.pool.timeout)
+func (c *Client) submit(ctx context.Context, to destination, messages []*outgoing) {
+	deadline := time.Now().Add(c.pool.timeout)
 	for _, out := range messages {
 		out.deadline = deadline
 	}
 	if ctx.Err() == nil {
 		c.mu.Lock()
-		lane, running := c.lanes[q.name]
-		c.lanes[q.name] = append(lane, messages...)
+		lane, running := c.lanes[to]
+		c.lanes[to] = append(lane, messages...)
 		c.mu.Unlock()
 		if !running {
-			go q.sendBatches()
+			go c.sendBatches(to)
 		}
 	}
 	for i, out := range messages {
 		select {
 		case <-out.done:
 		case <-ctx.Done():
-			q.abandon(messages[i:], contextError(ctx))
+			c.abandon(to, messages[i:], contextError(ctx))
 			for _, rest := range messages[i:] {
 				<-rest.done
 			}
@@ -82,8 +85,7 @@ func (q *Queue) submit(ctx context.Context, messages []*outgoing) {
 }
 
 // abandon makes messages finish promptly because their publisher's context has ended.
-func (q *Queue) abandon(messages []*outgoing, cause error) {
-	c := q.client
+func (c *Client) abandon(to destination, messages []*outgoing, cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := map[*batch]int{}
@@ -106,18 +108,17 @@ func (q *Queue) abandon(messages []*outgoing, cause error) {
 			out.finish(Published{}, newError(ErrOutcomeUnknown, "the message may be stored: %v", cause).because(cause))
 		}
 	}
-	if lane, running := c.lanes[q.name]; running {
-		c.lanes[q.name] = slices.DeleteFunc(lane, func(out *outgoing) bool { return out.finished })
+	if lane, running := c.lanes[to]; running {
+		c.lanes[to] = slices.DeleteFunc(lane, func(out *outgoing) bool { return out.finished })
 	}
 }
 
-func (q *Queue) sendBatches() {
-	c := q.client
+func (c *Client) sendBatches(to destination) {
 	for {
 		c.mu.Lock()
-		lane := c.lanes[q.name]
+		lane := c.lanes[to]
 		if len(lane) == 0 {
-			delete(c.lanes, q.name)
+			delete(c.lanes, to)
 			c.mu.Unlock()
 			return
 		}
@@ -130,15 +131,15 @@ func (q *Queue) sendBatches() {
 		for _, out := range messages {
 			out.batch = b
 		}
-		c.lanes[q.name] = slices.Delete(lane, 0, count)
+		c.lanes[to] = slices.Delete(lane, 0, count)
 		c.mu.Unlock()
-		q.store(ctx, messages)
+		c.store(ctx, messages)
 		cancel(nil)
 	}
 }
 
-func (q *Queue) store(ctx context.Context, messages []*outgoing) {
-	c, request := q.client, &pb.PublishRequest{Messages: make([]*pb.PublishMessage, len(messages))}
+func (c *Client) store(ctx context.Context, messages []*outgoing) {
+	request := &pb.PublishRequest{Messages: make([]*pb.PublishMessage, len(messages))}
 	for i, out := range messages {
 		request.Messages[i] = out.message
 	}
@@ -150,8 +151,8 @@ func (q *Queue) store(ctx context.Context, messages []*outgoing) {
 	})
 	if len(messages) > 1 && (errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrFailedPrecondition)) {
 		// Nothing was stored. Splitting the batch isolates the message that is at fault.
-		q.store(ctx, messages[:len(messages)/2])
-		q.store(ctx, messages[len(messages)/2:])
+		c.store(ctx, messages[:len(messages)/2])
+		c.store(ctx, messages[len(messages)/2:])
 		return
 	}
 	if err == nil && len(response.Results) != len(messages) {

@@ -124,7 +124,7 @@ func (c caller) attempt(ctx context.Context, method string, request, response an
 		return err
 	}
 	s := status.Convert(err)
-	if s.Code() == codes.ResourceExhausted && c.policy == creates {
+	if s.Code() == codes.ResourceExhausted && (c.policy == creates || errors.Is(rejection(s), ErrQueueFull)) {
 		return rejection(s)
 	}
 	// gRPC reports the peer only if it opened a stream.

@@ -18,10 +18,13 @@ type Client struct {
 	pool     *pool
 	receives sync.WaitGroup // cancelled Receive calls that may still have to requeue a message
 
+	repliesLock chan struct{} // guards replies; unlike with a mutex, a waiter can give up
+	replies     *replyQueue
+
 	mu        sync.Mutex
 	closed    bool
 	consumers map[*Consumer]struct{}
-	lanes     map[string][]*outgoing // unsent messages by queue; a key is present while its sender runs
+	lanes     map[destination][]*outgoing // unsent messages; a key is present while its sender runs
 	producers []producer
 }
 
@@ -34,11 +37,17 @@ func Connect(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{pool: newPool(o), consumers: map[*Consumer]struct{}{}, lanes: map[string][]*outgoing{}}, nil
+	return &Client{
+		pool: newPool(o), consumers: map[*Consumer]struct{}{}, lanes: map[destination][]*outgoing{},
+		repliesLock: make(chan struct{}, 1),
+	}, nil
 }
 
 // Queue returns a handle for the named queue without contacting the cluster.
 func (c *Client) Queue(name string) *Queue { return &Queue{client: c, name: name} }
+
+// Exchange returns a handle for the named exchange without contacting the cluster.
+func (c *Client) Exchange(name string) *Exchange { return &Exchange{client: c, name: name} }
 
 // Schedule returns a handle for the named schedule without contacting the cluster.
 func (c *Client) Schedule(name string) *Schedule { return &Schedule{client: c, name: name} }

@@ -262,8 +262,8 @@ func (c *Consumer) drop(m *Message, reason string) {
 	if i := slices.Index(c.buffer, m); i >= 0 {
 		c.buffer = slices.Delete(c.buffer, i, i+1)
 	}
-	// A pending settlement may be the reason why the lease ended.
-	if m.pending == nil {
+	// A pending settlement or transaction may be the reason why the lease ended.
+	if m.pending == nil && m.transactions.Load() == 0 {
 		m.revoke(newError(ErrLeaseLost, "message %d was cancelled: %s", m.lease.sequence, reason))
 	}
 }

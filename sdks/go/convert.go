@@ -1,9 +1,12 @@
 package dwell
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // millis rounds away from zero, so that a short duration does not turn into 0, which often means "unset".
@@ -35,4 +38,18 @@ func nonNegative(parameter string, d time.Duration) error {
 // enumName converts a value such as MESSAGE_STATE_READY to "ready". It returns "" for an unspecified value.
 func enumName(value fmt.Stringer, prefix string) string {
 	return strings.TrimSuffix(strings.ToLower(strings.TrimPrefix(value.String(), prefix)), "unspecified")
+}
+
+type enum interface {
+	~int32
+	protoreflect.Enum
+}
+
+// enumValue is the inverse of enumName. For an unknown name, it returns a value that the server rejects.
+func enumValue[E enum, S ~string](prefix string, name S) E {
+	full := prefix + strings.ToUpper(cmp.Or(string(name), "unspecified"))
+	if value := E(0).Descriptor().Values().ByName(protoreflect.Name(full)); value != nil {
+		return E(value.Number())
+	}
+	return -1
 }

@@ -11,9 +11,9 @@ import (
 
 // The kinds of [Error], for use with [errors.Is].
 var (
-	// ErrNotFound means that the queue, schedule or namespace does not exist.
+	// ErrNotFound means that the queue, exchange, schedule, message or namespace does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrAlreadyExists means that the queue or schedule exists with different settings.
+	// ErrAlreadyExists means that the queue, exchange or schedule exists with different settings.
 	ErrAlreadyExists = errors.New("already exists")
 	// ErrInvalidArgument means that an argument is malformed or out of range.
 	ErrInvalidArgument = errors.New("invalid argument")
@@ -37,6 +37,8 @@ var (
 	ErrUnavailable = errors.New("unavailable")
 	// ErrOutcomeUnknown means that the call may or may not have taken effect.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
+	// ErrNoReply means that a request was published but not answered in time. It may still be processed.
+	ErrNoReply = errors.New("no reply")
 	// ErrClosed means that the client or consumer is closed.
 	ErrClosed = errors.New("closed")
 	// ErrServer means that the server's response was unexpected.

@@ -42,6 +42,8 @@ type Message struct {
 	uncertain atomic.Bool
 	settled   atomic.Bool
 	pending   *settlement // guarded by consumer.mu
+	// transactions counts the calls of Transact that are acknowledging the message.
+	transactions atomic.Int32
 }
 
 // Death is an entry in a message's dead-letter history.

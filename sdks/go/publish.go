@@ -19,6 +19,8 @@ import (
 type Published struct {
 	// Handle identifies the stored message, or the original message if this one was dropped.
 	Handle Handle
+	// Additional identifies the copies in further queues, if an exchange routed the message to several.
+	Additional []Handle
 	// Duplicate is true if the message was dropped because of its [DedupeID].
 	Duplicate bool
 	// OriginalState is the state of a duplicate's original: "scheduled", "ready", "leased" or "gone".
@@ -44,8 +46,8 @@ type Conflict struct {
 // message may have been stored; use [DedupeID] to make your own retry safe. After [ErrQueueFull], [ErrNotFound],
 // [ErrInvalidArgument] or [ErrUnavailable], it was not stored.
 func (q *Queue) Publish(ctx context.Context, body []byte, opts ...PublishOption) (Published, error) {
-	out := q.prepare(ctx, body, opts)
-	q.submit(ctx, []*outgoing{out})
+	out := newOutgoing(prepare(ctx, "", q.name, body, opts))
+	q.client.submit(ctx, destination{queue: q.name}, []*outgoing{out})
 	return out.published, out.err
 }
 
@@ -69,10 +71,10 @@ func (q *Queue) PublishAll(ctx context.Context, messages []Outgoing) ([]Publishe
 		// Submitting one batch at a time bounds the memory for copies, and gives each batch its own timeout.
 		var batch []*outgoing
 		for size := 0; len(rest) > 0 && len(batch) < batchMessagesMax && size < batchBytesMax; rest = rest[1:] {
-			out := q.prepare(ctx, rest[0].Body, rest[0].Options)
+			out := newOutgoing(prepare(ctx, "", q.name, rest[0].Body, rest[0].Options))
 			batch, size = append(batch, out), size+out.size
 		}
-		q.submit(ctx, batch)
+		q.client.submit(ctx, destination{queue: q.name}, batch)
 		for _, out := range batch {
 			results, errs = append(results, out.published), append(errs, out.err)
 			if outage == nil && (errors.Is(out.err, ErrUnavailable) || errors.Is(out.err, ErrOutcomeUnknown)) {
@@ -106,9 +108,10 @@ func (e *BatchError) Is(target error) bool {
 	return slices.ContainsFunc(e.Errors, func(err error) bool { return errors.Is(err, target) })
 }
 
-func (q *Queue) prepare(ctx context.Context, body []byte, opts []PublishOption) *outgoing {
+func prepare(ctx context.Context, exchange, routingKey string, body []byte, opts []PublishOption) *pb.PublishMessage {
 	// The body is copied because a cancelled call returns while its batch may still be retried.
-	m := newPublishMessage(q.name, bytes.Clone(body), opts)
+	m := newPublishMessage(routingKey, bytes.Clone(body), opts)
+	m.Exchange = exchange
 	if _, explicit := m.Message.Headers["traceparent"]; !explicit {
 		headers := propagation.MapCarrier{}
 		if (propagation.TraceContext{}).Inject(ctx, headers); len(headers) > 0 {
@@ -116,11 +119,14 @@ func (q *Queue) prepare(ctx context.Context, body []byte, opts []PublishOption) 
 			m.Message.Headers = headers
 		}
 	}
-	return newOutgoing(m)
+	return m
 }
 
 func publishedFrom(result *pb.PublishResult) (Published, error) {
 	published := Published{Handle: handleFrom(result.Handle)}
+	for _, additional := range result.Additional {
+		published.Additional = append(published.Additional, handleFrom(additional.Handle))
+	}
 	switch {
 	case result.Outcome == pb.PublishOutcome_PUBLISH_OUTCOME_REJECTED:
 		return Published{}, newError(ErrQueueFull, "queue %q is full; retry later or raise its limits", result.RejectedBy)

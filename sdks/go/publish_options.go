@@ -2,7 +2,6 @@ package dwell
 
 import (
 	"maps"
-	"strings"
 	"time"
 
 	pb "dwell.example/dwell/dwellv1"
@@ -119,8 +118,7 @@ const (
 // OnConflict sets the action to take if a message with the same [ID] is waiting. It excludes [DedupeID].
 func OnConflict(action ConflictAction) PublishOption {
 	return publishOption(func(m *pb.PublishMessage) {
-		// The server rejects the zero value that an unknown action maps to.
-		conflictRule(m).Action = pb.ConflictAction(pb.ConflictAction_value["CONFLICT_ACTION_"+strings.ToUpper(string(action))])
+		conflictRule(m).Action = enumValue[pb.ConflictAction]("CONFLICT_ACTION_", action)
 	})
 }
 
@@ -137,8 +135,8 @@ func conflictRule(m *pb.PublishMessage) *pb.OnConflict {
 	return m.OnConflict
 }
 
-func newPublishMessage(queue string, body []byte, opts []PublishOption) *pb.PublishMessage {
-	m := &pb.PublishMessage{RoutingKey: queue, Message: &pb.Message{Body: body}, Timing: &pb.Timing{}}
+func newPublishMessage(routingKey string, body []byte, opts []PublishOption) *pb.PublishMessage {
+	m := &pb.PublishMessage{RoutingKey: routingKey, Message: &pb.Message{Body: body}, Timing: &pb.Timing{}}
 	for _, option := range opts {
 		option.applyTo(m)
 	}

@@ -70,13 +70,13 @@ func (c *Client) warn(ctx context.Context, kind, name string, warnings []string)
 	}
 }
 
-// DeleteCondition is a precondition for [Queue.Delete].
+// DeleteCondition is a precondition for [Queue.Delete] and [Exchange.Delete].
 type DeleteCondition int
 
-// The preconditions for [Queue.Delete].
+// The preconditions for [Queue.Delete] and [Exchange.Delete].
 const (
 	IfEmpty  DeleteCondition = iota + 1 // The queue has no messages.
-	IfUnused                            // The queue has no consumers.
+	IfUnused                            // The queue has no consumers, or the exchange has no bindings.
 )
 
 // Delete deletes the queue, and returns the number of messages deleted with it. It returns [ErrFailedPrecondition] if a

@@ -25,6 +25,13 @@ var kinds = map[codes.Code]error{
 	codes.ResourceExhausted:  ErrResourceExhausted,
 }
 
+// narrowerKinds lets a refused transaction also match the error of the equivalent publish or ack.
+var narrowerKinds = map[pb.ErrorReason]error{
+	pb.ErrorReason_ERROR_REASON_QUEUE_FULL: ErrQueueFull,
+	pb.ErrorReason_ERROR_REASON_UNROUTABLE: ErrUnroutable,
+	pb.ErrorReason_ERROR_REASON_LEASE_LOST: ErrLeaseLost,
+}
+
 // rejection converts a status that is not transient to an Error.
 func rejection(s *status.Status) *Error {
 	err := &Error{Kind: cmp.Or(kinds[s.Code()], ErrServer), Message: s.Message(), status: s}
@@ -39,7 +46,7 @@ func rejection(s *status.Status) *Error {
 	if s.Code() == codes.Unimplemented && err.reason() != pb.ErrorReason_ERROR_REASON_PEER_PORT {
 		err.Message = "the server does not support this call; upgrade all nodes"
 	}
-	return err
+	return err.because(narrowerKinds[err.reason()])
 }
 
 // streamedRejection converts an error that was reported within a stream.

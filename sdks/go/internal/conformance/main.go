@@ -19,7 +19,7 @@ var errorNames = map[error]string{
 	dwell.ErrUnauthenticated: "Unauthenticated", dwell.ErrResourceExhausted: "ResourceExhausted",
 	dwell.ErrQueueFull: "QueueFull", dwell.ErrUnroutable: "Unroutable", dwell.ErrLeaseLost: "LeaseLost",
 	dwell.ErrDisplaced: "Displaced", dwell.ErrUnavailable: "Unavailable", dwell.ErrOutcomeUnknown: "OutcomeUnknown",
-	dwell.ErrClosed: "Closed", dwell.ErrServer: "ServerError",
+	dwell.ErrClosed: "Closed", dwell.ErrServer: "ServerError", dwell.ErrNoReply: "NoReply",
 }
 
 type object = map[string]any

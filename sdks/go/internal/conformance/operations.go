@@ -60,6 +60,10 @@ func (r *runner) do(a arguments) (any, error) {
 		return nil, client.Close()
 	case "queue":
 		return r.queue(ctx, client.Queue(a.text(kind)), method, as, a)
+	case "exchange":
+		return r.exchange(ctx, client.Exchange(a.text(kind)), method, as, a)
+	case "transaction":
+		return r.transaction(ctx, client, a)
 	case "schedule":
 		return schedule(ctx, client.Schedule(a.text(kind)), method, a)
 	case "user":
@@ -88,12 +92,10 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		return object{"scheduled": info.Scheduled, "ready": info.Ready, "leased": info.Leased, "failed": info.Failed}, err
 	case "publish":
 		p, err := q.Publish(ctx, decodeBody(a.text("body")), a.publishOptions()...)
-		r.named.Store(as, p.Handle)
-		answer := object{"queues": []string{p.Handle.Queue}, "duplicate": p.Duplicate, "original_state": p.OriginalState, "capped": false}
-		if p.Conflict != nil {
-			answer["conflict"], answer["capped"] = p.Conflict.Outcome, p.Conflict.Capped
-		}
-		return answer, err
+		return r.published(p, as), err
+	case "call":
+		m, err := q.Call(ctx, decodeBody(a.text("body")), a.duration("timeout"), a.publishOptions()...)
+		return r.delivered(m, as), err
 	case "publish_all":
 		var messages []dwell.Outgoing
 		options := a.publishOptions()
@@ -210,6 +212,8 @@ func settle(ctx context.Context, m *dwell.Message, method string, a arguments) e
 		return m.Requeue(ctx)
 	case "snooze":
 		return m.Snooze(ctx, a.duration("delay"))
+	case "reply":
+		return m.Reply(ctx, decodeBody(a.text("body")))
 	case "cancelled":
 		ctx, cancel := m.Context(ctx)
 		defer cancel()
