@@ -49,6 +49,16 @@ type caller struct {
 }
 
 func (c caller) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
+	return c.retry(ctx, method, request, func(ctx context.Context, conn *conn, more []grpc.CallOption) error {
+		return conn.Invoke(c.outgoing(ctx, conn.address), method, request, response, append(more, opts...)...)
+	})
+}
+
+// sender makes one attempt at a call, and returns gRPC's error.
+type sender func(context.Context, *conn, []grpc.CallOption) error
+
+// retry repeats send until it succeeds, the policy forbids another attempt, or the time is up.
+func (c caller) retry(ctx context.Context, method string, request any, send sender) error {
 	started := time.Now()
 	if c.deadline.IsZero() {
 		c.deadline = started.Add(c.timeout + c.longPoll)
@@ -62,7 +72,7 @@ func (c caller) Invoke(ctx context.Context, method string, request, response any
 	defer cancel()
 	retry := newBackoff()
 	for {
-		err := c.attempt(bound, method, request, response, opts)
+		err := c.attempt(bound, request, send)
 		failed, retryable := err.(*failure)
 		if !retryable {
 			if *c.repeated && c.hidesEarlierAttempt(err) {
@@ -104,19 +114,18 @@ func (c caller) hidesEarlierAttempt(err error) bool {
 	return true
 }
 
-func (c caller) attempt(ctx context.Context, method string, request, response any, opts []grpc.CallOption) error {
+func (c caller) attempt(ctx context.Context, request any, send sender) error {
 	conn, err := c.acquire(ctx)
 	if err != nil {
 		return &failure{reason: strings.ReplaceAll(err.Error(), "\n", "; ")}
 	}
 	defer c.release(conn)
-	// An attempt may use all the remaining time, because it ends early if its connection falls silent.
-	attempt := c.outgoing(ctx, conn.address)
 	var header, trailer metadata.MD
 	var remote peer.Peer
-	opts = append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer), grpc.Peer(&remote)}, opts...)
+	opts := []grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer), grpc.Peer(&remote)}
 	sentAt := time.Now()
-	if err = conn.Invoke(attempt, method, request, response, opts...); err == nil {
+	// An attempt may use all the remaining time, because it ends early if its connection falls silent.
+	if err = send(ctx, conn, opts); err == nil {
 		c.observe(header)
 		return nil
 	}

@@ -28,6 +28,14 @@ func fromMillis(ms int64) time.Time {
 	return time.UnixMilli(ms)
 }
 
+// optionalMillis converts a time to a Unix time, or to nil if it is zero.
+func optionalMillis(t time.Time) *int64 {
+	if t.IsZero() {
+		return nil
+	}
+	return new(t.UnixMilli())
+}
+
 func nonNegative(parameter string, d time.Duration) error {
 	if d < 0 {
 		return newError(ErrInvalidArgument, "%s must not be negative (got %v)", parameter, d)

@@ -33,13 +33,13 @@ func (h Handle) target(q *Queue) (*pb.Target, error) {
 	return &pb.Target{Queue: q.name, By: &pb.Target_Sequences{Sequences: &pb.Sequences{Sequences: []uint64{h.Sequence}}}}, nil
 }
 
-// MutationOption is an option for [Queue.Recall] and [Queue.Reschedule].
+// MutationOption is an option for [Queue.Recall], [Queue.Reschedule] and [Queue.Expire].
 type MutationOption struct{ revoke bool }
 
 // Revoke includes leased messages. Their handlers are cancelled, and their outcome is [OutcomeRevoked].
 func Revoke() MutationOption { return MutationOption{revoke: true} }
 
-// Outcome is the result of recalling or rescheduling a message. Only [OutcomeDone] is a success.
+// Outcome is the result of recalling, rescheduling or expiring a message. Only [OutcomeDone] is a success.
 type Outcome string
 
 // The values of [Outcome].
@@ -57,7 +57,7 @@ const (
 	OutcomeNoRecord     Outcome = "unknown"      // The queue has no record of the message.
 )
 
-// Mutation is the result of [Queue.Recall] or [Queue.Reschedule].
+// Mutation is the result of [Queue.Recall], [Queue.Reschedule] or [Queue.Expire].
 type Mutation struct {
 	// Outcome is [OutcomeDone] if every message was changed. Otherwise, it is [OutcomeLeased] if any message is leased,
 	// or else the outcome of the newest message that is not done.
@@ -83,6 +83,13 @@ func (q *Queue) Recall(ctx context.Context, target Target, opts ...MutationOptio
 func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: due.newTime(), Producer: p})
+	})
+}
+
+// Expire expires messages now, which dead-letters or drops them. Check the result as for [Queue.Recall].
+func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
+	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		return c.ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
 	})
 }
 

@@ -55,12 +55,7 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 	default:
 		definition.Recurrence = &pb.ScheduleDefinition_Interval{Interval: &pb.Interval{EveryMs: millis(d.Every)}}
 	}
-	if !d.Start.IsZero() {
-		definition.StartAtMs = new(d.Start.UnixMilli())
-	}
-	if !d.End.IsZero() {
-		definition.EndAtMs = new(d.End.UnixMilli())
-	}
+	definition.StartAtMs, definition.EndAtMs = optionalMillis(d.Start), optionalMillis(d.End)
 	if d.SkipOverlap {
 		definition.Overlap = pb.Overlap_OVERLAP_SKIP
 	}

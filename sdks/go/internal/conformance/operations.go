@@ -115,53 +115,8 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		c, err := q.Consume(ctx, &dwell.ConsumerOptions{Prefetch: take[int](a, "prefetch"), SessionTimeout: a.duration("session_timeout")})
 		r.named.Store(as, c)
 		return nil, err
-	case "recall":
-		return mutation(q.Recall(ctx, r.target(a), revoke(a)...))
-	case "reschedule":
-		return mutation(q.Reschedule(ctx, r.target(a), a.dueTime(), revoke(a)...))
-	case "retry":
-		return mutation(q.Retry(ctx, dwell.ID(a.text("id"))))
-	case "history":
-		history, err := q.History(ctx, r.target(a))
-		events := []object{}
-		for _, e := range history.Events {
-			events = append(events, object{
-				"kind": e.Kind, "attempt": e.Attempt, "disposition": e.Disposition,
-				"error": e.Error, "stack_trace": e.StackTrace, "worker": e.Worker,
-			})
-		}
-		return object{"events": events, "enabled": history.Enabled, "complete": history.Complete}, err
-	case "forecast":
-		forecast, err := q.Forecast(ctx, a.duration("within"))
-		return object{"due": forecast.Due}, err
 	}
-	return nil, unsupported(method)
-}
-
-func (r *runner) target(a arguments) dwell.Target {
-	name := a.text("message")
-	if name == "" {
-		return dwell.ID(a.text("id"))
-	}
-	if m, ok := load[any](&r.named, name).(*dwell.Message); ok {
-		return m.Handle
-	}
-	return load[dwell.Handle](&r.named, name)
-}
-
-func revoke(a arguments) []dwell.MutationOption {
-	if take[bool](a, "revoke") {
-		return []dwell.MutationOption{dwell.Revoke()}
-	}
-	return nil
-}
-
-func mutation(m dwell.Mutation, err error) (any, error) {
-	var outcomes []dwell.Outcome
-	for _, one := range m.Messages {
-		outcomes = append(outcomes, one.Outcome)
-	}
-	return object{"outcome": m.Outcome, "outcomes": outcomes}, err
+	return r.inventory(ctx, q, method, a)
 }
 
 func (r *runner) delivered(m *dwell.Message, as string) any {
@@ -230,6 +185,10 @@ func schedule(ctx context.Context, s *dwell.Schedule, method string, a arguments
 			Cron: a.text("cron"), Zone: a.text("zone"), Every: a.duration("every"), Queue: a.text("to"),
 			Body: decodeBody(a.text("body")), Replace: take[bool](a, "replace"), Options: a.publishOptions(),
 		})
+	case "pause":
+		return nil, s.Pause(ctx)
+	case "resume":
+		return nil, s.Resume(ctx)
 	case "trigger":
 		firing, err := s.Trigger(ctx)
 		return object{"outcome": firing.Outcome}, err

@@ -1,0 +1,120 @@
+package dwell
+
+import (
+	"context"
+	"io"
+
+	"google.golang.org/grpc"
+
+	pb "dwell.example/dwell/dwellv1"
+)
+
+// Selection is the scope of a bulk operation. Set either a condition in Filter, or Everything.
+type Selection struct {
+	Filter Filter
+	// Everything selects all messages. An empty filter is an error, so that it cannot do so by accident.
+	Everything bool
+	// DryRun only counts the messages.
+	DryRun bool
+	// Revoke includes leased messages and cancels their handlers. A redrive does not support it.
+	Revoke bool
+	// OnProgress, if not nil, is called after each batch.
+	OnProgress func(Progress)
+}
+
+func (s Selection) proto(q *Queue) (selection, countOnly *pb.Selection) {
+	selection = &pb.Selection{Queue: q.name, Filter: s.Filter.proto(), All: s.Everything, Revoke: s.Revoke}
+	if s.DryRun {
+		return nil, selection
+	}
+	return selection, nil
+}
+
+// Progress holds the cumulative message counts of a bulk operation.
+type Progress struct {
+	Examined      int
+	Matched       int // changed or leased; in a dry run, those that would be
+	Mutated       int // changed; 0 in a dry run
+	Leased        int // skipped because a consumer holds them
+	Revoked       int // changed, but a handler may have processed them
+	Unchanged     int // already had the new due time
+	Superseded    int // dropped in favor of a newer message with their ID
+	WithoutOrigin int // not redriven because they did not come from another queue
+	QueueMissing  int // not redriven because their queue no longer exists
+	QueueFull     int // not redriven because the destination is full
+}
+
+func progressFrom(p *pb.MutationProgress) Progress {
+	return Progress{
+		Examined: int(p.Examined), Matched: int(p.Matched), Mutated: int(p.Mutated), Leased: int(p.Leased),
+		Revoked: int(p.Revoked), Unchanged: int(p.Unchanged), Superseded: int(p.Superseded),
+		WithoutOrigin: int(p.WithoutOrigin), QueueMissing: int(p.QueueMissing), QueueFull: int(p.QueueFull),
+	}
+}
+
+// RecallMatching removes the selected messages in batches. [Config.Timeout] limits only the wait for the first batch.
+//
+// If the call is interrupted, it returns the progress so far and [ErrOutcomeUnknown]. Completed batches are not rolled
+// back, so repeat the call to process the remaining messages.
+func (q *Queue) RecallMatching(ctx context.Context, s Selection) (Progress, error) {
+	request := &pb.RecallMatchingRequest{}
+	request.Selection, request.CountOnly = s.proto(q)
+	return q.mutateMatching(ctx, s, pb.Inventory_RecallMatching_FullMethodName, request)
+}
+
+// RescheduleMatching changes the due time of the selected messages. See [Queue.RecallMatching] for the errors.
+func (q *Queue) RescheduleMatching(ctx context.Context, s Selection, due DueTime) (Progress, error) {
+	request := &pb.RescheduleMatchingRequest{Time: due.newTime()}
+	request.Selection, request.CountOnly = s.proto(q)
+	return q.mutateMatching(ctx, s, pb.Inventory_RescheduleMatching_FullMethodName, request)
+}
+
+// ExpireMatching expires the selected messages now. See [Queue.RecallMatching] for the errors.
+func (q *Queue) ExpireMatching(ctx context.Context, s Selection) (Progress, error) {
+	request := &pb.ExpireMatchingRequest{}
+	request.Selection, request.CountOnly = s.proto(q)
+	return q.mutateMatching(ctx, s, pb.Inventory_ExpireMatching_FullMethodName, request)
+}
+
+// Redrive moves the selected dead letters to toQueue or, if that is empty, back to the queues that they came from. It
+// moves only ready messages unless the filter names another state. See [Queue.RecallMatching] for the errors.
+func (q *Queue) Redrive(ctx context.Context, s Selection, toQueue string) (Progress, error) {
+	request := &pb.RedriveMatchingRequest{ToQueue: toQueue}
+	request.Selection, request.CountOnly = s.proto(q)
+	return q.mutateMatching(ctx, s, pb.Inventory_RedriveMatching_FullMethodName, request)
+}
+
+func (q *Queue) mutateMatching(ctx context.Context, s Selection, method string, request any) (Progress, error) {
+	// A retry would not count the messages that the interrupted attempt has changed.
+	c := q.client.caller(atMostOnce)
+	if c.repeated = new(bool); s.DryRun {
+		c.policy = readOnly
+	}
+	last := &pb.MutationProgress{}
+	err := c.retry(ctx, method, request, func(attempt context.Context, conn *conn, opts []grpc.CallOption) error {
+		streaming, cancel := c.bind(c.outgoing(ctx, conn.address))
+		defer cancel()
+		liftTimeout := context.AfterFunc(attempt, cancel)
+		defer liftTimeout()
+		stream, err := conn.NewStream(streaming, &grpc.StreamDesc{ServerStreams: true}, method, opts...)
+		if err == nil {
+			err = stream.SendMsg(request)
+		}
+		for err == nil {
+			next := &pb.MutationProgress{}
+			if err = stream.RecvMsg(next); err == nil {
+				liftTimeout()
+				if last, *c.repeated = next, !s.DryRun; s.OnProgress != nil {
+					s.OnProgress(progressFrom(last))
+				}
+			}
+		}
+		if last.Done {
+			return nil
+		} else if err == io.EOF {
+			return io.ErrUnexpectedEOF
+		}
+		return err
+	})
+	return progressFrom(last), err
+}

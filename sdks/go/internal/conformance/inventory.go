@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+
+	"dwell.example/dwell"
+)
+
+func (r *runner) inventory(ctx context.Context, q *dwell.Queue, method string, a arguments) (any, error) {
+	switch method {
+	case "get":
+		messages, err := q.Get(ctx, r.target(a))
+		return stored(messages), err
+	case "browse":
+		var messages []dwell.StoredMessage
+		for m, err := range q.Browse(ctx, &dwell.BrowseOptions{WithBodies: take[bool](a, "with_bodies")}) {
+			if err != nil {
+				return nil, err
+			}
+			messages = append(messages, m)
+		}
+		return stored(messages), nil
+	case "recall_matching":
+		return progress(q.RecallMatching(ctx, a.selection()))
+	case "redrive":
+		return progress(q.Redrive(ctx, a.selection(), a.text("to")))
+	case "expire":
+		return mutation(q.Expire(ctx, r.target(a), revoke(a)...))
+	case "recall":
+		return mutation(q.Recall(ctx, r.target(a), revoke(a)...))
+	case "reschedule":
+		return mutation(q.Reschedule(ctx, r.target(a), a.dueTime(), revoke(a)...))
+	case "retry":
+		return mutation(q.Retry(ctx, dwell.ID(a.text("id"))))
+	case "history":
+		history, err := q.History(ctx, r.target(a))
+		events := []object{}
+		for _, e := range history.Events {
+			events = append(events, object{
+				"kind": e.Kind, "attempt": e.Attempt, "disposition": e.Disposition,
+				"error": e.Error, "stack_trace": e.StackTrace, "worker": e.Worker,
+			})
+		}
+		return object{"events": events, "enabled": history.Enabled, "complete": history.Complete}, err
+	case "forecast":
+		forecast, err := q.Forecast(ctx, a.duration("within"))
+		return object{"due": forecast.Due}, err
+	}
+	return nil, unsupported(method)
+}
+
+func (r *runner) target(a arguments) dwell.Target {
+	name := a.text("message")
+	if name == "" {
+		return dwell.ID(a.text("id"))
+	}
+	if m, ok := load[any](&r.named, name).(*dwell.Message); ok {
+		return m.Handle
+	}
+	return load[dwell.Handle](&r.named, name)
+}
+
+func revoke(a arguments) []dwell.MutationOption {
+	if take[bool](a, "revoke") {
+		return []dwell.MutationOption{dwell.Revoke()}
+	}
+	return nil
+}
+
+func mutation(m dwell.Mutation, err error) (any, error) {
+	var outcomes []dwell.Outcome
+	for _, one := range m.Messages {
+		outcomes = append(outcomes, one.Outcome)
+	}
+	return object{"outcome": m.Outcome, "outcomes": outcomes}, err
+}
+
+func (a arguments) selection() dwell.Selection {
+	return dwell.Selection{
+		Filter:     dwell.Filter{Headers: take[map[string]string](a, "headers")},
+		Everything: take[bool](a, "everything"), DryRun: take[bool](a, "dry_run"),
+	}
+}
+
+func progress(p dwell.Progress, err error) (any, error) {
+	return object{"matched": p.Matched, "mutated": p.Mutated, "leased": p.Leased}, err
+}
+
+func stored(messages []dwell.StoredMessage) []object {
+	answer := []object{}
+	for _, m := range messages {
+		answer = append(answer, object{
+			"body": encodeBody(m.Body), "id": m.ID, "state": m.State, "attempt": m.Attempt, "due_at": m.DueAt.UnixMilli(),
+		})
+	}
+	return answer
+}
