@@ -1,7 +1,7 @@
 // Package dwell is the Go client for Dwell, a replicated message broker for delayed and recurring work.
 //
 // [Connect] returns a [Client], and [Client.Queue] returns a handle for publishing and consuming. [Queue.Work] runs a
-// pool of handlers. All types are safe for concurrent use.
+// pool of handlers. [Queue.PublishJob] and [Router] add typed payloads. All types are safe for concurrent use.
 //
 // Calls are retried through leader failures until their context ends or [Config.Timeout] passes. Test errors with
 // [errors.Is]: [ErrUnavailable] means that a call had no effect, and [ErrOutcomeUnknown] means that it may have taken
@@ -9,5 +9,5 @@
 //
 // The server measures time in milliseconds. Durations are rounded up to whole milliseconds.
 //
-// For the rest of the API, use the generated stubs in [dwell.example/dwell/dwellv1] with [Client.Conn].
+// For administration, use the generated stubs in [dwell.example/dwell/dwellv1] with [Client.Conn].
 package dwell

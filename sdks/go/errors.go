@@ -39,6 +39,8 @@ var (
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrNoReply means that a request was published but not answered in time. It may still be processed.
 	ErrNoReply = errors.New("no reply")
+	// ErrUnknownKind means that a [Router] has no handler for a message.
+	ErrUnknownKind = errors.New("unknown job kind")
 	// ErrClosed means that the client or consumer is closed.
 	ErrClosed = errors.New("closed")
 	// ErrServer means that the server's response was unexpected.

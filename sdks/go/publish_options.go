@@ -64,9 +64,14 @@ func ExpiresAt(t time.Time) PublishOption {
 	return publishOption(func(m *pb.PublishMessage) { m.Timing.ExpiresAtMs = new(t.UnixMilli()) })
 }
 
-// Headers sets up to 256 headers, with a total size of at most 64 KiB.
+// Headers adds to the headers of earlier options. A message can have up to 256, with a total size of at most 64 KiB.
 func Headers(headers map[string]string) PublishOption {
-	return publishOption(func(m *pb.PublishMessage) { m.Message.Headers = maps.Clone(headers) })
+	return publishOption(func(m *pb.PublishMessage) {
+		if m.Message.Headers == nil {
+			m.Message.Headers = make(map[string]string, len(headers))
+		}
+		maps.Copy(m.Message.Headers, headers)
+	})
 }
 
 // Priority sets the priority. Higher priorities are delivered first, and the default is 0.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 )
@@ -21,10 +22,16 @@ import (
 // A message can be delivered more than once. See [Message.Context] for the properties of ctx.
 type Handler func(ctx context.Context, m *Message) error
 
+// Middleware wraps a handler, for example to add logging, metrics or a timeout. It can change the context and the
+// result. A panic passes through it before the worker recovers.
+type Middleware func(next Handler) Handler
+
 // WorkerOptions holds the options of [Queue.Work].
 type WorkerOptions struct {
 	// Name identifies the worker in the failures that it reports. It is truncated to 255 bytes. Defaults to host:pid.
 	Name string
+	// Middleware wraps the handler. The first element is the outermost.
+	Middleware []Middleware
 	// Concurrency is the number of handlers that run at a time, from 1 to 10,000. Defaults to 1.
 	Concurrency int
 	// Prefetch limits the unsettled messages that the worker holds, from Concurrency to 10,000. Defaults to twice the
@@ -91,6 +98,9 @@ func (q *Queue) work(ctx context.Context, handler Handler, o WorkerOptions) erro
 	}
 	if err := nonNegative("ShutdownTimeout", o.ShutdownTimeout); err != nil {
 		return err
+	}
+	for _, wrap := range slices.Backward(o.Middleware) {
+		handler = wrap(handler)
 	}
 	consumer, err := q.startConsumer(ConsumerOptions{Prefetch: prefetch, AlwaysPrefetch: o.AlwaysPrefetch}, true)
 	if err != nil {
