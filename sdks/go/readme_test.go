@@ -39,6 +39,8 @@ func TestProgram(t *testing.T) {
 
 func run(t *testing.T, example func(context.Context, *dwell.Client, *dwell.Queue) error) {
 	ctx, client := t.Context(), dwelltest.Start(t, nil).Client
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
 	mails := client.Queue("mails")
 	declared := mails.Declare(ctx)
 	_, published := mails.Publish(ctx, nil, dwell.ID("last"))
@@ -57,12 +59,16 @@ func TestReadmeExamples(t *testing.T) {
 		"main_test.go": readmeHarness,
 	}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile("README.md"))), -1)
+	examples := len(blocks)
 	for i, block := range blocks {
 		switch code := block[1]; {
 		case strings.HasPrefix(code, "package main"):
 			files["main.go"] = code
 		case strings.HasPrefix(code, "func Test"):
 			files["main_test.go"] += code
+		case strings.HasPrefix(code, "type "):
+			files["main_test.go"] += code
+			examples--
 		default:
 			files["main_test.go"] += fmt.Sprintf("func TestBlock%d(t *testing.T) { run(t, func(ctx context.Context, "+
 				"client *dwell.Client, mails *dwell.Queue) error {\n%s\nreturn nil }) }\n", i+1, code)
@@ -84,7 +90,7 @@ func TestReadmeExamples(t *testing.T) {
 			t.Fatalf("%v: %v\n%s", command, err, output)
 		}
 	}
-	if strings.Count(string(output), "--- PASS") != len(blocks) || !strings.Contains(string(output), "\ndone\n") {
-		t.Fatalf("expected %d examples to pass and the quick start to print \"done\":\n%s", len(blocks), output)
+	if strings.Count(string(output), "--- PASS") != examples || !strings.Contains(string(output), "\ndone\n") {
+		t.Fatalf("expected %d examples to pass and the quick start to print \"done\":\n%s", examples, output)
 	}
 }
