@@ -49,7 +49,8 @@ func (q *Queue) Update(ctx context.Context, settings ...QueueSetting) error {
 // explainConflict rewords an error about a changed setting with the name of its option.
 func (q *Queue) explainConflict(err error) error {
 	e, ok := errors.AsType[*Error](err)
-	if !ok {
+	// No option or version can resolve a conflict with the arguments of an AMQP declaration.
+	if !ok || e.Metadata["field"] == "amqp" || e.Metadata["field"] == "declared_with" {
 		return err
 	}
 	setting := fmt.Sprintf("%s of queue %q", optionName(e.Metadata["field"]), q.name)
