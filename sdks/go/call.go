@@ -102,14 +102,20 @@ func (c caller) retry(ctx context.Context, method string, request any, send send
 
 // hidesEarlierAttempt reports whether a retry can fail with err although an earlier attempt succeeded.
 func (c caller) hidesEarlierAttempt(err error) bool {
-	switch {
-	case err == nil, errors.Is(err, ErrInvalidArgument), errors.Is(err, ErrAlreadyExists):
+	refused, ok := errors.AsType[*Error](err)
+	if !ok {
+		return err != nil
+	}
+	switch refused.reason() {
+	case pb.ErrorReason_ERROR_REASON_UPGRADE_REQUIRED, pb.ErrorReason_ERROR_REASON_UNKNOWN_FIELD:
+		// A node with another version may have accepted the request.
+		return true
+	}
+	switch refused.Kind {
+	case ErrInvalidArgument, ErrAlreadyExists, ErrFailedPrecondition:
 		return false
-	case errors.Is(err, ErrNotFound):
+	case ErrNotFound:
 		return c.policy == deletes
-	case errors.Is(err, ErrFailedPrecondition):
-		// An older leader may have accepted the request and ignored the feature that the new leader refuses.
-		return rejection(status.Convert(err)).reason() == pb.ErrorReason_ERROR_REASON_UPGRADE_REQUIRED
 	}
 	return true
 }
