@@ -1,6 +1,7 @@
 // The encoding of a message's data as a body with a content type.
 
 import { isUtf8 } from "node:buffer";
+import { types } from "node:util";
 import { kindOf } from "./convert.js";
 import { InvalidArgument, InvalidBody } from "./errors.js";
 
@@ -10,7 +11,7 @@ const VERBATIM_TEXT = `${TEXT}; format=fixed`;
 
 export function encodeBody(data: unknown): [body: Buffer, contentType: string] {
   // Bytes are copied, because a retry must send the same content even if the caller reuses its buffer.
-  if (data instanceof Uint8Array) return [Buffer.from(data), ""];
+  if (types.isUint8Array(data)) return [Buffer.from(data), ""];
   if (typeof data === "string") return [Buffer.from(data), isJsonStructure(data) ? VERBATIM_TEXT : TEXT];
   const rule = "`data` must be a Uint8Array, a string or a JSON value";
   // JSON.stringify would silently turn other objects, such as a `Map` or a `Blob`, into `{}` or an object of indexes.

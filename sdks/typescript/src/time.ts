@@ -1,4 +1,4 @@
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 import { InvalidArgument } from "./errors.js";
 
 /** A number of milliseconds, or a string such as `"250ms"`, `"15m"`, `"1h 30m"` or `"PT15M"`. */
@@ -71,8 +71,7 @@ export function timerDelay(value: Duration, parameter: string): number {
 /** Converts a time to milliseconds since the Unix epoch. */
 export function epochMilliseconds(value: Date | undefined, parameter: string): bigint | undefined {
   if (value === undefined) return undefined;
-  if (!(value instanceof Date) || Number.isNaN(value.getTime()))
-    throw invalid(parameter, "must be a valid Date", value);
+  if (!types.isDate(value) || Number.isNaN(value.getTime())) throw invalid(parameter, "must be a valid Date", value);
   return BigInt(value.getTime());
 }
 

@@ -11,7 +11,7 @@ const namespace = useServer();
 const invalid = (message: RegExp) => ({ name: "InvalidArgument", message });
 
 test("durations match the shared test vectors", () => {
-  const lines = readFileSync(new URL("../../conformance/durations.txt", import.meta.url), "utf8").split("\n");
+  const lines = readFileSync(`${__dirname}/../../conformance/durations.txt`, "utf8").split("\n");
   const vectors = lines.filter((line) => line && !line.startsWith("#")).map((line) => line.split(" <- "));
   assert.ok(vectors.length > 0);
   for (const [result = "", texts = ""] of vectors) {

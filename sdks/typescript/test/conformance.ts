@@ -180,7 +180,7 @@ function snakeCase(text: string): string {
   return text.replace(/`[\w.]+`/g, (name) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`));
 }
 
-for await (const line of createInterface(process.stdin)) {
+function answer(line: string): void {
   const { number, ...operation } = JSON.parse(line);
   void run(operation)
     .then(
@@ -189,4 +189,7 @@ for await (const line of createInterface(process.stdin)) {
     )
     .then((result) => process.stdout.write(`${JSON.stringify({ number, ...result })}\n`));
 }
-process.exit();
+
+createInterface(process.stdin)
+  .on("line", answer)
+  .on("close", () => process.exit());

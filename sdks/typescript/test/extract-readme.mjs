@@ -7,5 +7,5 @@ const readme = readFileSync(new URL("../README.md", import.meta.url), "utf8");
 rmSync(directory, { recursive: true, force: true });
 mkdirSync(directory);
 for (const [index, [, code]] of [...readme.matchAll(/^```ts\n(.*?)^```/gms)].entries()) {
-  writeFileSync(new URL(`example-${index + 1}.ts`, directory), code);
+  writeFileSync(new URL(`example-${index + 1}.mts`, directory), code);
 }
