@@ -24,8 +24,8 @@ export interface RecallOptions extends CallOptions {
   revoke?: boolean;
 }
 
-/** The new due time, as either `delay` or `at`. */
-export type RescheduleOptions = RecallOptions & ({ delay: Duration; at?: never } | { at: Date; delay?: never });
+/** The new due time, as either `delay` or `dueAt`. */
+export type RescheduleOptions = RecallOptions & ({ delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never });
 
 export interface DeleteOptions extends CallOptions {
   /** Throws `FailedPrecondition` if the queue has messages. */
@@ -167,10 +167,11 @@ export class Queue<T = unknown> {
 
   /** Changes the due time of messages. Check `outcome`: only `"done"` is a success. */
   async reschedule(message: MessageRef, options: RescheduleOptions): Promise<Mutation> {
-    const { delay, at, revoke = false, signal, ...rest } = options;
+    const { delay, dueAt, revoke = false, signal, ...rest } = options;
     rejectUnknown(rest);
-    if ((delay === undefined) === (at === undefined)) throw new InvalidArgument("set exactly one of `delay` and `at`");
-    const time = { delayMs: optionalMilliseconds(delay, "delay"), deliverAtMs: epochMilliseconds(at, "at") };
+    if ((delay === undefined) === (dueAt === undefined))
+      throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
+    const time = { delayMs: optionalMilliseconds(delay, "delay"), dueAtMs: epochMilliseconds(dueAt, "dueAt") };
     return mutate(this.#context, this.name, message, revoke, (request) =>
       this.#context.transport.invoke(InventoryService.reschedule, { ...request, time }, "idempotent", { signal }),
     );

@@ -27,18 +27,18 @@ export interface RateLimit {
 /** The settings of a queue. Limits are off by default. In `update`, `null` restores a setting's default. */
 export interface QueueSettings {
   /** The number of delivery attempts after which a message is dead-lettered or kept as failed. */
-  attempts?: number | null;
+  attemptsMax?: number | null;
   /** The delay between attempts. A duration means a fixed delay. */
   backoff?: Backoff | Duration | null;
   /** Whether to keep rejected and exhausted messages for `retry`, or their limits. Defaults to 7 days and 256 MiB. */
   failed?: boolean | { retention?: Duration; bytesMax?: number } | null;
   /** The queue or exchange that receives rejected, exhausted and expired messages. Excludes `failed`. */
-  deadLetters?: string | { exchange: string; key?: string } | null;
+  deadLetter?: string | { exchange: string; key?: string } | null;
   /** The time to settle a message from `receive`, from 100 ms to 24 hours. Defaults to 30 seconds. */
   leaseTimeout?: Duration | null;
   /** The time for a consumer or worker to settle a message, at least 100 ms. */
   workTimeout?: Duration | null;
-  /** The delay of messages that are published without `delay` or `at`. */
+  /** The delay of messages that are published without `delay` or `dueAt`. */
   defaultDelay?: Duration | null;
   /** The time after which a ready message expires. */
   messageTtl?: Duration | null;
@@ -97,11 +97,11 @@ function backoff(value: Backoff | Duration): proto.Backoff {
   };
 }
 
-function deadLetter(value: NonNullable<QueueSettings["deadLetters"]>): proto.DeadLetter {
+function deadLetter(value: NonNullable<QueueSettings["deadLetter"]>): proto.DeadLetter {
   if (typeof value === "string") return { exchange: "", routingKey: value };
   const { exchange, key, ...rest } = value;
   rejectUnknown(rest);
-  return { exchange: text(exchange, "deadLetters.exchange"), routingKey: key };
+  return { exchange: text(exchange, "deadLetter.exchange"), routingKey: key };
 }
 
 function failed(value: NonNullable<QueueSettings["failed"]>): proto.FailedSettings {
@@ -125,10 +125,10 @@ type Encoder<Value> = {
 }[keyof proto.QueueSettings];
 
 const ENCODERS: { [Name in keyof Required<QueueSettings>]: Encoder<NonNullable<QueueSettings[Name]>> } = {
-  attempts: ["attemptsMax", integer],
+  attemptsMax: ["attemptsMax", integer],
   backoff: ["backoff", backoff],
   failed: ["failed", failed],
-  deadLetters: ["deadLetter", deadLetter],
+  deadLetter: ["deadLetter", deadLetter],
   leaseTimeout: ["leaseTimeoutMs", milliseconds],
   workTimeout: ["workTimeoutMs", milliseconds],
   defaultDelay: ["defaultDelayMs", milliseconds],

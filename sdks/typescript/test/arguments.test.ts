@@ -27,8 +27,8 @@ test("argument errors name the parameter and store nothing", async () => {
   const queue = await (await namespace()).client.queue("jobs").declare();
   await assert.rejects(queue.publish("a", { delay: -5 }), invalid(/`delay` must not be negative \(got -5\)/));
   await assert.rejects(queue.publish("a", { delay: Number.NaN }), invalid(/`delay`/));
-  await assert.rejects(queue.publish("a", { at: new Date("soon") }), invalid(/`at` must be a valid Date/));
-  await assert.rejects(queue.publish("a", { at: new Date(0) }), invalid(/^`at`/));
+  await assert.rejects(queue.publish("a", { dueAt: new Date("soon") }), invalid(/`dueAt` must be a valid Date/));
+  await assert.rejects(queue.publish("a", { dueAt: new Date(0) }), invalid(/^`dueAt`/));
   await assert.rejects(queue.publish("a", { dedupeId: "x".repeat(256) }), invalid(/^`dedupeId`/));
   await assert.rejects(queue.publish("a", { priority: 1.5 }), invalid(/`priority`/));
   await assert.rejects(queue.publish(undefined), invalid(/`data`/));

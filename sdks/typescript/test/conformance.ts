@@ -24,7 +24,7 @@ function convert(operation: Json): Json {
   const entries = Object.entries<Json>(operation).map(([key, value]) => {
     const name = key.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
     if (DURATIONS.has(name)) return [name, Math.round(value * 1000)];
-    if (name === "at") return [name, new Date(value)];
+    if (name === "dueAt") return [name, new Date(value)];
     if (name === "body") return ["data", value.startsWith("hex:") ? Buffer.from(value.slice(4), "hex") : value];
     if (name === "rateLimit" || name === "groupRateLimit") return [name, convert(value)];
     if (name === "message" || name === "consumer") return [name, kept.get(value)];

@@ -2,9 +2,9 @@ import { LeaseLost, OutcomeUnknown } from "../errors.js";
 import type { Delivery } from "../generated/dwell/v1/message.js";
 
 /** An acknowledgement, or the fields of a nack request. */
-export type Settlement = "ack" | { delayMs?: bigint; reject: boolean; reason: string; skipDeliveryCount: boolean };
+export type Settlement = "ack" | { delayMs?: bigint; reject: boolean; reason: string; skipAttemptCount: boolean };
 
-export const REQUEUE = { reject: false, reason: "", skipDeliveryCount: true } satisfies Settlement;
+export const REQUEUE = { reject: false, reason: "", skipAttemptCount: true } satisfies Settlement;
 
 /** The client's hold on one delivery. */
 export class Lease {

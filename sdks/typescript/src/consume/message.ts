@@ -37,7 +37,7 @@ export class Message<T = unknown> {
   /** The exchange that the message was published to, or an empty string if it was published to the queue. */
   readonly exchange: string;
   /** The routing key. */
-  readonly key: string;
+  readonly routingKey: string;
   readonly publishedAt: Date;
   readonly dueAt: Date;
   /** The dead-letter history, newest first. */
@@ -59,11 +59,11 @@ export class Message<T = unknown> {
     this.replyTo = content.replyTo;
     this.priority = content.priority;
     this.group = delivery.group;
-    this.attempt = delivery.deliveryCount + 1;
+    this.attempt = delivery.attempt;
     this.exchange = delivery.exchange;
-    this.key = delivery.routingKey;
+    this.routingKey = delivery.routingKey;
     this.publishedAt = toDate(delivery.publishedAtMs);
-    this.dueAt = toDate(delivery.readyAtMs);
+    this.dueAt = toDate(delivery.dueAtMs);
     this.deaths = delivery.deaths.map(({ queue, reason, explanation, count, lastAtMs }) => ({
       queue,
       reason: enumName(DeathReason, reason),
@@ -119,12 +119,12 @@ export class Message<T = unknown> {
   async nack({ delay, reason = "", ...rest }: { delay?: Duration; reason?: string } = {}): Promise<void> {
     rejectUnknown(rest);
     const delayMs = optionalMilliseconds(delay, "delay");
-    await this.#settle({ delayMs, reason: truncate(reason), reject: false, skipDeliveryCount: false });
+    await this.#settle({ delayMs, reason: truncate(reason), reject: false, skipAttemptCount: false });
   }
 
-  /** Fails the message for good; see the settings `failed` and `deadLetters`. `reason` is truncated to 255 bytes. */
+  /** Fails the message for good; see the settings `failed` and `deadLetter`. `reason` is truncated to 255 bytes. */
   async reject(reason = ""): Promise<void> {
-    await this.#settle({ reason: truncate(reason), reject: true, skipDeliveryCount: false });
+    await this.#settle({ reason: truncate(reason), reject: true, skipAttemptCount: false });
   }
 
   /** Returns the message to its position in the queue without counting an attempt. */

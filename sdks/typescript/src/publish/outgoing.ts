@@ -23,14 +23,14 @@ export interface Handle {
 
 /** The properties and timing of a message. Strings are limited to 255 bytes, and durations to 10 years. */
 export interface MessageOptions {
-  /** The time until the message is due. Cannot be combined with `at`. Defaults to the queue's `defaultDelay`. */
+  /** The time until the message is due. Cannot be combined with `dueAt`. Defaults to the queue's `defaultDelay`. */
   delay?: Duration;
   /** The due time. A time in the past makes the message ready immediately. */
-  at?: Date;
+  dueAt?: Date;
   /** The time for which the message may wait once it is due. */
   ttl?: Duration;
   /** The time at which the message expires, unless it is leased. */
-  expireAt?: Date;
+  expiresAt?: Date;
   /** An ID for `recall`, `reschedule`, `history` and `onConflict`. It does not deduplicate by itself. */
   id?: string;
   /** The action to take if a message with the same `id` is waiting. By default, both messages are kept. */
@@ -68,10 +68,11 @@ export interface Published {
 const EMPTY = Buffer.alloc(0);
 
 export function encodeMessage(queue: string, data: unknown, options: MessageOptions): PublishMessage {
-  const { delay, at, ttl, expireAt, id, onConflict, maxWait, dedupeId, unique, ...properties } = options;
+  const { delay, dueAt, ttl, expiresAt, id, onConflict, maxWait, dedupeId, unique, ...properties } = options;
   const { priority = 0, group, headers, contentType, correlationId, replyTo, ...rest } = properties;
   rejectUnknown(rest);
-  if (delay !== undefined && at !== undefined) throw new InvalidArgument("`delay` and `at` cannot be used together");
+  if (delay !== undefined && dueAt !== undefined)
+    throw new InvalidArgument("`delay` and `dueAt` cannot be used together");
   if (maxWait !== undefined && !onConflict) throw new InvalidArgument("`maxWait` requires `onConflict`");
   for (const [name, value] of Object.entries(record(headers ?? {}, "headers"))) {
     // The value is not shown, because headers can carry secrets.
@@ -93,9 +94,9 @@ export function encodeMessage(queue: string, data: unknown, options: MessageOpti
     },
     timing: {
       delayMs: optionalMilliseconds(delay, "delay"),
-      deliverAtMs: epochMilliseconds(at, "at"),
+      dueAtMs: epochMilliseconds(dueAt, "dueAt"),
       ttlMs: optionalMilliseconds(ttl, "ttl"),
-      expireAtMs: epochMilliseconds(expireAt, "expireAt"),
+      expiresAtMs: epochMilliseconds(expiresAt, "expiresAt"),
       fromXDelay: false,
       zeroTtl: false,
     },

@@ -47,8 +47,8 @@ const WRAPPER = /^(messages\[\d+\]|message|timing|settings|definition|attach|tar
 const PARAMETERS: Record<string, string> = {
   attempts_max: "attempts",
   credit: "prefetch",
-  dead_letter: "deadLetters",
-  deliver_at_ms: "at",
+  dead_letter: "deadLetter",
+  deliver_at_ms: "dueAt",
   message_id: "id",
   time_zone: "zone",
 };
