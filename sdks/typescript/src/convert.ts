@@ -48,3 +48,7 @@ export function record<T>(value: T, name: string): T {
     throw new InvalidArgument(`\`${name}\` must be a plain object (got ${kindOf(value)})`);
   return value;
 }
+
+export function camelCase(name: string): string {
+  return name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+}

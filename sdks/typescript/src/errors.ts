@@ -1,6 +1,21 @@
+import type * as proto from "./generated/dwell/v1/errors.js";
+
+/** A stable code for the cause of an error, such as `"QUEUE_NOT_FOUND"`. A newer server can send others. */
+export type ErrorReason = Exclude<keyof typeof proto.ErrorReason, "UNSPECIFIED" | "UNRECOGNIZED">;
+
 /** The base class of all errors that the client reports. `name` is the name of the subclass. */
 export class DwellError extends Error {
   override name = this.constructor.name;
+  /** The reason that the request was refused. Branch on this or on the class, because messages can change. */
+  readonly reason: ErrorReason | undefined;
+  /** The values that belong to `reason`, such as `queue`. */
+  readonly metadata: Readonly<Record<string, string>>;
+
+  constructor(message: string, options: Partial<Pick<DwellError, "reason" | "metadata">> & { cause?: unknown } = {}) {
+    super(message, options);
+    this.reason = options.reason;
+    this.metadata = options.metadata ?? {};
+  }
 }
 
 /** The queue, schedule or namespace does not exist. */
@@ -28,13 +43,19 @@ export class Unauthenticated extends DwellError {}
 export class ResourceExhausted extends DwellError {}
 
 /** The message was not stored because the queue is full. */
-export class QueueFull extends DwellError {}
+export class QueueFull extends DwellError {
+  override readonly reason = "QUEUE_FULL";
+}
 
 /** The message was not stored because it matched no queue. */
-export class Unroutable extends DwellError {}
+export class Unroutable extends DwellError {
+  override readonly reason = "UNROUTABLE";
+}
 
 /** The lease expired, was revoked or was already settled. Another consumer may have the message. */
-export class LeaseLost extends DwellError {}
+export class LeaseLost extends DwellError {
+  override readonly reason = "LEASE_LOST";
+}
 
 /** Another consumer attached with the same ID. */
 export class Displaced extends DwellError {}

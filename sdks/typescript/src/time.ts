@@ -31,7 +31,7 @@ const ISO_8601 = new RegExp(
 
 /** Returns the error for an argument that violates `rule`. Must not be used for secrets, because it shows the value. */
 export function invalid(parameter: string, rule: string, value: unknown): InvalidArgument {
-  return new InvalidArgument(`\`${parameter}\` ${rule} (got ${inspect(value)})`);
+  return new InvalidArgument(`\`${parameter}\` ${rule} (got ${inspect(value)})`, { reason: "INVALID_FIELD" });
 }
 
 /** Converts a duration to milliseconds. Rounds up, because the server reads 0 as "unset". */

@@ -32,10 +32,13 @@ test("data is decoded JSON or an error, whatever the publisher's content type", 
   assert.deepEqual([mislabeled?.json(), bytes?.body], [{ order: 1 }, binary]);
 });
 
-test("a call that the server does not know names the remedy", async () => {
+test("a call that the server does not know is not retried", async () => {
   const { client } = await namespace();
   const method = { ...QueuesService.describeQueue, path: "/dwell.v1.Queues/FromANewerVersion" };
-  await assert.rejects(client.call(method, DescribeQueueRequest.create()), /ServerError: .*upgrade all nodes/);
+  await assert.rejects(client.call(method, DescribeQueueRequest.create()), {
+    name: "ServerError",
+    reason: "UNSUPPORTED",
+  });
 });
 
 test("namespaces have separate queues, handles and clocks", async () => {

@@ -65,8 +65,8 @@ test("a client uses TLS and a password from the environment", async (t) => {
   await wrong.close();
 
   const servers = `https://${process.env.DWELL_SERVER?.replace("https://", "")}`;
-  assert.match(await connectionFailure({ servers, tlsCa: "" }), /check `tlsCa`/);
-  assert.match(await connectionFailure({ servers: new URL(servers).host, tlsCa: "" }), /the node requires TLS/);
+  assert.match(await connectionFailure({ servers, tlsCa: "" }), /certificate that `tlsCa` trusts/);
+  assert.match(await connectionFailure({ servers: new URL(servers).host, tlsCa: "" }), /set `tlsCa`/);
 
   // The certificate is trusted, but does not cover the proxy's address.
   const proxy = createServer((socket) => {

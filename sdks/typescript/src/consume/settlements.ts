@@ -1,5 +1,6 @@
 import { OutcomeUnknown, ResourceExhausted } from "../errors.js";
 import type { ConsumeRequest, Settled } from "../generated/dwell/v1/messages.js";
+import { fromFailure } from "../transport/refusal.js";
 import { rejection, TransientFailure } from "../transport/status.js";
 import type { Lease, Settlement } from "./lease.js";
 
@@ -58,7 +59,7 @@ export class Settlements {
 
   /** Completes a request. Throws `TransientFailure` if it must be resent on a new stream. */
   onSettled({ requestId, lost, refused }: Settled): void {
-    const error = refused && rejection(refused.code, refused.message);
+    const error = refused && rejection(fromFailure(refused));
     if (refused && (!error || error instanceof ResourceExhausted)) {
       throw new TransientFailure(refused.message, "unknown");
     }

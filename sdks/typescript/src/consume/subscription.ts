@@ -12,6 +12,7 @@ import {
   RevokeReason,
 } from "../generated/dwell/v1/messages.js";
 import type { Connection } from "../transport/connection.js";
+import { fromStatus } from "../transport/refusal.js";
 import { retryDelay, TransientFailure, timeoutError } from "../transport/status.js";
 import type { Transport } from "../transport/transport.js";
 import { Flow } from "./flow.js";
@@ -190,7 +191,7 @@ export class Subscription {
 
   #classify(connection: Connection, error: ServiceError): Error {
     if (error.code !== status.ABORTED) return this.transport.pool.classify(connection, error);
-    if (performance.now() >= this.#strayUntil) return new Displaced(error.details);
+    if (performance.now() >= this.#strayUntil) return new Displaced(error.details, fromStatus(error));
     return new TransientFailure("the consumer was displaced by its own delayed attach request", "unknown");
   }
 

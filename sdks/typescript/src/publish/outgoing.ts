@@ -121,7 +121,8 @@ export function decodeHandle({ namespace, queue, sequence }: proto.Handle): Hand
 
 export function decodeResult(result: PublishResult): Published {
   const { outcome, conflict } = result;
-  if (outcome === PublishOutcome.REJECTED) throw new QueueFull(`queue \`${result.rejectedBy}\` is full`);
+  if (outcome === PublishOutcome.REJECTED)
+    throw new QueueFull(`queue \`${result.rejectedBy}\` is full`, { metadata: { queue: result.rejectedBy } });
   if (!result.handle) throw new Unroutable("the message was not stored because it matched no queue");
   const handle = decodeHandle(result.handle);
   // `result.duplicate` is also set for the client's own retries, which the caller should not see.

@@ -11,6 +11,7 @@ import {
 } from "@grpc/grpc-js";
 import { onAbort } from "../abort.js";
 import { type Config, hostOf } from "../config.js";
+import { InvalidArgument } from "../errors.js";
 import { KeepaliveCredentials } from "./keepalive.js";
 
 /** A method from a generated service definition, such as `UsersService.addUser`. */
@@ -30,7 +31,6 @@ const HEALTH_CHECK_TIMEOUT_MS = 5000;
 const MESSAGE_BYTES_MAX = 64 * 2 ** 20;
 const CHANNEL_OPTIONS = {
   "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
-  "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
   // With a shared pool, a replacement channel would reuse the failed connection and its backoff.
   "grpc.use_local_subchannel_pool": 1,
   "grpc.enable_retries": 0,
@@ -43,6 +43,19 @@ const CHANNEL_OPTIONS = {
   "grpc-node.max_session_memory": 1024,
 };
 
+const unchanged = (bytes: Buffer) => bytes;
+
+/** Encodes a request. grpc-js would report a failure with a status that does not show that nothing was sent. */
+function serialize<Request>(method: Method<Request, unknown>, request: Request): Buffer {
+  try {
+    const bytes = method.requestSerialize(request);
+    if (bytes.length <= MESSAGE_BYTES_MAX) return bytes;
+    throw new RangeError(`it must be at most ${MESSAGE_BYTES_MAX} bytes (got ${bytes.length})`);
+  } catch (cause) {
+    throw new InvalidArgument(`cannot encode the request: ${cause}`, { cause });
+  }
+}
+
 /** Opens a channel whose connection closes if it falls silent, as that of a frozen or partitioned node does. */
 function createClient(address: string, config: Config): Client {
   const [security, options] = securityOf(address, config);
@@ -50,7 +63,6 @@ function createClient(address: string, config: Config): Client {
     // A socket can outlive its channel, and a call on a closed channel throws.
     if (client.getChannel().getConnectivityState(false) !== connectivityState.READY) return;
     const deadline = Date.now() + HEALTH_CHECK_TIMEOUT_MS;
-    const unchanged = (bytes: Buffer) => bytes;
     client.makeUnaryRequest(HEALTH_CHECK, unchanged, unchanged, Buffer.alloc(0), { deadline }, () => {});
   };
   const client: Client = new Client(`dns:${address}`, new KeepaliveCredentials(security, probe), options);
@@ -96,19 +108,20 @@ export class Connection {
     return !this.#retired && this.#client.getChannel().getConnectivityState(false) === connectivityState.READY;
   }
 
-  /** Makes one attempt at a call. Rejects with a gRPC `ServiceError`. */
+  /** Makes one attempt at a call. Throws `InvalidArgument` at once, or rejects with a gRPC `ServiceError`. */
   unary<Request, Response>(
-    { path, requestSerialize, responseDeserialize }: Method<Request, Response>,
+    method: Method<Request, Response>,
     request: Request,
     timeoutMs: number,
     signal?: AbortSignal,
   ): Promise<Response> {
+    const bytes = serialize(method, request);
     return new Promise((resolve, reject) => {
       const call = this.#client.makeUnaryRequest(
-        path,
-        requestSerialize,
-        responseDeserialize,
-        request,
+        method.path,
+        unchanged,
+        method.responseDeserialize,
+        bytes,
         this.#metadata(),
         { deadline: Date.now() + Math.ceil(timeoutMs) },
         (error, response) => {

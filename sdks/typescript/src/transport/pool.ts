@@ -1,10 +1,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Metadata, type ServiceError, status } from "@grpc/grpc-js";
+import type { Metadata, ServiceError } from "@grpc/grpc-js";
 import type { Config } from "../config.js";
 import { type DwellError, ResourceExhausted, Unavailable } from "../errors.js";
 import { ClusterService, GetClusterStatusRequest } from "../generated/dwell/v1/cluster.js";
 import { Connection, type Routing } from "./connection.js";
-import { describeFailure, rejection, TransientFailure } from "./status.js";
+import { fromStatus } from "./refusal.js";
+import { rejection, TransientFailure } from "./status.js";
 
 const DIAL_TIMEOUT_MS = 5000;
 /** The time after which the next address is dialed in parallel with a pending one. */
@@ -75,16 +76,21 @@ export class Pool implements Routing {
   }
 
   /** Converts the status of a failed call to an error, and replaces the connection if it may be at fault. */
-  classify(connection: Connection, { code, details, metadata }: ServiceError): DwellError | TransientFailure {
-    const error = rejection(code, details);
+  classify(connection: Connection, status: ServiceError): DwellError | TransientFailure {
+    const { details, metadata } = status;
+    const refusal = fromStatus(status);
+    const error = rejection(refusal);
     const retryAfterMs = Number(metadata.get("dwell-retry-after-ms")[0]) || 0;
-    if (error instanceof ResourceExhausted) return new TransientFailure(details, "exhausted", retryAfterMs);
+    // A queue can stay full for much longer than a call waits.
+    if (error instanceof ResourceExhausted && error.reason !== "QUEUE_FULL") {
+      return new TransientFailure(details, "exhausted", retryAfterMs, refusal);
+    }
     if (error) return error;
     // A retry hint shows that the connection works. It is still replaced eventually, because a new connection through
     // a load balancer may reach a healthier node.
     this.avoid(connection, retryAfterMs > 0 && performance.now() - connection.openedAt < 1000);
     this.observe(metadata);
-    return new TransientFailure(describeFailure(connection.address, details), "unknown", retryAfterMs);
+    return new TransientFailure(`${connection.address}: ${details}`, "unknown", retryAfterMs);
   }
 
   /** Prefers other nodes for a while. */
@@ -173,9 +179,12 @@ export class Pool implements Routing {
       this.#setLeader(members.find((member) => member.nodeId === leaderId)?.clientAddress);
       return undefined;
     } catch (error) {
-      const { code = status.UNKNOWN, details = String(error) } = error as Partial<ServiceError>;
+      const refusal = fromStatus(error as ServiceError);
       // A node that rejects this request is reachable, and may accept the caller's.
-      return rejection(code, details) ? undefined : describeFailure(connection.address, details);
+      if (rejection(refusal)) return undefined;
+      const tls = this.config.tls ? "with TLS and a certificate that `tlsCa` trusts" : "without TLS, or set `tlsCa`";
+      const remedy = refusal.reason ? "" : ` (check that a node is running at this address ${tls})`;
+      return `${connection.address}: ${refusal.message ?? error}${remedy}`;
     }
   }
 }

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ServiceError } from "@grpc/grpc-js";
 import type { Config } from "../config.js";
-import { NotFound, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable } from "../errors.js";
+import { DwellError, NotFound, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable } from "../errors.js";
 import type { UnaryMethod } from "./connection.js";
 import { Pool } from "./pool.js";
 import { retryDelay, TransientFailure, timeoutError } from "./status.js";
@@ -103,6 +103,6 @@ function hidesEarlierAttempt(error: unknown, effect: Effect): boolean {
   if (error instanceof NotFound) return effect === "delete";
   if (error instanceof Unavailable || error instanceof Unauthenticated || error instanceof PermissionDenied)
     return true;
-  // An older leader ignores a feature that a newer leader rejects until all nodes are upgraded.
-  return error instanceof Error && error.message.includes("upgrade it first");
+  // During an upgrade, one leader can accept a request that the next one rejects.
+  return error instanceof DwellError && (error.reason === "UPGRADE_REQUIRED" || error.reason === "UNKNOWN_FIELD");
 }
