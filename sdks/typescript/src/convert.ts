@@ -8,6 +8,9 @@ type ProtoEnum = Record<string, string | number>;
 /** The lowercase names of a protobuf enum's values, such as `"scheduled"`. */
 export type EnumName<E> = Lowercase<Exclude<keyof E & string, "UNRECOGNIZED">>;
 
+/** The names that an option of an enum type accepts. */
+export type Choice<E> = Exclude<EnumName<E>, "unspecified">;
+
 /** Returns the name of an enum value, or `"unspecified"` for a value that is newer than this client. */
 export function enumName<E extends ProtoEnum>(values: E, value: number): EnumName<E> {
   return String(values[value] ?? "unspecified").toLowerCase() as EnumName<E>;
@@ -51,4 +54,22 @@ export function record<T>(value: T, name: string): T {
 
 export function camelCase(name: string): string {
   return name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+}
+
+/** Returns a function that converts options to a protobuf message. `fields` has each option's field and encoder. */
+export function encoder<Options extends object, Message extends object>(
+  type: { create(): Message },
+  fields: Record<keyof Options, [field: string, encode: (value: never, name: string) => unknown]>,
+) {
+  const encodeAll = (options: Options, parent?: string): Message => {
+    const message = type.create();
+    for (const [key, value] of Object.entries(record(options, parent ?? "options"))) {
+      const name = parent ? `${parent}.${key}` : key;
+      if (!Object.hasOwn(fields, key)) throw new InvalidArgument(`unknown option \`${name}\``);
+      const [field, encode] = fields[key as keyof Options];
+      if (value != null) Object.assign(message, { [camelCase(field)]: encode(value as never, name) });
+    }
+    return message;
+  };
+  return Object.assign(encodeAll, { fields });
 }
