@@ -4,7 +4,6 @@ import { test } from "node:test";
 import { trace } from "@opentelemetry/api";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { LeaseLost, runUntilSignal, Snooze } from "dwell-client";
-import { DescribeQueueRequest, QueuesService } from "dwell-client/api";
 import { deferred, START, until, useServer } from "./support.js";
 
 const namespace = useServer();
@@ -66,18 +65,6 @@ test("a failure uses the queue's backoff, and a long reason is truncated", async
   const event = (await queue.history("x")).events.at(-1);
   assert.equal(event?.reason, `Error: ${"€".repeat(82)}`);
   assert.deepEqual(event.dueAt, new Date(START.getTime() + 3_600_000));
-});
-
-test("a failure uses the queue's backoff if the settings cannot be read", async (t) => {
-  const queue = await (await namespace()).client.queue("jobs").declare({ backoff: "1h" });
-  await queue.publish("a", { id: "x" });
-  const missing = QueuesService.describeQueue.requestSerialize(DescribeQueueRequest.create({ queue: "missing" }));
-  const describe = t.mock.method(QueuesService.describeQueue, "requestSerialize", () => missing);
-  const worker = queue.work(() => Promise.reject(new Error("failed")));
-  await once(worker, "failed");
-  await worker.close();
-  assert.ok(describe.mock.callCount() > 0);
-  assert.deepEqual((await queue.history("x")).events.at(-1)?.dueAt, new Date(START.getTime() + 3_600_000));
 });
 
 test("a snooze that the server refuses counts as a failure", async () => {

@@ -1,10 +1,11 @@
 import { LeaseLost, OutcomeUnknown } from "../errors.js";
 import type { Delivery } from "../generated/dwell/v1/message.js";
+import { SettleNack } from "../generated/dwell/v1/messages.js";
 
 /** An acknowledgement, or the fields of a nack request. */
-export type Settlement = "ack" | { delayMs?: bigint; reject: boolean; reason: string; skipAttemptCount: boolean };
+export type Settlement = "ack" | Omit<SettleNack, "requestId" | "leases">;
 
-export const REQUEUE = { reject: false, reason: "", skipAttemptCount: true } satisfies Settlement;
+export const REQUEUE = SettleNack.create({ skipAttemptCount: true });
 
 /** The client's hold on one delivery. */
 export class Lease {

@@ -116,10 +116,26 @@ export class Message<T = unknown> {
    * Counts a failed attempt and retries the message after `delay`. The default is the queue's backoff, or no delay if it
    * has none. `reason` is truncated to 255 bytes.
    */
-  async nack({ delay, reason = "", ...rest }: { delay?: Duration; reason?: string } = {}): Promise<void> {
+  async nack({
+    delay,
+    defaultBackoff = false,
+    reason = "",
+    ...rest
+  }: {
+    delay?: Duration;
+    defaultBackoff?: boolean;
+    reason?: string;
+  } = {}): Promise<void> {
     rejectUnknown(rest);
     const delayMs = optionalMilliseconds(delay, "delay");
-    await this.#settle({ delayMs, reason: truncate(reason), reject: false, skipAttemptCount: false });
+    await this.#settle({
+      ...REQUEUE,
+      delayMs,
+      defaultBackoff,
+      reason: truncate(reason),
+      reject: false,
+      skipAttemptCount: false,
+    });
   }
 
   /** Fails the message for good; see the settings `failed` and `deadLetter`. `reason` is truncated to 255 bytes. */

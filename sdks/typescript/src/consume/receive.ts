@@ -71,7 +71,7 @@ async function settleUnary(transport: Transport, queue: string, lease: Lease, se
   const call =
     settlement === "ack"
       ? transport.invoke(MessagesService.ack, request, "delete", options)
-      : transport.invoke(MessagesService.nack, { ...request, ...settlement, abandoned: 0 }, "delete", options);
+      : transport.invoke(MessagesService.nack, { ...settlement, ...request }, "delete", options);
   const { lost } = await call.catch((error) => {
     // A call that certainly had no effect can be repeated.
     lease.settling = maybeApplied;

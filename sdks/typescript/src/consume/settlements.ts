@@ -51,7 +51,7 @@ export class Settlements {
         const leases = batch.map((pending) => pending.lease);
         this.#sent.set(requestId, batch);
         if (settlement === "ack") requests.push({ ack: { requestId, leases } });
-        else requests.push({ nack: { requestId, leases, ...settlement, abandoned: 0 } });
+        else requests.push({ nack: { ...settlement, requestId, leases } });
       }
     }
     return requests;

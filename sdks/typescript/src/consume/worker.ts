@@ -3,7 +3,6 @@ import { inspect } from "node:util";
 import type { Context } from "../context.js";
 import { integer } from "../convert.js";
 import { InvalidArgument } from "../errors.js";
-import { QueuesService } from "../generated/dwell/v1/queues.js";
 import { type Duration, invalid, milliseconds } from "../time.js";
 import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
 import type { Lease } from "./lease.js";
@@ -162,20 +161,11 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   }
 
   async #retry(message: Message<T>, error: unknown, delay: Duration | undefined): Promise<void> {
-    if (delay === undefined && !(await this.#queueHasBackoff())) {
-      delay = Math.min(1000 * 2 ** (message.attempt - 1), 60_000);
-    }
-    await message.nack({ delay, reason: error instanceof Error ? `${error.name}: ${error.message}` : inspect(error) });
-  }
-
-  /** Reads the setting for each failure, because it can change while the worker runs. */
-  #queueHasBackoff(): Promise<boolean> {
-    const request = { queue: this.#queue, renew: false };
-    return this.#context.transport.invoke(QueuesService.describeQueue, request, "read").then(
-      ({ queue }) => queue?.settings?.backoff !== undefined,
-      // The default delay would override a longer backoff.
-      () => true,
-    );
+    await message.nack({
+      delay,
+      defaultBackoff: delay === undefined,
+      reason: error instanceof Error ? `${error.name}: ${error.message}` : inspect(error),
+    });
   }
 
   #notify(emit: () => void): void {
