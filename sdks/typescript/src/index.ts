@@ -10,7 +10,15 @@ export type { Backoff, RateLimit } from "./generated/settings.js";
 export type { History, HistoryEvent, MessageRef, Mutation, Outcome } from "./inventory.js";
 export { PublishAllError } from "./publish/bulk.js";
 export type { Handle, MessageOptions, Published } from "./publish/outgoing.js";
-export type { DeleteOptions, Forecast, PublishOptions, QueueInfo, RecallOptions, RescheduleOptions } from "./queue.js";
+export type {
+  DeclareOptions,
+  DeleteOptions,
+  Forecast,
+  PublishOptions,
+  QueueInfo,
+  RecallOptions,
+  RescheduleOptions,
+} from "./queue.js";
 export { Queue } from "./queue.js";
 export { type DeclaredSchedule, type Recurrence, Schedule, type ScheduleOptions, type Triggered } from "./schedule.js";
 export type { QueueSettings } from "./settings.js";

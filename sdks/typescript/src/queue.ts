@@ -4,7 +4,7 @@ import { Message } from "./consume/message.js";
 import { type ReceiveOptions, receive } from "./consume/receive.js";
 import { type Handler, Worker, type WorkerOptions } from "./consume/worker.js";
 import type { Context } from "./context.js";
-import { record, rejectUnknown } from "./convert.js";
+import { integer, record, rejectUnknown } from "./convert.js";
 import { InvalidArgument } from "./errors.js";
 import { Due, InventoryService } from "./generated/dwell/v1/inventory.js";
 import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
@@ -16,6 +16,14 @@ import { encodeSettings, type QueueSettings } from "./settings.js";
 import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds } from "./time.js";
 import { injectContext } from "./tracing.js";
 import type { CallOptions } from "./transport/transport.js";
+
+export interface DeclareOptions extends QueueSettings, CallOptions {
+  /**
+   * The version of these settings, 0 by default. Raise it whenever they change. A declaration with a lower version than
+   * the queue's succeeds and changes nothing, so old and new releases of a service can run together.
+   */
+  version?: number;
+}
 
 export interface PublishOptions extends MessageOptions, CallOptions {}
 
@@ -38,6 +46,8 @@ export interface DeleteOptions extends CallOptions {
 export interface QueueInfo extends Record<keyof QueueCounts, number> {
   consumers: number;
   paused: boolean;
+  /** The highest version that the queue was declared with. */
+  version: number;
   totals: Record<keyof QueueTotals, number>;
   /** Configuration problems that cause messages to be lost or retained. */
   problems: string[];
@@ -68,18 +78,15 @@ export class Queue<T = unknown> {
     this.name = name;
   }
 
-  /** Creates the queue unless it exists, and logs any warnings. Throws `AlreadyExists` if its settings differ. */
-  async declare({ signal, ...options }: QueueSettings & CallOptions = {}): Promise<this> {
+  /**
+   * Creates the queue, or updates it if `version` is higher than the queue's, and logs any warnings. Throws
+   * `AlreadyExists` if the queue has the same version and other settings.
+   */
+  async declare({ version = 0, signal, ...options }: DeclareOptions = {}): Promise<this> {
     const { settings } = encodeSettings(options);
-    const request = { queue: this.name, settings, declaredWith: "" };
+    const request = { queue: this.name, settings, declaredWith: "", version: integer(version, "version") };
     this.#warn(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
     return this;
-  }
-
-  async #fetch(signal?: AbortSignal): Promise<ProtoQueue> {
-    const request = { queue: this.name, renew: false };
-    const response = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
-    return response.queue ?? ProtoQueue.create();
   }
 
   /** Changes the given settings and keeps the others. Throws `FailedPrecondition` for an immutable setting. */
@@ -98,13 +105,16 @@ export class Queue<T = unknown> {
 
   /** Returns the queue's message counts. */
   async describe({ signal }: CallOptions = {}): Promise<QueueInfo> {
-    const { counts, totals, consumers, problems, settings } = await this.#fetch(signal);
+    const request = { queue: this.name, renew: false };
+    const { queue } = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
+    const { counts, totals, consumers, problems, settings, version } = ProtoQueue.create(queue);
     return {
       ...toNumbers(QueueCounts.create(counts)),
       totals: toNumbers(QueueTotals.create(totals)),
       paused: settings?.paused ?? false,
       consumers,
       problems,
+      version,
     };
   }
 

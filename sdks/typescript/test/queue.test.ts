@@ -152,3 +152,13 @@ test("closing a client completes pending publishes and fails later ones", async 
   await assert.rejects(queue.publish("b"), Unavailable);
   assert.equal((await space.client.queue("jobs").describe()).ready, 1);
 });
+
+test("a conflicting declaration names the option, both values and the version that resolves it", async () => {
+  const queue = await (await namespace()).client.queue("jobs").declare({ workTimeout: "3s" });
+  const message = /`workTimeout` 3s, .* 5s; .*`version: 1`/;
+  await assert.rejects(queue.declare({ workTimeout: "5s" }), { reason: "QUEUE_CONFLICT", message });
+  await queue.declare({ workTimeout: "5s", version: 1 });
+  await queue.declare({ workTimeout: "3s" });
+  assert.equal((await queue.describe()).version, 1);
+  await assert.rejects(queue.update({ priorityMax: 1 }), { reason: "SETTING_IMMUTABLE", message: /^`priorityMax`/ });
+});
