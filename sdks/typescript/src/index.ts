@@ -1,10 +1,11 @@
 export { Client, connect } from "./client.js";
 export type { ConnectOptions, Logger } from "./config.js";
 export { type ConsumeOptions, Consumer } from "./consume/consumer.js";
-export { type Death, Message } from "./consume/message.js";
+export { type FailureOptions, Reject } from "./consume/failure.js";
+export { type Death, Message, type NackOptions } from "./consume/message.js";
 export type { ReceiveOptions } from "./consume/receive.js";
 export type { Handler, WorkerEvents, WorkerOptions } from "./consume/worker.js";
-export { Reject, Retry, runUntilSignal, Snooze, Worker } from "./consume/worker.js";
+export { Retry, runUntilSignal, Snooze, Worker } from "./consume/worker.js";
 export * from "./errors.js";
 export type { Backoff, RateLimit } from "./generated/settings.js";
 export type { History, HistoryEvent, MessageRef, Mutation, Outcome } from "./inventory.js";

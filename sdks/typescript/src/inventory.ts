@@ -45,7 +45,10 @@ export interface HistoryEvent {
   /** The delivery attempt that the event belongs to, or 0. */
   attempt: number;
   dueAt?: Date;
-  reason: string;
+  /** The error that the consumer reported, if any. */
+  error: string;
+  stackTrace: string;
+  worker: string;
   /** What became of the message. After `"retained"` or `"failed"`, it is still in the queue. */
   disposition?: EnumName<typeof Disposition>;
 }
@@ -118,7 +121,9 @@ export async function history(
     sequence: Number(event.sequence),
     attempt: event.attempt,
     dueAt: event.dueAtMs ? toDate(event.dueAtMs) : undefined,
-    reason: event.reason,
+    error: event.error,
+    stackTrace: event.stackTrace,
+    worker: event.worker,
     disposition: event.disposition ? enumName(Disposition, event.disposition) : undefined,
   }));
   return { events, enabled: response.enabled, complete: response.complete, truncated: response.truncated };

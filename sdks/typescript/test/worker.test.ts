@@ -57,13 +57,15 @@ test("a worker runs `concurrency` handlers, and finishes them on SIGTERM", async
   assert.deepEqual([running, (await queue.describe()).totals.acknowledged], [3, 3]);
 });
 
-test("a failure uses the queue's backoff, and a long reason is truncated", async () => {
+test("a failure uses the queue's backoff, and a long error is truncated", async () => {
   const queue = await (await namespace()).connect({ logger }).queue("jobs").declare({ backoff: "1h" });
   await queue.publish("a", { id: "x" });
-  queue.work(() => Promise.reject(new Error("€".repeat(200))));
+  queue.work(() => Promise.reject(new Error("€".repeat(5000))));
   await until(async () => (await queue.describe()).scheduled === 1);
   const event = (await queue.history("x")).events.at(-1);
-  assert.equal(event?.reason, `Error: ${"€".repeat(82)}`);
+  assert.equal(event?.error, `Error: ${"€".repeat(339)}`);
+  assert.match(event.stackTrace, /worker\.test\.js/);
+  assert.ok(event.worker.endsWith(`:${process.pid}`));
   assert.deepEqual(event.dueAt, new Date(START.getTime() + 3_600_000));
 });
 
@@ -72,7 +74,7 @@ test("a snooze that the server refuses counts as a failure", async () => {
   await queue.publish("a", { id: "x" });
   queue.work(() => Promise.reject(new Snooze("9999d")));
   await until(async () => (await queue.describe()).scheduled === 1);
-  assert.match((await queue.history("x")).events.at(-1)?.reason ?? "", /^InvalidArgument/);
+  assert.match((await queue.history("x")).events.at(-1)?.error ?? "", /^InvalidArgument/);
 });
 
 test("a worker that is waiting for the cluster can be closed", async () => {
@@ -86,4 +88,21 @@ test("a worker that is waiting for the cluster can be closed", async () => {
   assert.match(await warned.promise, /check that a node is running/);
   await worker.close();
   await worker.done;
+});
+
+test("a failure records its causes, stack trace and worker, and the log names the message ID", async () => {
+  const logged = deferred<string>();
+  const client = (await namespace()).connect({ logger: { ...logger, error: logged.resolve } });
+  const queue = await client.queue("jobs").declare();
+  await queue.publish("a", { id: "order-7" });
+  const refused = Object.assign(new Error("refused \ud800"), { password: "hunter2" });
+  refused.cause = new TypeError("fetch failed", { cause: new AggregateError([refused]) });
+  const worker = queue.work(() => Promise.reject(refused.cause), { name: "mailer-1" });
+  assert.match(await logged.promise, /attempt 1 at message "order-7"/);
+  await worker.close();
+  const event = (await queue.history("order-7")).events.at(-1);
+  assert.equal(event?.error, "TypeError: fetch failed: AggregateError: Error: refused \ufffd");
+  assert.match(event.stackTrace, /^TypeError: fetch failed\n +at .*\nCaused by: Error: refused/s);
+  assert.doesNotMatch(event.stackTrace, /hunter2/);
+  assert.deepEqual([event.worker, event.dueAt], ["mailer-1", new Date(START.getTime() + 1000)]);
 });

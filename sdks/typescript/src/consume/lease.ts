@@ -32,6 +32,12 @@ export class Lease {
     return this.#controller.signal;
   }
 
+  /** Names the message for logs and errors. */
+  toString(): string {
+    const id = this.delivery.message?.messageId;
+    return id ? `message ${JSON.stringify(id)} (sequence ${this.sequence})` : `message ${this.sequence}`;
+  }
+
   lose(reason: Error): void {
     this.lost ??= reason;
     this.#controller?.abort(this.lost);
@@ -40,7 +46,7 @@ export class Lease {
   /** Returns the error for a settlement that found the lease gone, possibly because of its own earlier attempt. */
   lostError(maybeApplied = false): Error {
     return maybeApplied
-      ? new OutcomeUnknown(`message ${this.sequence} may or may not have been settled, because the response was lost`)
-      : new LeaseLost(`the lease of message ${this.sequence} expired, was revoked or was already settled`);
+      ? new OutcomeUnknown(`${this} may or may not have been settled, because the response was lost`)
+      : new LeaseLost(`the lease of ${this} expired, was revoked or was already settled`);
   }
 }

@@ -1,19 +1,30 @@
 import { decodeBody, parseJson } from "../body.js";
-import { type EnumName, enumName, rejectUnknown } from "../convert.js";
+import { type EnumName, enumName, record } from "../convert.js";
 import { DeathReason, Handle as ProtoHandle, Message as ProtoMessage } from "../generated/dwell/v1/message.js";
+import { SettleNack } from "../generated/dwell/v1/messages.js";
 import { decodeHandle, type Handle } from "../publish/outgoing.js";
 import { type Duration, milliseconds, optionalMilliseconds, toDate } from "../time.js";
 import { withPublisherContext } from "../tracing.js";
+import { encodeFailure, type FailureOptions } from "./failure.js";
 import { type Lease, REQUEUE, type Settlement } from "./lease.js";
 
 /** An entry in a message's dead-letter history. */
 export interface Death {
   queue: string;
   reason: EnumName<typeof DeathReason>;
-  /** The reason that the consumer gave, if any. */
-  explanation: string;
+  /** The error that the consumer reported, if any. */
+  error: string;
+  stackTrace: string;
+  worker: string;
   count: number;
   lastAt: Date;
+}
+
+export interface NackOptions extends FailureOptions {
+  /** The time until the retry. Defaults to the queue's backoff, or to no delay if it has none. */
+  delay?: Duration;
+  /** Without `delay` and a queue backoff, waits 1 second, doubling up to a minute. Workers set this. */
+  defaultBackoff?: boolean;
 }
 
 /**
@@ -43,13 +54,15 @@ export class Message<T = unknown> {
   /** The dead-letter history, newest first. */
   readonly deaths: readonly Death[];
   readonly #lease: Lease;
+  readonly #worker: string;
   #decoded: { data: unknown } | undefined;
 
   /** @internal */
-  constructor(lease: Lease) {
+  constructor(lease: Lease, worker = "") {
     const { delivery } = lease;
     const content = delivery.message ?? ProtoMessage.create();
     this.#lease = lease;
+    this.#worker = worker;
     this.handle = decodeHandle(delivery.handle ?? ProtoHandle.create());
     this.id = content.messageId;
     this.body = content.body;
@@ -64,10 +77,12 @@ export class Message<T = unknown> {
     this.routingKey = delivery.routingKey;
     this.publishedAt = toDate(delivery.publishedAtMs);
     this.dueAt = toDate(delivery.dueAtMs);
-    this.deaths = delivery.deaths.map(({ queue, reason, explanation, count, lastAtMs }) => ({
+    this.deaths = delivery.deaths.map(({ queue, reason, error, stackTrace, worker, count, lastAtMs }) => ({
       queue,
       reason: enumName(DeathReason, reason),
-      explanation,
+      error,
+      stackTrace,
+      worker,
       count: Number(count),
       lastAt: toDate(lastAtMs),
     }));
@@ -112,35 +127,16 @@ export class Message<T = unknown> {
     return this.#settle("ack");
   }
 
-  /**
-   * Counts a failed attempt and retries the message after `delay`. The default is the queue's backoff, or no delay if it
-   * has none. `reason` is truncated to 255 bytes.
-   */
-  async nack({
-    delay,
-    defaultBackoff = false,
-    reason = "",
-    ...rest
-  }: {
-    delay?: Duration;
-    defaultBackoff?: boolean;
-    reason?: string;
-  } = {}): Promise<void> {
-    rejectUnknown(rest);
+  /** Counts a failed attempt and retries the message. */
+  async nack(options: NackOptions = {}): Promise<void> {
+    const { delay, defaultBackoff, ...failure } = record(options, "options");
     const delayMs = optionalMilliseconds(delay, "delay");
-    await this.#settle({
-      ...REQUEUE,
-      delayMs,
-      defaultBackoff,
-      reason: truncate(reason),
-      reject: false,
-      skipAttemptCount: false,
-    });
+    await this.#settle(SettleNack.create({ ...encodeFailure(failure, this.#worker), delayMs, defaultBackoff }));
   }
 
-  /** Fails the message for good; see the settings `failed` and `deadLetter`. `reason` is truncated to 255 bytes. */
-  async reject(reason = ""): Promise<void> {
-    await this.#settle({ reason: truncate(reason), reject: true, skipAttemptCount: false });
+  /** Fails the message for good; see the settings `failed` and `deadLetter`. */
+  async reject(options: FailureOptions = {}): Promise<void> {
+    await this.#settle(SettleNack.create({ ...encodeFailure(record(options, "options"), this.#worker), reject: true }));
   }
 
   /** Returns the message to its position in the queue without counting an attempt. */
@@ -159,10 +155,4 @@ export class Message<T = unknown> {
     lease.settling = true;
     return lease.settle(lease, settlement);
   }
-}
-
-function truncate(reason: string): string {
-  // `write` omits a character that does not fit completely.
-  const bytes = Buffer.allocUnsafe(255);
-  return bytes.toString("utf8", 0, bytes.write(reason));
 }

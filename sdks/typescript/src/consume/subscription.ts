@@ -257,7 +257,7 @@ export class Subscription {
       if (lease?.token !== token) continue;
       this.#release(lease);
       this.inbox.remove(lease);
-      lease.lose(new LeaseLost(`the lease of message ${sequence} ${reason}`));
+      lease.lose(new LeaseLost(`the lease of ${lease} ${reason}`));
     }
     this.#onInboxChange();
   }

@@ -1,25 +1,24 @@
 import { EventEmitter } from "node:events";
+import { hostname } from "node:os";
 import { inspect } from "node:util";
 import type { Context } from "../context.js";
-import { integer } from "../convert.js";
-import { InvalidArgument } from "../errors.js";
+import { integer, text } from "../convert.js";
 import { type Duration, invalid, milliseconds } from "../time.js";
 import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
+import { Reject } from "./failure.js";
 import type { Lease } from "./lease.js";
 import { Message } from "./message.js";
 import type { Subscription } from "./subscription.js";
-
-/** Thrown by a handler to fail its message without further attempts. The message text is the reason. */
-export class Reject extends Error {
-  override name = "Reject";
-}
 
 /** Thrown by a handler to count a failed attempt and retry after a delay, by default the queue's backoff. */
 export class Retry extends Error {
   override name = "Retry";
 
-  constructor(readonly after?: Duration) {
-    super("the handler requested a retry");
+  constructor(
+    readonly after?: Duration,
+    options?: { cause?: unknown },
+  ) {
+    super("the handler requested a retry", options);
     if (after !== undefined) milliseconds(after, "after");
   }
 }
@@ -38,6 +37,8 @@ export class Snooze extends Error {
 export type Handler<T> = (message: Message<T>) => unknown;
 
 export interface WorkerOptions extends ConsumeOptions {
+  /** The name that is stored with each failure, truncated to 255 bytes. Defaults to `host:pid`. */
+  name?: string;
   /** The maximum number of handlers that run at a time, from 1 (the default) to 10,000. */
   concurrency?: number;
   /** The maximum number of unsettled messages, from `concurrency` to 10,000. Defaults to twice that, and at least 16. */
@@ -55,6 +56,7 @@ export interface WorkerEvents<T> {
 export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implements AsyncDisposable {
   /** Resolves when the worker has shut down. Rejects if a permanent error, such as `NotFound`, stopped it. */
   readonly done: Promise<void>;
+  readonly name: string;
   readonly #context: Context;
   readonly #queue: string;
   readonly #handler: Handler<T>;
@@ -66,12 +68,14 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   /** @internal */
   constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions) {
     super();
-    const { concurrency = 1, prefetch = Math.min(Math.max(2 * concurrency, 16), 10_000), signal, ...rest } = options;
+    const { name = `${hostname()}:${process.pid}`, ...limits } = options;
+    const { concurrency = 1, prefetch = Math.min(Math.max(2 * concurrency, 16), 10_000), signal, ...rest } = limits;
     integer(prefetch, "prefetch", integer(concurrency, "concurrency", 1, 10_000), 10_000);
     // Calling a generator function does not run its body, so every message would be acknowledged unprocessed.
     if (typeof handler !== "function" || handler.constructor.name.endsWith("GeneratorFunction")) {
       throw invalid("handler", "must be a function other than a generator", handler);
     }
+    this.name = text(name, "name");
     this.#context = context;
     this.#queue = queue;
     this.#handler = handler;
@@ -112,7 +116,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     const { inbox } = this.#subscription;
     for (let lease = await inbox.take(); lease; lease = await inbox.take()) {
       if (lease.lost) continue;
-      const message = new Message<T>(lease);
+      const message = new Message<T>(lease, this.name);
       let failure: { error: unknown } | undefined;
       try {
         await message.withContext(() => this.#handler(message));
@@ -134,7 +138,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
         this.#notify(() => this.emit("completed", message));
       }
     } catch (error) {
-      this.#log("warn", `could not settle message ${lease.sequence}: ${error}`);
+      this.#log("warn", `could not settle ${lease}: ${error}`);
     } finally {
       if (--this.#reporting === 0) this.#onReported();
     }
@@ -144,28 +148,21 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     const expected = error instanceof Reject || error instanceof Retry || lease.lost;
     if (!(error instanceof Snooze)) {
       if (!expected && this.listenerCount("failed") === 0) {
-        this.#log("error", `attempt ${message.attempt} at message ${lease.sequence} failed: ${inspect(error)}`);
+        this.#log("error", `attempt ${message.attempt} at ${lease} failed: ${inspect(error)}`);
       }
       this.#notify(() => this.emit("failed", message, error));
     }
     if (lease.settling || lease.lost) return;
     try {
-      if (error instanceof Reject) await message.reject(error.message);
+      if (error instanceof Reject) await message.reject({ error });
       else if (error instanceof Snooze) await message.snooze(error.after);
-      else await this.#retry(message, error, error instanceof Retry ? error.after : undefined);
+      else if (error instanceof Retry && error.after !== undefined) await message.nack({ error, delay: error.after });
+      else await message.nack({ error, defaultBackoff: true });
     } catch (refusal) {
-      // An out-of-range delay must not leave the message leased for as long as the worker runs.
-      if (refusal instanceof InvalidArgument) await this.#retry(message, refusal, undefined);
+      // An out-of-range delay, or an error that cannot be described, must not leave the message leased.
+      if (!lease.settling) await message.nack({ error: refusal, defaultBackoff: true });
       throw refusal;
     }
-  }
-
-  async #retry(message: Message<T>, error: unknown, delay: Duration | undefined): Promise<void> {
-    await message.nack({
-      delay,
-      defaultBackoff: delay === undefined,
-      reason: error instanceof Error ? `${error.name}: ${error.message}` : inspect(error),
-    });
   }
 
   #notify(emit: () => void): void {
