@@ -1,8 +1,11 @@
 import { type Config, type ConnectOptions, resolveConfig } from "./config.js";
 import { Context } from "./context.js";
 import { text } from "./convert.js";
+import { Exchange } from "./exchange.js";
+import type { Published } from "./publish/outgoing.js";
 import { Queue } from "./queue.js";
 import { Schedule } from "./schedule.js";
+import { Transaction } from "./transaction.js";
 import type { UnaryMethod } from "./transport/connection.js";
 import type { CallOptions } from "./transport/transport.js";
 
@@ -32,9 +35,25 @@ export class Client implements AsyncDisposable {
     return new Queue(this.#context, text(name, "name"));
   }
 
+  /** Returns a handle to an exchange without contacting the server. `T` is the type of the messages' `data`. */
+  exchange<T = unknown>(name: string): Exchange<T> {
+    return new Exchange(this.#context, text(name, "name"));
+  }
+
   /** Returns a handle to a schedule without contacting the server. */
   schedule(name: string): Schedule {
     return new Schedule(this.#context, text(name, "name"));
+  }
+
+  /**
+   * Runs `build`, and commits its acknowledgements and publishes atomically unless it throws. Returns one result per
+   * message and destination queue, in order.
+   *
+   * Has no effect if it throws `FailedPrecondition` (a lease was lost or a message is unroutable), `NotFound`, or
+   * `ResourceExhausted` (for example, a queue is full).
+   */
+  transaction(build: (transaction: Transaction) => unknown, { signal }: CallOptions = {}): Promise<Published[]> {
+    return new Transaction(this.#context).run(build, signal);
   }
 
   /**

@@ -1,15 +1,17 @@
 import { onAbort } from "./abort.js";
 import type { Config } from "./config.js";
+import { Replies } from "./consume/replies.js";
 import { Subscription, type SubscriptionOptions } from "./consume/subscription.js";
 import { Producers } from "./publish/producers.js";
 import { Publisher } from "./publish/publisher.js";
 import { Transport } from "./transport/transport.js";
 
-/** The state that a client shares with its queue and schedule handles. */
+/** The state that a client shares with its queue, exchange and schedule handles. */
 export class Context {
   readonly transport: Transport;
   readonly producers = new Producers();
   readonly publisher: Publisher;
+  readonly replies: Replies;
   readonly workers = new Set<{ close(): Promise<void> }>();
   readonly #subscriptions = new Set<Subscription>();
   readonly #pending = new Set<Promise<unknown>>();
@@ -17,10 +19,11 @@ export class Context {
   constructor(config: Config) {
     this.transport = new Transport(config);
     this.publisher = new Publisher(this.transport, this.producers);
+    this.replies = new Replies(this.transport, (queue, options) => this.subscribe(queue, options));
   }
 
   /** Opens a consumer session that stops receiving when `signal` aborts. */
-  subscribe(queue: string, options: SubscriptionOptions, signal: AbortSignal | undefined): Subscription {
+  subscribe(queue: string, options: SubscriptionOptions, signal?: AbortSignal): Subscription {
     signal?.throwIfAborted();
     const subscription = new Subscription(this.transport, queue, options);
     const unregister = onAbort(signal, () => subscription.stop());

@@ -73,3 +73,7 @@ export function encoder<Options extends object, Message extends object>(
   };
   return Object.assign(encodeAll, { fields });
 }
+
+export function toNumbers<Key extends string>(counts: Record<Key, bigint>): Record<Key, number> {
+  return Object.fromEntries(Object.entries(counts).map(([key, count]) => [key, Number(count)])) as Record<Key, number>;
+}

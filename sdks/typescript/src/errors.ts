@@ -18,10 +18,10 @@ export class DwellError extends Error {
   }
 }
 
-/** The queue, schedule or namespace does not exist. */
+/** The queue, exchange, schedule, message or namespace does not exist. */
 export class NotFound extends DwellError {}
 
-/** The queue or schedule exists with different settings. */
+/** The queue, exchange or schedule exists with different settings. */
 export class AlreadyExists extends DwellError {}
 
 /** An argument is invalid. The message names the parameter and its limit. */
@@ -65,6 +65,9 @@ export class Unavailable extends DwellError {}
 
 /** The call may or may not have taken effect. */
 export class OutcomeUnknown extends DwellError {}
+
+/** `Queue.call` received no reply. The request may still have been processed. */
+export class NoReply extends DwellError {}
 
 /** The server sent a response that this client does not expect. */
 export class ServerError extends DwellError {}

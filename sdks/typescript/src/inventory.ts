@@ -20,7 +20,7 @@ import { invalid, toDate } from "./time.js";
 export type MessageRef = string | Handle | { handle: Handle };
 
 /**
- * The outcome of a recall or reschedule. Only `"done"` is a success.
+ * The outcome of a recall, reschedule or expiry. Only `"done"` is a success.
  *
  * - `"leased"`: a consumer holds the message, which is unchanged.
  * - `"revoked"`: the operation ended a lease, so a handler may have started.
@@ -64,9 +64,9 @@ export interface History {
   truncated: boolean;
 }
 
-function select(context: Context, queue: string, ref: MessageRef): { messageId?: string; sequence?: bigint } {
+export function select(context: Context, queue: string, ref: MessageRef): { messageId?: string; sequence?: bigint } {
   if (typeof ref === "string") return { messageId: ref };
-  const handle = ref instanceof Object && "handle" in ref ? ref.handle : ref;
+  const handle = ref && typeof ref === "object" && "handle" in ref ? ref.handle : ref;
   const { namespace } = context.transport.config;
   // The same sequence number identifies an unrelated message in another namespace.
   if (handle?.namespace !== namespace || handle.queue !== queue) {
@@ -75,7 +75,7 @@ function select(context: Context, queue: string, ref: MessageRef): { messageId?:
   return { sequence: BigInt(integer(handle.sequence, "message.sequence", 1, Number.MAX_SAFE_INTEGER)) };
 }
 
-/** Applies a recall or reschedule to every selected message. The server handles at most 1,000 per request. */
+/** Applies a recall, reschedule or expiry to every selected message. The server handles at most 1,000 per request. */
 export async function mutate(
   context: Context,
   queue: string,

@@ -3,18 +3,26 @@ import { type ConsumeOptions, Consumer, subscriptionOptions } from "./consume/co
 import { Message } from "./consume/message.js";
 import { type ReceiveOptions, receive } from "./consume/receive.js";
 import { type Handler, Worker, type WorkerOptions } from "./consume/worker.js";
+import { MessageContent } from "./content.js";
 import type { Context } from "./context.js";
-import { integer, record, rejectUnknown } from "./convert.js";
+import { integer, record, rejectUnknown, text, toNumbers } from "./convert.js";
 import { InvalidArgument } from "./errors.js";
-import { Due, InventoryService } from "./generated/dwell/v1/inventory.js";
+import { Due, InventoryService, type NewTime } from "./generated/dwell/v1/inventory.js";
 import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
 import { Queue as ProtoQueue, QueuesService, QueueTotals } from "./generated/dwell/v1/queues.js";
 import { type History, history, type MessageRef, type Mutation, mutate } from "./inventory.js";
+import { type MatchingOptions, mutateMatching, type Progress } from "./matching.js";
 import { publishAll } from "./publish/bulk.js";
-import { decodeResult, encodeMessage, type MessageOptions, type Published } from "./publish/outgoing.js";
+import {
+  decodeResult,
+  encodeMessage,
+  type MessageOptions,
+  type Published,
+  type PublishOptions,
+} from "./publish/outgoing.js";
 import { encodeSettings, type QueueSettings } from "./settings.js";
-import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds } from "./time.js";
-import { injectContext } from "./tracing.js";
+import { type BrowseOptions, browse, get, type StoredMessage } from "./stored.js";
+import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds, timerDelay } from "./time.js";
 import type { CallOptions } from "./transport/transport.js";
 
 export interface DeclareOptions extends QueueSettings, CallOptions {
@@ -25,7 +33,15 @@ export interface DeclareOptions extends QueueSettings, CallOptions {
   version?: number;
 }
 
-export interface PublishOptions extends MessageOptions, CallOptions {}
+export interface RequestOptions extends Omit<PublishOptions, "replyTo" | "correlationId"> {
+  /** The time to wait for the reply once the request is stored, and the default `ttl`. Defaults to 10 seconds. */
+  timeout?: Duration;
+}
+
+export interface RedriveOptions extends Omit<MatchingOptions, "revoke"> {
+  /** The destination queue. By default, each message returns to the queue that last dead-lettered it. */
+  to?: string;
+}
 
 export interface RecallOptions extends CallOptions {
   /** Also applies to a leased message, and aborts its `signal`. The outcome is then `"revoked"`. */
@@ -33,7 +49,9 @@ export interface RecallOptions extends CallOptions {
 }
 
 /** The new due time, as either `delay` or `dueAt`. */
-export type RescheduleOptions = RecallOptions & ({ delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never });
+export type DueTime = { delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never };
+
+export type RescheduleOptions = RecallOptions & DueTime;
 
 export interface DeleteOptions extends CallOptions {
   /** Throws `FailedPrecondition` if the queue has messages. */
@@ -70,12 +88,14 @@ export interface Forecast {
  */
 export class Queue<T = unknown> {
   readonly name: string;
+  readonly namespace: string;
   readonly #context: Context;
 
   /** @internal */
   constructor(context: Context, name: string) {
     this.#context = context;
     this.name = name;
+    this.namespace = context.transport.config.namespace;
   }
 
   /**
@@ -142,10 +162,20 @@ export class Queue<T = unknown> {
     return publishAll(messages, encode, (message) => this.#publish(message, signal), publishBufferBytes, signal);
   }
 
+  /**
+   * Publishes a request, and returns the reply that its consumer sends with `Message.reply`. Throws `NoReply` after
+   * `timeout`. The user needs permission to declare and read queues whose names start with `replies-`.
+   */
+  async call<Reply = unknown>(data: T, options: RequestOptions = {}): Promise<MessageContent<Reply>> {
+    const { timeout = "10s", ttl = timeout, ...rest } = record(options, "options");
+    const send = (address: MessageOptions) => this.publish(data, { ...rest, ...address, ttl });
+    return new MessageContent(await this.#context.replies.call(send, timerDelay(timeout, "timeout"), rest.signal));
+  }
+
   /** Leases one message, or returns undefined if none is ready within `wait`. `consume` and `work` are faster. */
   async receive(options: ReceiveOptions = {}): Promise<Message<T> | undefined> {
     const lease = await receive(this.#context, this.name, options);
-    return lease && new Message(lease);
+    return lease && new Message(lease, this.#context.publisher);
   }
 
   /** Opens a consumer, and resolves once it is attached. Its leases need no renewal. */
@@ -156,7 +186,7 @@ export class Queue<T = unknown> {
     unregister();
     signal?.throwIfAborted();
     if (error) throw error;
-    return new Consumer(subscription);
+    return new Consumer(subscription, this.#context.publisher);
   }
 
   /**
@@ -179,9 +209,7 @@ export class Queue<T = unknown> {
   async reschedule(message: MessageRef, options: RescheduleOptions): Promise<Mutation> {
     const { delay, dueAt, revoke = false, signal, ...rest } = options;
     rejectUnknown(rest);
-    if ((delay === undefined) === (dueAt === undefined))
-      throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
-    const time = { delayMs: optionalMilliseconds(delay, "delay"), dueAtMs: epochMilliseconds(dueAt, "dueAt") };
+    const time = newTime(delay, dueAt);
     return mutate(this.#context, this.name, message, revoke, (request) =>
       this.#context.transport.invoke(InventoryService.reschedule, { ...request, time }, "idempotent", { signal }),
     );
@@ -194,6 +222,52 @@ export class Queue<T = unknown> {
       const request = { target: { ...target, onlyFailed: true }, time: { delayMs: 0n }, producer };
       return this.#context.transport.invoke(InventoryService.reschedule, request, "idempotent", { signal });
     });
+  }
+
+  /** Expires messages now, which dead-letters or drops them. Check `outcome`: only `"done"` is a success. */
+  async expire(message: MessageRef, { revoke = false, signal, ...rest }: RecallOptions = {}): Promise<Mutation> {
+    rejectUnknown(rest);
+    return mutate(this.#context, this.name, message, revoke, (request) =>
+      this.#context.transport.invoke(InventoryService.expireNow, request, "idempotent", { signal }),
+    );
+  }
+
+  /**
+   * Recalls all matching messages, in batches. Throws `OutcomeUnknown` if it is interrupted. Completed batches are not
+   * rolled back, so call it again for the remaining messages.
+   */
+  recallMatching(options: MatchingOptions): Promise<Progress> {
+    return mutateMatching(this.#context, this.name, InventoryService.recallMatching, {}, options);
+  }
+
+  /** Changes the due time of all matching messages. See `recallMatching`. */
+  async rescheduleMatching({ delay, dueAt, ...options }: MatchingOptions & DueTime): Promise<Progress> {
+    const time = newTime(delay, dueAt);
+    return mutateMatching(this.#context, this.name, InventoryService.rescheduleMatching, { time }, options);
+  }
+
+  /** Expires all matching messages. See `recallMatching`. */
+  expireMatching(options: MatchingOptions): Promise<Progress> {
+    return mutateMatching(this.#context, this.name, InventoryService.expireMatching, {}, options);
+  }
+
+  /** Moves matching dead letters back for another try, and counts those that cannot move. See `recallMatching`. */
+  async redrive({ to, ...options }: RedriveOptions): Promise<Progress> {
+    const toQueue = text(to, "to");
+    return mutateMatching(this.#context, this.name, InventoryService.redriveMatching, { toQueue }, options);
+  }
+
+  /** Returns messages with their bodies, oldest first, without leasing them. Throws `NotFound` if there are none. */
+  get(message: MessageRef, { signal }: CallOptions = {}): Promise<StoredMessage<T>[]> {
+    return get(this.#context, this.name, message, signal);
+  }
+
+  /**
+   * Yields matching messages without leasing them: scheduled ones by due time, then ready, leased, retained and failed
+   * ones. A message that changes state meanwhile can be missed or appear twice.
+   */
+  browse(options: BrowseOptions = {}): AsyncGenerator<StoredMessage<T>, void> {
+    return browse(this.#context, this.name, options);
   }
 
   /** Returns the recorded events of messages, even if they have left the queue. */
@@ -210,8 +284,7 @@ export class Queue<T = unknown> {
   }
 
   async #publish(message: PublishMessage, signal?: AbortSignal): Promise<Published> {
-    if (message.message) injectContext(message.message.headers);
-    return decodeResult(await this.#context.publisher.publish(message, signal));
+    return decodeResult(await this.#context.publisher.publish(message, signal))[0];
   }
 
   #warn({ warnings }: { warnings: string[] }): void {
@@ -219,6 +292,9 @@ export class Queue<T = unknown> {
   }
 }
 
-function toNumbers<Key extends string>(counts: Record<Key, bigint>): Record<Key, number> {
-  return Object.fromEntries(Object.entries(counts).map(([key, count]) => [key, Number(count)])) as Record<Key, number>;
+function newTime(delay: Duration | undefined, dueAt: Date | undefined): NewTime {
+  if ((delay === undefined) === (dueAt === undefined)) {
+    throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
+  }
+  return { delayMs: optionalMilliseconds(delay, "delay"), dueAtMs: epochMilliseconds(dueAt, "dueAt") };
 }

@@ -3,7 +3,17 @@
 import { isUtf8 } from "node:buffer";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { type Client, connect, type Message, type Queue, Reject, Retry, Snooze } from "dwell-client";
+import {
+  type Client,
+  connect,
+  type DwellError,
+  type MessageContent,
+  type Published,
+  type Queue,
+  Reject,
+  Retry,
+  Snooze,
+} from "dwell-client";
 import { AddUserRequest, SetPermissionRequest, UsersService } from "dwell-client/api";
 
 // biome-ignore lint/suspicious/noExplicitAny: Operations are untyped JSON, which the client validates.
@@ -24,7 +34,8 @@ function convert(operation: Json): Json {
   const entries = Object.entries<Json>(operation).map(([key, value]) => {
     const name = key.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
     if (DURATIONS.has(name)) return [name, Math.round(value * 1000)];
-    if (name === "dueAt") return [name, new Date(value)];
+    if (name === "dueAt" || name === "expiresAt") return [name, new Date(value)];
+    if (name === "withError") return ["error", value];
     if (name === "body") return ["data", value.startsWith("hex:") ? Buffer.from(value.slice(4), "hex") : value];
     if (name === "rateLimit" || name === "groupRateLimit") return [name, convert(value)];
     if (name === "message" || name === "consumer") return [name, kept.get(value)];
@@ -33,17 +44,16 @@ function convert(operation: Json): Json {
   return Object.fromEntries(entries);
 }
 
-function messageJson(message: Message | undefined): Json {
+function messageJson(message: MessageContent | undefined): Json {
   if (!message) return null;
-  const { body, id, headers, priority, group, attempt, exchange, key, deaths } = message;
-  return {
-    ...{ id, headers, priority, group, attempt, exchange, key, deaths },
-    body: isUtf8(body) ? message.text() : `hex:${body.toString("hex")}`,
-    content_type: message.contentType,
-    correlation_id: message.correlationId,
-    reply_to: message.replyTo,
-    due_at: message.dueAt.getTime(),
-  };
+  const { body, ...properties }: Partial<MessageContent> = { ...message };
+  return { ...properties, body: body && (isUtf8(body) ? body.toString() : `hex:${body.toString("hex")}`) };
+}
+
+function publishedJson(copies: Published[]): Json {
+  const { duplicate = false, originalState = "", conflict } = copies[0] ?? {};
+  const effect = { conflict: conflict?.outcome ?? null, capped: conflict?.capped ?? false };
+  return { queues: copies.map(({ handle }) => handle.queue), duplicate, originalState, ...effect };
 }
 
 /** Checks that an operation has no arguments left that the runner would ignore. */
@@ -60,7 +70,7 @@ async function obey(queue: Queue, verdict: Json = {}): Promise<void> {
 }
 
 async function run({ do: action, client: clientName = "client", as: name, ...operation }: Json): Promise<Json> {
-  const { queue: queueName, schedule, message, consumer, worker, ...options } = convert(operation);
+  const { queue: queueName, exchange, schedule, message, consumer, worker, ...options } = convert(operation);
   const keep = <T>(value: T): T => {
     if (name) kept.set(name, value);
     return value;
@@ -82,9 +92,11 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
       return none(options) ?? message.ack();
     case "message.nack":
       return message.nack(options);
-    case "message.reject": {
-      const { reason, ...rest } = options;
-      return none(rest) ?? message.reject(reason);
+    case "message.reject":
+      return message.reject(options);
+    case "message.reply": {
+      const { data, ...rest } = options;
+      return message.reply(data, rest);
     }
     case "message.requeue":
       return none(options) ?? message.requeue();
@@ -113,9 +125,11 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
       return none(options) ?? queue.describe();
     case "queue.publish": {
       const { data, ...rest } = options;
-      const { handle, duplicate, originalState, conflict } = keep(await queue.publish(data, rest));
-      const effect = { conflict: conflict?.outcome ?? null, capped: conflict?.capped ?? false };
-      return { queues: [handle.queue], duplicate, original_state: originalState ?? "", ...effect };
+      return publishedJson([keep(await queue.publish(data, rest))]);
+    }
+    case "queue.call": {
+      const { data, ...rest } = options;
+      return messageJson(await queue.call(data, rest));
     }
     case "queue.publish_all": {
       const { bodies, ...rest } = options;
@@ -127,18 +141,26 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
     case "queue.consume":
       return void keep(await queue.consume(options));
     case "queue.recall":
-    case "queue.reschedule": {
-      const { id, ...rest } = options;
-      const { outcome, outcomes } = await queue[action === "queue.recall" ? "recall" : "reschedule"](
-        message ?? id,
-        rest,
-      );
-      return { outcome, outcomes: outcomes.map((one) => one.outcome) };
-    }
+    case "queue.reschedule":
+    case "queue.expire":
     case "queue.retry": {
       const { id, ...rest } = options;
-      const { outcome, outcomes } = await queue.retry(id, rest);
+      const method: "recall" | "reschedule" | "expire" | "retry" = action.split(".")[1];
+      const { outcome, outcomes } = await queue[method](message ?? id, rest);
       return { outcome, outcomes: outcomes.map((one) => one.outcome) };
+    }
+    case "queue.recall_matching":
+      return queue.recallMatching(options);
+    case "queue.redrive":
+      return queue.redrive(options);
+    case "queue.get": {
+      const { id, ...rest } = options;
+      return none(rest) ?? (await queue.get(message ?? id)).map(messageJson);
+    }
+    case "queue.browse": {
+      const found = [];
+      for await (const stored of queue.browse(options)) found.push(messageJson(stored));
+      return found;
     }
     case "queue.history": {
       const { id, ...rest } = options;
@@ -150,10 +172,33 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
     }
     case "worker.run": {
       const { verdicts = {}, ...rest } = options;
-      const started = queue.work((message) => obey(queue, verdicts[message.text()]), rest);
+      const started = queue.work((message) => obey(queue, verdicts[message.text()]), { name: worker, ...rest });
       kept.set(worker, started);
       return started.done;
     }
+    case "transaction": {
+      const { acks, messages, ...rest } = options;
+      none(rest);
+      const published = await client.transaction((transaction) => {
+        for (const ack of acks) transaction.ack(kept.get(ack));
+        for (const { queue, data, ...rest } of messages.map(convert)) {
+          transaction.publish(client.queue(queue), data, rest);
+        }
+      });
+      return published.length;
+    }
+    case "exchange.declare":
+      return void (await client.exchange(exchange).declare(options));
+    case "exchange.bind":
+      return client.exchange(exchange).bind(queueName, options);
+    case "exchange.publish": {
+      const { data, ...rest } = options;
+      return publishedJson(await client.exchange(exchange).publish(data, rest));
+    }
+    case "schedule.pause":
+      return none(options) ?? client.schedule(schedule).pause();
+    case "schedule.resume":
+      return none(options) ?? client.schedule(schedule).resume();
     case "schedule.declare":
       return void (await client.schedule(schedule).declare(options));
     case "schedule.trigger":
@@ -175,17 +220,29 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
   throw new Error(`unsupported operation ${action}`);
 }
 
-/** Converts parameter names in an error message to the scenarios' naming style. */
-function snakeCase(text: string): string {
-  return text.replace(/`[\w.]+`/g, (name) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`));
+function snakeCase(name: string): string {
+  return name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+}
+
+/** Converts a result to the scenarios' names and types. */
+function toJson(value: Json): Json {
+  if (value instanceof Date) return value.getTime();
+  if (Array.isArray(value)) return value.map(toJson);
+  if (!(value instanceof Object)) return value ?? null;
+  const entries = Object.entries(value).map(([key, item]) => [snakeCase(key), key === "headers" ? item : toJson(item)]);
+  return Object.fromEntries(entries);
 }
 
 function answer(line: string): void {
   const { number, ...operation } = JSON.parse(line);
   void run(operation)
     .then(
-      (answer) => ({ answer: answer ?? null }),
-      (error: Error) => ({ error: error.name, text: snakeCase(error.message) }),
+      (answer) => ({ answer: toJson(answer) }),
+      ({ name, reason, message }: DwellError) => ({
+        error: name,
+        reason,
+        text: message.replace(/`[\w.]+`/g, snakeCase),
+      }),
     )
     .then((result) => process.stdout.write(`${JSON.stringify({ number, ...result })}\n`));
 }

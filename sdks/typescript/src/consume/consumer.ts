@@ -1,4 +1,5 @@
 import { integer, rejectUnknown } from "../convert.js";
+import type { Publisher } from "../publish/publisher.js";
 import { type Duration, milliseconds, timerDelay } from "../time.js";
 import type { CallOptions } from "../transport/transport.js";
 import { Message } from "./message.js";
@@ -37,9 +38,11 @@ const DEMAND_WAIT_MIN_MS = 250;
  */
 export class Consumer<T = unknown> implements AsyncIterable<Message<T>>, AsyncDisposable {
   readonly #subscription: Subscription;
+  readonly #publisher: Publisher;
 
   /** @internal */
-  constructor(subscription: Subscription) {
+  constructor(subscription: Subscription, publisher: Publisher) {
+    this.#publisher = publisher;
     this.#subscription = subscription;
   }
 
@@ -51,7 +54,7 @@ export class Consumer<T = unknown> implements AsyncIterable<Message<T>>, AsyncDi
     const minimumMs = flow.onDemand ? DEMAND_WAIT_MIN_MS : 0;
     const timeoutMs = timeout === undefined ? undefined : Math.max(timerDelay(timeout, "timeout"), minimumMs);
     const lease = await inbox.take(timeoutMs, signal);
-    return lease && new Message(lease);
+    return lease && new Message(lease, this.#publisher);
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Message<T>, void> {

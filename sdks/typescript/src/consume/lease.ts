@@ -20,6 +20,8 @@ export class Lease {
   constructor(
     readonly delivery: Delivery,
     readonly settle: (lease: Lease, settlement: Settlement) => Promise<void>,
+    /** Makes the consumer forget a lease that a transaction has acknowledged. */
+    readonly release?: (lease: Lease) => void,
   ) {
     this.sequence = delivery.handle?.sequence ?? 0n;
     this.token = delivery.token;

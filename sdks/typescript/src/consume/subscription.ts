@@ -221,7 +221,7 @@ export class Subscription {
   }
 
   #onDelivery(delivery: proto.Delivery): void {
-    const lease = new Lease(delivery, this.#settle);
+    const lease = new Lease(delivery, this.#settle, this.#release);
     const previous = this.#held.get(lease.sequence);
     if (previous?.token === lease.token) return;
     if (previous) this.#lose([previous], "expired");
@@ -247,9 +247,9 @@ export class Subscription {
     for (const lease of leases) this.#settle(lease, REQUEUE).catch(() => {});
   }
 
-  #release(lease: Lease): void {
+  readonly #release = (lease: Lease): void => {
     if (this.#held.get(lease.sequence) === lease) this.#held.delete(lease.sequence);
-  }
+  };
 
   #lose(leases: proto.Lease[], reason: string): void {
     for (const { sequence, token } of leases) {

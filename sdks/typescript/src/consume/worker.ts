@@ -116,7 +116,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     const { inbox } = this.#subscription;
     for (let lease = await inbox.take(); lease; lease = await inbox.take()) {
       if (lease.lost) continue;
-      const message = new Message<T>(lease, this.name);
+      const message = new Message<T>(lease, this.#context.publisher, this.name);
       let failure: { error: unknown } | undefined;
       try {
         await message.withContext(() => this.#handler(message));

@@ -8,11 +8,13 @@ import {
   ConflictAction,
   ConflictOutcome,
   OriginalState,
+  type PublishCopy,
   type PublishMessage,
   PublishOutcome,
   type PublishResult,
 } from "../generated/dwell/v1/messages.js";
 import { type Duration, epochMilliseconds, invalid, optionalMilliseconds, toDate } from "../time.js";
+import type { CallOptions } from "../transport/transport.js";
 
 /** The identifier of a stored message. It can be saved as JSON and passed to `recall` later. */
 export interface Handle {
@@ -53,7 +55,9 @@ export interface MessageOptions {
   replyTo?: string;
 }
 
-/** The result of a successful publish. */
+export interface PublishOptions extends MessageOptions, CallOptions {}
+
+/** The result of a successful publish in one queue. */
 export interface Published {
   /** The stored message, or the earlier one if this message was a duplicate or the earlier one was kept. */
   handle: Handle;
@@ -67,23 +71,24 @@ export interface Published {
 
 const EMPTY = Buffer.alloc(0);
 
-export function encodeMessage(queue: string, data: unknown, options: MessageOptions): PublishMessage {
+export function encodeMessage(
+  routingKey: string,
+  data: unknown,
+  options: MessageOptions,
+  exchange = "",
+): PublishMessage {
   const { delay, dueAt, ttl, expiresAt, id, onConflict, maxWait, dedupeId, unique, ...properties } = options;
   const { priority = 0, group, headers, contentType, correlationId, replyTo, ...rest } = properties;
   rejectUnknown(rest);
   if (delay !== undefined && dueAt !== undefined)
     throw new InvalidArgument("`delay` and `dueAt` cannot be used together");
   if (maxWait !== undefined && !onConflict) throw new InvalidArgument("`maxWait` requires `onConflict`");
-  for (const [name, value] of Object.entries(record(headers ?? {}, "headers"))) {
-    // The value is not shown, because headers can carry secrets.
-    if (typeof value !== "string") throw invalid(`headers.${name}`, "must be of type string", typeof value);
-  }
   const [body, defaultContentType] = encodeBody(data);
   return {
-    routingKey: queue,
+    routingKey: text(routingKey, "routingKey"),
     message: {
       body,
-      headers: { ...headers },
+      headers: encodeHeaders(headers),
       contentType: text(contentType ?? defaultContentType, "contentType"),
       correlationId: text(correlationId, "correlationId"),
       replyTo: text(replyTo, "replyTo"),
@@ -107,7 +112,7 @@ export function encodeMessage(queue: string, data: unknown, options: MessageOpti
     dedupeId: text(dedupeId, "dedupeId"),
     unique: Boolean(unique),
     group: text(group, "group"),
-    exchange: "",
+    exchange,
     queue: "",
     mandatory: false,
     independent: false,
@@ -115,20 +120,31 @@ export function encodeMessage(queue: string, data: unknown, options: MessageOpti
   };
 }
 
+export function encodeHeaders(headers: MessageOptions["headers"]): Record<string, string> {
+  for (const [name, value] of Object.entries(record(headers ?? {}, "headers"))) {
+    // The value is not shown, because headers can carry secrets.
+    if (typeof value !== "string") throw invalid(`headers.${name}`, "must be of type string", typeof value);
+  }
+  return { ...headers };
+}
+
 export function decodeHandle({ namespace, queue, sequence }: proto.Handle): Handle {
   return { namespace: namespace || "default", queue, sequence: Number(sequence) };
 }
 
-export function decodeResult(result: PublishResult): Published {
-  const { outcome, conflict } = result;
-  if (outcome === PublishOutcome.REJECTED)
-    throw new QueueFull(`queue \`${result.rejectedBy}\` is full`, { metadata: { queue: result.rejectedBy } });
-  if (!result.handle) throw new Unroutable("the message was not stored because it matched no queue");
-  const handle = decodeHandle(result.handle);
-  // `result.duplicate` is also set for the client's own retries, which the caller should not see.
-  if (outcome === PublishOutcome.DUPLICATE) {
-    return { handle, duplicate: true, originalState: enumName(OriginalState, result.originalState) };
-  }
+/** Returns the result in each queue that the message reached. */
+export function decodeResult(result: PublishResult): [Published, ...Published[]] {
+  const { outcome, rejectedBy: queue } = result;
+  if (outcome === PublishOutcome.REJECTED) throw new QueueFull(`queue \`${queue}\` is full`, { metadata: { queue } });
+  return [decodeCopy(result), ...result.additional.map(decodeCopy)];
+}
+
+function decodeCopy(copy: PublishCopy): Published {
+  const { originalState, conflict } = copy;
+  if (!copy.handle) throw new Unroutable("the message was not stored because it matched no queue");
+  const handle = decodeHandle(copy.handle);
+  // `copy.duplicate` is also set for the client's own retries, which the caller should not see.
+  if (originalState) return { handle, duplicate: true, originalState: enumName(OriginalState, originalState) };
   if (conflict) {
     const { outcome, dueAtMs, capped } = conflict;
     const effect = { outcome: enumName(ConflictOutcome, outcome), dueAt: toDate(dueAtMs), capped };

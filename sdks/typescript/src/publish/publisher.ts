@@ -2,6 +2,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { onAbort } from "../abort.js";
 import { FailedPrecondition, InvalidArgument, OutcomeUnknown, ResourceExhausted, Unavailable } from "../errors.js";
 import { MessagesService, type PublishMessage, type PublishResult } from "../generated/dwell/v1/messages.js";
+import { injectContext } from "../tracing.js";
 import type { Transport } from "../transport/transport.js";
 import type { Producers } from "./producers.js";
 
@@ -24,7 +25,7 @@ export function footprint({ message }: PublishMessage): number {
   return bytes;
 }
 
-/** Batches publishes. One request per queue is in flight, which preserves order and makes batches grow with load. */
+/** Batches publishes. One request per destination is in flight, which preserves order and grows batches with load. */
 export class Publisher {
   readonly #lanes = new Map<string, { entries: Entry[]; drained: Promise<void> }>();
   #bufferedBytes = 0;
@@ -36,6 +37,7 @@ export class Publisher {
 
   publish(message: PublishMessage, signal?: AbortSignal): Promise<PublishResult> {
     const { timeoutMs, publishBufferBytes } = this.transport.config;
+    if (message.message) injectContext(message.message.headers);
     const bytes = footprint(message);
     signal?.throwIfAborted();
     if (this.#bufferedBytes > 0 && this.#bufferedBytes + bytes > publishBufferBytes) {
@@ -48,7 +50,8 @@ export class Publisher {
     let entry: Entry;
     const result = new Promise<PublishResult>((resolve, reject) => {
       entry = { message, bytes, deadline: performance.now() + timeoutMs, state: "queued", resolve, reject };
-      this.#lane(message.routingKey).push(entry);
+      // The name of a queue cannot contain a control character.
+      this.#lane(message.exchange ? `\n${message.exchange}` : message.routingKey).push(entry);
     });
     if (!signal) return result;
     const abort = () => {
@@ -64,17 +67,17 @@ export class Publisher {
     await Promise.all(Array.from(this.#lanes.values(), (lane) => lane.drained));
   }
 
-  #lane(queue: string): Entry[] {
-    let lane = this.#lanes.get(queue);
+  #lane(destination: string): Entry[] {
+    let lane = this.#lanes.get(destination);
     if (!lane) {
       const entries: Entry[] = [];
-      lane = { entries, drained: this.#drain(queue, entries) };
-      this.#lanes.set(queue, lane);
+      lane = { entries, drained: this.#drain(destination, entries) };
+      this.#lanes.set(destination, lane);
     }
     return lane.entries;
   }
 
-  async #drain(queue: string, entries: Entry[]): Promise<void> {
+  async #drain(destination: string, entries: Entry[]): Promise<void> {
     // Yielding lets the publishes of this event loop turn join the batch, including those that follow a confirmation.
     for (await nextTurn(); entries.length > 0; await nextTurn()) {
       let count = 0;
@@ -87,7 +90,7 @@ export class Publisher {
       await this.#send(entries.splice(0, count));
       this.#bufferedBytes -= bytes;
     }
-    this.#lanes.delete(queue);
+    this.#lanes.delete(destination);
   }
 
   async #send(entries: Entry[]): Promise<void> {

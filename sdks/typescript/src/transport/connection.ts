@@ -5,6 +5,7 @@ import {
   type ChannelOptions,
   Client,
   type ClientDuplexStream,
+  type ClientReadableStream,
   connectivityState,
   credentials,
   Metadata,
@@ -133,6 +134,15 @@ export class Connection {
       const unregister = onAbort(signal, () => call.cancel());
       this.#track(call);
     });
+  }
+
+  /** Starts a call with a stream of responses. */
+  read<Request, Response>(method: Method<Request, Response>, request: Request): ClientReadableStream<Response> {
+    const { path, responseDeserialize } = method;
+    const bytes = serialize(method, request);
+    const call = this.#client.makeServerStreamRequest(path, unchanged, responseDeserialize, bytes, this.#metadata());
+    this.#track(call);
+    return call;
   }
 
   stream<Request, Response>(method: Method<Request, Response>): ClientDuplexStream<Request, Response> {

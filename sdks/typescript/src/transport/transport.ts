@@ -1,8 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ServiceError } from "@grpc/grpc-js";
+import { onAbort } from "../abort.js";
 import type { Config } from "../config.js";
 import { DwellError, NotFound, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable } from "../errors.js";
-import type { UnaryMethod } from "./connection.js";
+import type { Connection, Method, UnaryMethod } from "./connection.js";
 import { Pool } from "./pool.js";
 import { retryDelay, TransientFailure, timeoutError } from "./status.js";
 
@@ -36,7 +37,7 @@ interface InvokeOptions extends CallOptions {
 
 const ATTEMPT_MIN_MS = 100;
 
-/** Unary calls with node selection, retries and deadlines. */
+/** Calls with node selection, retries and deadlines. */
 export class Transport {
   readonly pool: Pool;
   #warnedAt = Number.NEGATIVE_INFINITY;
@@ -45,11 +46,72 @@ export class Transport {
     this.pool = new Pool(config);
   }
 
-  async invoke<Request extends object, Response>(
+  invoke<Request extends object, Response>(
     method: UnaryMethod<Request, Response>,
     request: Request,
     effect: Effect,
-    { signal, waitMs = 0, deadline, onUncertain, isAbandoned }: InvokeOptions = {},
+    options: InvokeOptions = {},
+  ): Promise<Response> {
+    return this.#retry(effect, options, (connection, timeoutMs) =>
+      connection.unary(method, request, timeoutMs, options.signal).catch((error: ServiceError) => {
+        throw this.#classify(connection, error, options.signal);
+      }),
+    );
+  }
+
+  /**
+   * Makes a call that streams its progress. The client's timeout applies to each response. Unless the call is a read, it
+   * is not retried after the first response, because its counts would start again.
+   */
+  follow<Request, Response>(
+    method: Method<Request, Response>,
+    request: Request,
+    effect: Effect,
+    onResponse: (response: Response) => void,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    return this.#retry(effect, { signal }, (connection) => {
+      const call = connection.read(method, request);
+      const timer = setTimeout(() => call.cancel(), this.config.timeoutMs);
+      const unregister = onAbort(signal, () => call.cancel());
+      let [live, applied] = [true, false];
+      return new Promise<void>((resolve, reject) => {
+        call.on("data", (response: Response) => {
+          if (!live) return;
+          applied = effect !== "read";
+          timer.refresh();
+          try {
+            onResponse(response);
+          } catch (error) {
+            reject(error);
+          }
+        });
+        call.on("error", (error: ServiceError) => {
+          if (!live) return;
+          const cause = this.#classify(connection, error, signal);
+          const problem = `interrupted; call again to process the remaining messages: ${cause.message}`;
+          reject(applied ? new OutcomeUnknown(problem, { cause }) : cause);
+        });
+        // If the call failed, `error` precedes `end`.
+        call.on("end", resolve);
+      }).finally(() => {
+        live = false;
+        clearTimeout(timer);
+        unregister();
+        call.cancel();
+      });
+    });
+  }
+
+  #classify(connection: Connection, error: ServiceError, signal?: AbortSignal): Error {
+    if (signal?.aborted) return new TransientFailure("the call was aborted", "unknown");
+    return this.pool.classify(connection, error);
+  }
+
+  async #retry<Response>(
+    effect: Effect,
+    { signal, waitMs = 0, deadline, onUncertain, isAbandoned }: InvokeOptions,
+    attempt: (connection: Connection, timeoutMs: number) => Promise<Response>,
   ): Promise<Response> {
     const startedAt = performance.now();
     deadline ??= startedAt + this.config.timeoutMs + waitMs;
@@ -62,10 +124,7 @@ export class Transport {
         if (!connection.ready) throw new TransientFailure(`${connection.address}: connection closed`, "unsent");
         // An attempt may use all the remaining time, because it ends early if its connection falls silent.
         const timeoutMs = Math.max(deadline - performance.now(), ATTEMPT_MIN_MS);
-        return await connection.unary(method, request, timeoutMs, signal).catch((error: ServiceError) => {
-          if (signal?.aborted) throw new TransientFailure("the call was aborted", "unknown");
-          throw this.pool.classify(connection, error);
-        });
+        return await attempt(connection, timeoutMs);
       } catch (error) {
         if (!(error instanceof TransientFailure)) {
           if (!maybeApplied || !(signal?.aborted || hidesEarlierAttempt(error, effect))) throw error;

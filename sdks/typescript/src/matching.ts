@@ -1,0 +1,85 @@
+// Bulk operations on the messages that match a filter.
+
+import type { Context } from "./context.js";
+import { type Choice, enumValue, integer, rejectUnknown, toNumbers } from "./convert.js";
+import { InvalidArgument } from "./errors.js";
+import * as proto from "./generated/dwell/v1/inventory.js";
+import { MessageState } from "./generated/dwell/v1/message.js";
+import { encodeHeaders } from "./publish/outgoing.js";
+import { epochMilliseconds, invalid } from "./time.js";
+import type { Method } from "./transport/connection.js";
+import type { CallOptions } from "./transport/transport.js";
+
+/** The conditions that a message must all meet. */
+export interface Filter {
+  /** Bulk operations other than a recall skip retained and failed messages unless this names their state. */
+  state?: Choice<typeof MessageState>;
+  /** The headers that the message must have, with exactly these values. */
+  headers?: Readonly<Record<string, string>>;
+  /** The names of headers that the message must not have. */
+  absentHeaders?: readonly string[];
+  /** The earliest due time. */
+  dueFrom?: Date;
+  /** The time before which the message must be due. */
+  dueBefore?: Date;
+  priorityMin?: number;
+  priorityMax?: number;
+}
+
+/** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
+export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done">]: number };
+
+export interface MatchingOptions extends Filter, CallOptions {
+  /** Selects all messages. Without it, at least one condition is required. */
+  everything?: boolean;
+  /** Only counts the messages. */
+  dryRun?: boolean;
+  /** Includes leased messages, and aborts their `signal`. */
+  revoke?: boolean;
+  /** Called after each batch. */
+  onProgress?(progress: Progress): void;
+}
+
+export function encodeFilter(filter: Filter): proto.Filter {
+  const { state, headers, absentHeaders = [], dueFrom, dueBefore, priorityMin = 0, priorityMax, ...rest } = filter;
+  rejectUnknown(rest);
+  if (!Array.isArray(absentHeaders)) throw invalid("absentHeaders", "must be an array", absentHeaders);
+  return proto.Filter.create({
+    states: state === undefined ? [] : [enumValue(MessageState, state, "state")],
+    headers: encodeHeaders(headers),
+    absentHeaders,
+    dueFromMs: epochMilliseconds(dueFrom, "dueFrom"),
+    dueBeforeMs: epochMilliseconds(dueBefore, "dueBefore"),
+    priorityMin: integer(priorityMin, "priorityMin"),
+    priorityMax: priorityMax === undefined ? undefined : integer(priorityMax, "priorityMax"),
+  });
+}
+
+/** Runs a bulk operation, whose request has `fields` in addition to the selection. */
+export async function mutateMatching<Fields>(
+  context: Context,
+  queue: string,
+  method: Method<NoInfer<Fields> & proto.RecallMatchingRequest, proto.MutationProgress>,
+  fields: Fields,
+  { everything = false, dryRun = false, revoke = false, onProgress, signal, ...filter }: MatchingOptions,
+): Promise<Progress> {
+  if (!everything && Object.values(filter).every((condition) => condition === undefined)) {
+    throw new InvalidArgument("set a condition such as `headers`, or `everything`", { reason: "INVALID_FIELD" });
+  }
+  const selection = { queue, filter: encodeFilter(filter), all: everything, revoke };
+  const request = {
+    ...fields,
+    ...proto.RecallMatchingRequest.create(dryRun ? { countOnly: selection } : { selection }),
+  };
+  let progress = decodeProgress(proto.MutationProgress.create());
+  const onResponse = (response: proto.MutationProgress) => {
+    progress = decodeProgress(response);
+    onProgress?.(progress);
+  };
+  await context.transport.follow(method, request, dryRun ? "read" : "idempotent", onResponse, signal);
+  return progress;
+}
+
+function decodeProgress({ done: _, ...counts }: proto.MutationProgress): Progress {
+  return toNumbers(counts);
+}
