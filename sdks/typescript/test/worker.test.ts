@@ -106,3 +106,18 @@ test("a failure records its causes, stack trace and worker, and the log names th
   assert.doesNotMatch(event.stackTrace, /hunter2/);
   assert.deepEqual([event.worker, event.dueAt], ["mailer-1", new Date(START.getTime() + 1000)]);
 });
+
+test("after `shutdownTimeout`, a stuck handler is aborted and its message is requeued without an attempt", async () => {
+  const queue = await (await namespace()).connect({ logger }).queue("jobs").declare();
+  await queue.publish("a", { id: "x" });
+  const [started, controller] = [deferred<AbortSignal>(), new AbortController()];
+  const options = { shutdownTimeout: 1, signal: controller.signal };
+  const worker = queue.work(({ signal }) => new Promise(() => started.resolve(signal)), options);
+  const signal = await started.promise;
+  controller.abort();
+  await worker.done;
+  assert.ok(signal.reason instanceof LeaseLost);
+  const [stored] = await queue.get("x");
+  assert.deepEqual([stored?.state, stored?.attempt], ["ready", 0]);
+  assert.equal((await queue.recall("x")).outcome, "revoked");
+});

@@ -3,10 +3,11 @@ import { hostname } from "node:os";
 import { inspect } from "node:util";
 import type { Context } from "../context.js";
 import { integer, text } from "../convert.js";
-import { type Duration, invalid, milliseconds } from "../time.js";
+import { LeaseLost } from "../errors.js";
+import { type Duration, invalid, milliseconds, timerDelay } from "../time.js";
 import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
 import { Reject } from "./failure.js";
-import type { Lease } from "./lease.js";
+import { type Lease, REQUEUE } from "./lease.js";
 import { Message } from "./message.js";
 import type { Subscription } from "./subscription.js";
 
@@ -43,6 +44,11 @@ export interface WorkerOptions extends ConsumeOptions {
   concurrency?: number;
   /** The maximum number of unsettled messages, from `concurrency` to 10,000. Defaults to twice that, and at least 16. */
   prefetch?: number;
+  /**
+   * The time for which a shutdown waits for running handlers, by default unlimited. After it, their signals abort and
+   * their messages are requeued without counting an attempt, even if the handlers keep running.
+   */
+  shutdownTimeout?: Duration;
 }
 
 export interface WorkerEvents<T> {
@@ -61,6 +67,8 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   readonly #queue: string;
   readonly #handler: Handler<T>;
   readonly #subscription: Subscription;
+  /** The lease that each slot's handler is processing. */
+  readonly #running: (Lease | undefined)[] = [];
   /** The number of handled messages whose outcome is still being reported. */
   #reporting = 0;
   #onReported = () => {};
@@ -68,7 +76,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   /** @internal */
   constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions) {
     super();
-    const { name = `${hostname()}:${process.pid}`, ...limits } = options;
+    const { name = `${hostname()}:${process.pid}`, shutdownTimeout, ...limits } = options;
     const { concurrency = 1, prefetch = Math.min(Math.max(2 * concurrency, 16), 10_000), signal, ...rest } = limits;
     integer(prefetch, "prefetch", integer(concurrency, "concurrency", 1, 10_000), 10_000);
     // Calling a generator function does not run its body, so every message would be acknowledged unprocessed.
@@ -76,11 +84,12 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
       throw invalid("handler", "must be a function other than a generator", handler);
     }
     this.name = text(name, "name");
+    const shutdownMs = shutdownTimeout === undefined ? undefined : timerDelay(shutdownTimeout, "shutdownTimeout");
     this.#context = context;
     this.#queue = queue;
     this.#handler = handler;
     this.#subscription = context.subscribe(queue, subscriptionOptions({ prefetch, ...rest }, true), signal);
-    this.done = this.#run(concurrency);
+    this.done = this.#run(concurrency, shutdownMs);
     context.workers.add(this);
     this.done
       .catch((error) => this.#log("error", `the worker has stopped: ${error}`))
@@ -88,8 +97,8 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   }
 
   /**
-   * Waits for running handlers, and requeues the other messages without counting an attempt. Never throws; see `done`.
-   * A handler must not await this method, because it would wait for itself.
+   * Waits for running handlers for up to `shutdownTimeout`, and requeues the other messages without counting an
+   * attempt. Never throws; see `done`. A handler must not await this method, because it would wait for itself.
    */
   async close(): Promise<void> {
     this.#subscription.stop();
@@ -100,29 +109,47 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     return this.close();
   }
 
-  async #run(concurrency: number): Promise<void> {
+  async #run(concurrency: number, shutdownMs: number | undefined): Promise<void> {
     // Each idle slot waits in the inbox, which makes the on-demand mode request one message per free handler.
-    const slots = await Promise.allSettled(Array.from({ length: concurrency }, () => this.#runSlot()));
+    const slots = Array.from({ length: concurrency }, (_, slot) => this.#runSlot(slot));
+    const failures: unknown[] = [];
+    const finished = Promise.all(slots.map((slot) => slot.catch((error) => failures.push(error))));
+    const stoppedBy = await Promise.race([this.#subscription.inbox.whenClosed, finished.then(() => undefined)]);
+    if (stoppedBy) failures.push(stoppedBy);
+    await new Promise((resolve) => {
+      const timer = shutdownMs === undefined ? undefined : setTimeout(resolve, shutdownMs);
+      void finished.then(() => resolve(clearTimeout(timer)));
+    });
+    for (const lease of this.#running) if (lease) this.#abandon(lease);
     if (this.#reporting > 0) {
       await new Promise<void>((resolve) => {
         this.#onReported = resolve;
       });
     }
     await this.#subscription.close();
-    for (const slot of slots) if (slot.status === "rejected") throw slot.reason;
+    if (failures.length > 0) throw failures[0];
   }
 
-  async #runSlot(): Promise<void> {
+  #abandon(lease: Lease): void {
+    this.#log("warn", `the handler of ${lease} exceeded \`shutdownTimeout\``);
+    // `abandoned` tells the server that the handler may still run. If this fails, closing requeues the message.
+    if (!lease.settling) lease.settle(lease, { ...REQUEUE, abandoned: 1 }).catch(() => {});
+    lease.lose(new LeaseLost(`the worker gave up ${lease} after \`shutdownTimeout\``));
+  }
+
+  async #runSlot(slot: number): Promise<void> {
     const { inbox } = this.#subscription;
     for (let lease = await inbox.take(); lease; lease = await inbox.take()) {
       if (lease.lost) continue;
       const message = new Message<T>(lease, this.#context.publisher, this.name);
       let failure: { error: unknown } | undefined;
+      this.#running[slot] = lease;
       try {
         await message.withContext(() => this.#handler(message));
       } catch (error) {
         failure = { error };
       }
+      this.#running[slot] = undefined;
       // The slot does not wait for the server's confirmation. The prefetch limit bounds the number of pending ones.
       void this.#report(lease, message, failure);
     }
