@@ -9,10 +9,10 @@ const TEXT = "text/plain; charset=utf-8";
 /** Marks a string that only looks like JSON. For other readers, the parameter restates the default (RFC 3676). */
 const VERBATIM_TEXT = `${TEXT}; format=fixed`;
 
-export function encodeBody(data: unknown): [body: Buffer, contentType: string] {
+export function encodeBody(data: unknown, isJob: boolean): [body: Buffer, contentType: string] {
   // Bytes are copied, because a retry must send the same content even if the caller reuses its buffer.
   if (types.isUint8Array(data)) return [Buffer.from(data), ""];
-  if (typeof data === "string") return [Buffer.from(data), isJsonStructure(data) ? VERBATIM_TEXT : TEXT];
+  if (typeof data === "string" && !isJob) return [Buffer.from(data), isJsonStructure(data) ? VERBATIM_TEXT : TEXT];
   const rule = "`data` must be a Uint8Array, a string or a JSON value";
   // JSON.stringify would silently turn other objects, such as a `Map` or a `Blob`, into `{}` or an object of indexes.
   const lossy = typeof data === "object" && data && !("toJSON" in data) && !["Object", "Array"].includes(kindOf(data));

@@ -26,6 +26,8 @@ export interface Death {
 export class MessageContent<T = unknown> {
   readonly handle: Handle;
   readonly id: string;
+  /** The kind of job, from the header `kind`. */
+  readonly kind: string;
   readonly body: Buffer;
   readonly headers: Readonly<Record<string, string>>;
   readonly contentType: string;
@@ -49,6 +51,7 @@ export class MessageContent<T = unknown> {
     const content = source.message ?? ProtoMessage.create();
     this.handle = decodeHandle(source.handle ?? ProtoHandle.create());
     this.id = content.messageId;
+    this.kind = content.headers.kind ?? "";
     this.body = content.body;
     this.headers = content.headers;
     this.contentType = content.contentType;

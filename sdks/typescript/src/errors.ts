@@ -30,6 +30,9 @@ export class InvalidArgument extends DwellError {}
 /** A message's body cannot be decoded. In a worker, this fails the attempt. */
 export class InvalidBody extends DwellError {}
 
+/** A worker has no handler for a job's kind. This fails the attempt. */
+export class UnknownKind extends DwellError {}
+
 /** The current state does not allow the operation, for example deleting a nonempty queue with `ifEmpty`. */
 export class FailedPrecondition extends DwellError {}
 

@@ -1,8 +1,9 @@
 import { onAbort } from "./abort.js";
 import { type ConsumeOptions, Consumer, subscriptionOptions } from "./consume/consumer.js";
+import type { Handler } from "./consume/handler.js";
 import { Message } from "./consume/message.js";
 import { type ReceiveOptions, receive } from "./consume/receive.js";
-import { type Handler, Worker, type WorkerOptions } from "./consume/worker.js";
+import { Worker, type WorkerOptions } from "./consume/worker.js";
 import { MessageContent } from "./content.js";
 import type { Context } from "./context.js";
 import { integer, record, rejectUnknown, text, toNumbers } from "./convert.js";
@@ -193,7 +194,7 @@ export class Queue<T = unknown> {
    * Starts a worker. A message is acknowledged if `handler` returns. If it throws, the message is retried after the
    * queue's backoff, or else after 1 second, doubling up to a minute. `Reject`, `Retry` and `Snooze` override this.
    */
-  work(handler: Handler<T>, options: WorkerOptions = {}): Worker<T> {
+  work(handler: Handler<T>, options: WorkerOptions<T> = {}): Worker<T> {
     return new Worker(this.#context, this.name, handler, options);
   }
 

@@ -4,9 +4,10 @@ import { inspect } from "node:util";
 import type { Context } from "../context.js";
 import { integer, text } from "../convert.js";
 import { LeaseLost } from "../errors.js";
-import { type Duration, invalid, milliseconds, timerDelay } from "../time.js";
+import { type Duration, milliseconds, timerDelay } from "../time.js";
 import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
 import { Reject } from "./failure.js";
+import { type Handler, type Middleware, withMiddleware } from "./handler.js";
 import { type Lease, REQUEUE } from "./lease.js";
 import { Message } from "./message.js";
 import type { Subscription } from "./subscription.js";
@@ -34,10 +35,9 @@ export class Snooze extends Error {
   }
 }
 
-/** A function that processes a message. Returning acknowledges the message, and throwing retries it. */
-export type Handler<T> = (message: Message<T>) => unknown;
-
-export interface WorkerOptions extends ConsumeOptions {
+export interface WorkerOptions<T = unknown> extends ConsumeOptions {
+  /** Functions that wrap the handler, outermost first. */
+  middleware?: readonly Middleware<T>[];
   /** The name that is stored with each failure, truncated to 255 bytes. Defaults to `host:pid`. */
   name?: string;
   /** The maximum number of handlers that run at a time, from 1 (the default) to 10,000. */
@@ -74,20 +74,16 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   #onReported = () => {};
 
   /** @internal */
-  constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions) {
+  constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions<T>) {
     super();
-    const { name = `${hostname()}:${process.pid}`, shutdownTimeout, ...limits } = options;
+    const { name = `${hostname()}:${process.pid}`, middleware = [], shutdownTimeout, ...limits } = options;
     const { concurrency = 1, prefetch = Math.min(Math.max(2 * concurrency, 16), 10_000), signal, ...rest } = limits;
     integer(prefetch, "prefetch", integer(concurrency, "concurrency", 1, 10_000), 10_000);
-    // Calling a generator function does not run its body, so every message would be acknowledged unprocessed.
-    if (typeof handler !== "function" || handler.constructor.name.endsWith("GeneratorFunction")) {
-      throw invalid("handler", "must be a function other than a generator", handler);
-    }
     this.name = text(name, "name");
     const shutdownMs = shutdownTimeout === undefined ? undefined : timerDelay(shutdownTimeout, "shutdownTimeout");
     this.#context = context;
     this.#queue = queue;
-    this.#handler = handler;
+    this.#handler = withMiddleware(handler, middleware);
     this.#subscription = context.subscribe(queue, subscriptionOptions({ prefetch, ...rest }, true), signal);
     this.done = this.#run(concurrency, shutdownMs);
     context.workers.add(this);

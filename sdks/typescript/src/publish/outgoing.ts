@@ -47,6 +47,8 @@ export interface MessageOptions {
   priority?: number;
   /** The ordering group. Messages in one group are delivered in order, one at a time. */
   group?: string;
+  /** The kind of job, by which `Jobs.work` routes. Sets the header `kind`, and encodes even a string as JSON. */
+  kind?: string;
   /** At most 256 headers, with a total size of 64 KiB. */
   headers?: Readonly<Record<string, string>>;
   /** Defaults to `application/json` for JSON values, `text/plain` for strings, and nothing for bytes. */
@@ -78,17 +80,17 @@ export function encodeMessage(
   exchange = "",
 ): PublishMessage {
   const { delay, dueAt, ttl, expiresAt, id, onConflict, maxWait, dedupeId, unique, ...properties } = options;
-  const { priority = 0, group, headers, contentType, correlationId, replyTo, ...rest } = properties;
+  const { priority = 0, group, kind, headers, contentType, correlationId, replyTo, ...rest } = properties;
   rejectUnknown(rest);
   if (delay !== undefined && dueAt !== undefined)
     throw new InvalidArgument("`delay` and `dueAt` cannot be used together");
   if (maxWait !== undefined && !onConflict) throw new InvalidArgument("`maxWait` requires `onConflict`");
-  const [body, defaultContentType] = encodeBody(data);
+  const [body, defaultContentType] = encodeBody(data, kind !== undefined);
   return {
     routingKey: text(routingKey, "routingKey"),
     message: {
       body,
-      headers: encodeHeaders(headers),
+      headers: kind === undefined ? encodeHeaders(headers) : { ...encodeHeaders(headers), kind: text(kind, "kind") },
       contentType: text(contentType ?? defaultContentType, "contentType"),
       correlationId: text(correlationId, "correlationId"),
       replyTo: text(replyTo, "replyTo"),

@@ -1,0 +1,58 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { Jobs, type Middleware, Reject } from "dwell-client";
+import { useServer } from "./support.js";
+
+const namespace = useServer();
+
+interface Kinds {
+  greet: string;
+  add: { a: number; b: number };
+}
+
+test("a job is JSON with a `kind` header, and reaches the handler for its kind", async () => {
+  const jobs = new Jobs<Kinds>(await (await namespace()).client.queue("jobs").declare());
+  const [stored] = await jobs.queue.get(await jobs.publish("greet", "Ada"));
+  assert.deepEqual(
+    [stored?.headers, stored?.contentType, stored?.text()],
+    [{ kind: "greet" }, "application/json", '"Ada"'],
+  );
+  const seen: unknown[] = [];
+  const worker = jobs.work({ greet: ({ data }) => seen.push(data), add: ({ data }) => seen.push(data.a + data.b) });
+  await once(worker, "completed");
+  await Promise.all([once(worker, "completed"), jobs.publish("add", { a: 1, b: 2 })]);
+  assert.deepEqual(seen, ["Ada", 3]);
+  // @ts-expect-error The data must match the kind.
+  await jobs.publish("add", "Ada", { delay: "1h" });
+  // @ts-expect-error Each kind needs a handler.
+  assert.throws(() => jobs.work({}), /`handlers`/);
+});
+
+test("a job of an unknown kind is retried", async () => {
+  const queue = await (await namespace()).client.queue("jobs").declare();
+  // Every object inherits a function with this name.
+  await queue.publish({}, { kind: "toString", id: "x" });
+  const worker = new Jobs<Kinds>(queue).work({ greet() {}, add() {} });
+  const [, error] = await once(worker, "failed");
+  await worker.close();
+  assert.equal(`${error}`, 'UnknownKind: no handler for kind "toString"; this worker handles greet, add');
+  assert.equal((await queue.get("x"))[0]?.state, "scheduled");
+});
+
+test("middleware runs outermost first, and decides the outcome", async () => {
+  const queue = await (await namespace()).client.queue<string>("jobs").declare();
+  await queue.publish("a", { id: "x" });
+  const rejectAs =
+    (name: string): Middleware =>
+    (_, next) =>
+      next().catch((cause) => Promise.reject(new Reject(name, { cause })));
+  const handler = () => {
+    throw new RangeError("too large");
+  };
+  const worker = queue.work(handler, { middleware: [rejectAs("outer"), rejectAs("inner")] });
+  await once(worker, "failed");
+  await worker.close();
+  const [stored] = await queue.get("x");
+  assert.deepEqual([stored?.state, stored?.deaths[0]?.error], ["failed", "outer: inner: RangeError: too large"]);
+});
