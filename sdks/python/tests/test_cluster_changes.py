@@ -22,6 +22,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.cluster_id = "ours"
         self.loses_next_response = False
+        self.refusal = grpc.StatusCode.FAILED_PRECONDITION, "UPGRADE_REQUIRED"
         self.stored: list[bytes] = []
         self.peers: list[str] = []
         publish = grpc.unary_unary_rpc_method_handler(
@@ -42,10 +43,11 @@ class FakeNode:
             self.loses_next_response = False
             context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed during the call")
         if any(message.HasField("on_conflict") for message in request.messages):
+            code, reason = self.refusal
             status = Status()
-            status.details.add().Pack(ErrorInfo(domain="dwell", reason="UPGRADE_REQUIRED"))
+            status.details.add().Pack(ErrorInfo(domain="dwell", reason=reason))
             context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
-            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "")
+            context.abort(code, "")
         self.stored += [message.message.body for message in request.messages]
         context.send_initial_metadata((("dwell-leader", self.leader), ("dwell-cluster", self.cluster_id)))
         result = PublishResult(outcome=PUBLISH_OUTCOME_STORED)
@@ -167,7 +169,10 @@ def test_message_that_needs_an_upgrade_fails_alone(leader: FakeNode) -> None:
     assert leader.stored == [b"1", b"3"]
 
 
-def test_batch_that_an_older_leader_may_have_stored_is_not_split(leader: FakeNode) -> None:
+@pytest.mark.parametrize("knows_field", [False, True])
+def test_batch_that_another_leader_may_have_stored_is_not_split(leader: FakeNode, knows_field: bool) -> None:
+    if not knows_field:
+        leader.refusal = grpc.StatusCode.INVALID_ARGUMENT, "UNKNOWN_FIELD"
     leader.loses_next_response = True
     assert all(isinstance(result, dwell.OutcomeUnknown) for result in asyncio.run(publish_batch(leader)))
     assert not leader.stored

@@ -14,7 +14,7 @@ from typing import Generic
 import grpc
 import grpc.aio
 
-from dwell.errors import FailedPrecondition, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
+from dwell.errors import FailedPrecondition, InvalidArgument, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
 from dwell.options import Options
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
@@ -159,9 +159,9 @@ class Cluster:
                 if repeated:
                     raise OutcomeUnknown("the client was closed before the response arrived") from None
                 raise
-            except FailedPrecondition as error:
-                if repeated and method.path == PUBLISH.path and error.reason == "UPGRADE_REQUIRED":
-                    # An older leader ignores the feature and stores the batch, which must then not be resent in parts.
+            except (FailedPrecondition, InvalidArgument) as error:
+                if repeated and method.path == PUBLISH.path and error.reason in ("UPGRADE_REQUIRED", "UNKNOWN_FIELD"):
+                    # A leader of another version may have stored the batch, which must then not be resent in parts.
                     raise OutcomeUnknown(f"{error}; an earlier attempt may have succeeded") from None
                 raise
             except NotFound as error:

@@ -49,8 +49,8 @@ def from_status(status: grpc.RpcError) -> errors.DwellError:
     # A status without a reason comes from grpcio or a proxy. These two codes then mean that the stream was reset.
     if not info.reason and code in (code_pb2.INTERNAL, code_pb2.RESOURCE_EXHAUSTED):
         return errors.Unavailable(text)
-    if not info.reason and code == code_pb2.UNIMPLEMENTED:
-        return errors.ServerError("the server does not support this call; upgrade all nodes")
+    if info.reason in ("", "UNSUPPORTED") and code == code_pb2.UNIMPLEMENTED:
+        text = "the server does not support this call; upgrade all nodes"
     violations = {one.field: one.description for one in request.field_violations}
     return _error(code, text, info.reason, dict(info.metadata), violations)
 
@@ -74,6 +74,8 @@ def _error(
 def reword(error: errors.DwellError, name: Callable[[str], str]) -> None:
     """Rewrites the text of an error about fields. `name` returns the caller's name for a protobuf field path."""
     match error.reason, error.metadata:
+        case "QUEUE_CONFLICT", {"field": "declared_with" | "amqp"}:
+            pass  # No version resolves these conflicts, and the server's text has the remedy.
         case "QUEUE_CONFLICT", {"queue": queue, "field": field, "current": old, "requested": new, "version": version}:
             error.args = (
                 f"queue `{queue}` has `{name(field)}` {old}, but this declaration has {new}; "
