@@ -74,21 +74,25 @@ def run(*workers: Worker[Handler], client: Client | None = None) -> None:
 
 
 def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[AsyncHandler]:
-    def call(message: Message) -> None:
+    def call(message: Message) -> Exception | None:
         # The lease can be revoked during the handoff to this thread.
         if message.cancelled:
-            return
+            return None
         try:
             check_result(worker.handler(message))
         except BaseException as error:
             if isinstance(error, Exception) and not isinstance(error, StopIteration):
-                raise
+                # If it were raised, asyncio before Python 3.13 would drop the traceback of a `TimeoutError`.
+                return error
             # Wrap the exception, because a coroutine cannot raise `StopIteration`, and `SystemExit` would terminate
             # only the event loop thread.
             raise RuntimeError(f"the handler raised {error!r}") from error
+        return None
 
     async def handle(message: aio.Message) -> None:
         context = contextvars.copy_context()
-        await asyncio.get_running_loop().run_in_executor(threads, context.run, call, Message(message))
+        error = await asyncio.get_running_loop().run_in_executor(threads, context.run, call, Message(message))
+        if error is not None:
+            raise error
 
     return Worker(handle, worker.queue, worker.prefetch, worker.concurrency, worker.always_prefetch, worker.name)
