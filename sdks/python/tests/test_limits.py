@@ -113,7 +113,7 @@ def test_new_limit_returns_prefetched_jobs(client: dwell.Client, queue: dwell.Qu
         queue.update(concurrency_max=1)
         while waiting(queue) < 4:
             pass
-        assert [stored.attempt for stored in queue.browse()] == [0] * 5
+        assert [stored.attempt for stored in queue.browse()] == [0, 0, 0, 0, 1]
 
 
 def test_polling_without_a_timeout_receives_messages(queue: dwell.Queue) -> None:

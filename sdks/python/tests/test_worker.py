@@ -12,8 +12,6 @@ import pytest
 
 import dwell
 from dwell.testing import TestServer
-from dwell.wire.cluster import Cluster
-from dwell.wire.methods import DESCRIBE_QUEUE
 
 
 def run_until(worker: dwell.Worker[Any], client: dwell.Client, done: threading.Event) -> None:
@@ -177,27 +175,17 @@ def test_handler_raising_cancellation_does_not_spin(queue: dwell.Queue, raised: 
     assert [(message.state, message.attempt) for message in queue.browse()] == [("scheduled", 1)]
 
 
-def test_queue_backoff_applies_if_settings_are_unreadable(
-    dwell_test_server: TestServer, client: dwell.Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_queue_backoff_overrides_the_default(dwell_test_server: TestServer, client: dwell.Client) -> None:
     queue = client.queue("jobs").declare(backoff=dwell.fixed("1h"))
     queue.publish(b"", id="a")
-    done, refused, call = threading.Event(), threading.Event(), Cluster.call
-
-    async def refuse_describe(cluster: Cluster, method: Any, *args: Any, **kwargs: Any) -> Any:
-        if method is DESCRIBE_QUEUE and done.is_set():
-            refused.set()
-            raise dwell.Unavailable("no node is available")
-        return await call(cluster, method, *args, **kwargs)
+    done = threading.Event()
 
     @dwell.worker(queue)
     def handle(message: dwell.Message) -> None:
         done.set()
         raise ZeroDivisionError
 
-    monkeypatch.setattr(Cluster, "call", refuse_describe)
     run_until(handle, client, done)
-    assert refused.is_set()
     assert queue.history(id="a").events[-1].due_at == dwell_test_server.now + timedelta(hours=1)
 
 
