@@ -15,7 +15,7 @@ export interface ExchangeOptions extends CallOptions {
   kind: Choice<typeof ExchangeKind>;
   /** The exchange that receives the messages that match no binding. */
   alternate?: string;
-  /** Deletes the exchange when its last binding is removed. */
+  /** Deletes the exchange when its last binding is removed. Ignored if the exchange already exists. */
   autoDelete?: boolean;
   /** The header that a consistent-hash exchange hashes instead of the routing key. */
   hashHeader?: string;

@@ -10,6 +10,7 @@ const namespace = useServer();
 test("an exchange reports the result in each queue", async () => {
   const { client } = await namespace();
   const events = await client.exchange("events").declare({ kind: "fanout" });
+  await assert.rejects(events.declare({ kind: "fanout", alternate: "x" }), /`events` has a different `alternate`/);
   for (const name of ["a", "b"]) await events.bind((await client.queue(name).declare()).name);
   await client.queue("a").publish("x", { dedupeId: "1" });
   const copies = await events.publish("x", { dedupeId: "1" });

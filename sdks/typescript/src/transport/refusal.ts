@@ -70,13 +70,14 @@ function option(path: string): string {
 }
 
 export function describeRefusal({ reason, message, metadata, fieldViolations }: Refusal): string {
-  const { queue, field, current, requested, version } = metadata;
+  const { queue, exchange, field, current, requested, version } = metadata;
   // No option or version changes how an AMQP client declared a queue.
   if (field === "amqp" || field === "declared_with") return message;
   if (field && reason === "QUEUE_CONFLICT") {
     const conflict = `queue \`${queue}\` has ${option(field)} ${current}, but the declaration has ${requested}`;
     return `${conflict}; to update the queue, declare it with \`version: ${Number(version) + 1}\``;
   }
+  if (field && reason === "EXCHANGE_CONFLICT") return `exchange \`${exchange}\` has a different ${option(field)}`;
   if (field && reason === "SETTING_IMMUTABLE") return `${option(field)} cannot be changed; declare a new queue instead`;
   return fieldViolations.map(({ field, description }) => `${option(field)} ${description}`).join("; ") || message;
 }
