@@ -18,7 +18,7 @@ PREVIEW = "POST /schedule-preview"
 @pytest.mark.parametrize(
     ("route", "body", "expected"),
     [
-        (PUBLISH, {"dealy": "1s"}, "unknown field `dealy`"),
+        (PUBLISH, {"dealy": "1s"}, "`dealy` is an unknown field; expected one of `queue`, "),
         (PUBLISH, {"delay": 5}, "expected a string with a unit"),
         (PUBLISH, {"delay": "9999d"}, "`delay` must be between"),
         (PUBLISH, {"delay": "1s", "due_at": LATE}, "either `delay` or `due_at`"),
@@ -54,8 +54,6 @@ PREVIEW = "POST /schedule-preview"
         ("PUT /schedules/s", {"every": "1h", "message": {"queue": "q", "due_at": LATE}}, "`message.due_at`"),
         ("GET /queues/q/history", None, "`sequence` or a message ID"),
         ("GET /queues/q/messages/j", None, "`sequence` must be a number (got `j`)"),
-        ("POST /schedules/s/pause", {"until": LATE}, "unknown field `until`"),
-        ("POST /session?remember=1", None, "unknown field `remember`"),
         ("GET /queues/q/forecast?within=9999d", None, "`within[0]`"),
         ("GET /queues/q/messages?header=a=1&header=a=2", None, "two values for `a`"),
         ("GET /queues/q/messages?page_token=!", None, "`page_token`"),
@@ -74,11 +72,40 @@ def test_errors_use_the_names_in_the_request(api, route, body, expected):
 
 @pytest.mark.parametrize(
     ("route", "body", "field"),
-    [(PUBLISH, {"delay": "9999d"}, "delay"), (PREVIEW, {"cron": "0 9 * * *", "time_zone": "Berlin"}, "time_zone")],
+    [
+        (PUBLISH, {"delay": "9999d"}, "delay"),
+        (PUBLISH, {"delay": "soon"}, "delay"),
+        (PREVIEW, {"cron": "0 9 * * *", "time_zone": "Berlin"}, "time_zone"),
+        ("POST /messages", {"messages": [{"queue": "q", "max_wait": "1s"}]}, "messages[0].max_wait"),
+        ("PUT /schedules/s", {"every": "1h", "message": {"queue": "q", "max_wait": "1s"}}, "message.max_wait"),
+        ("PUT /queues/q?version=x", None, "version"),
+        ("GET /queues/q/messages/j", None, "sequence"),
+    ],
 )
 def test_an_invalid_field_is_identified(api, route, body, field):
     problem = api.request(*route.split(), body).json()
     assert (problem["reason"], problem["field_violations"][0]["field"]) == ("INVALID_FIELD", field)
+
+
+@pytest.mark.parametrize(
+    ("route", "body", "field"),
+    [
+        ("POST /messages", {"messages": [{"queue": "q"}, {"dealy": "1s"}]}, "messages[1].dealy"),
+        ("PATCH /queues/q", {"backoff": {"factor": 2}}, "backoff.factor"),
+        ("POST /schedules/s/pause", {"until": LATE}, "until"),
+        ("POST /session?remember=1", None, "remember"),
+        ("GET /queues?limit=1", None, "limit"),
+    ],
+)
+def test_an_unknown_field_is_identified(api, route, body, field):
+    problem = api.request(*route.split(), body).json()
+    assert problem["status"] == 400
+    assert (problem["reason"], problem["field_violations"][0]["field"]) == ("UNKNOWN_FIELD", field)
+
+
+def test_a_queue_conflict_says_where_the_version_goes(api, queue):
+    detail = api.fails(409, "already_exists", "PUT", f"/queues/{queue}", {"attempts_max": 5})
+    assert detail.endswith("`version` 1 in the query string")
 
 
 @pytest.mark.parametrize("kind", ["queue", "exchange", "schedule", "namespace"])

@@ -99,7 +99,7 @@ def test_pages(management, vhost):
         ({"page": 2}, "page_out_of_range"),
         ({"page": 2**64 - 1}, "page_out_of_range"),
         ({"page": 0}, "at least 1"),
-        ({"page": "first"}, "invalid query"),
+        ({"page": "first"}, "`page` is invalid"),
         ({"page_size": 0}, "between 1 and 500"),
         ({"page_size": 501}, "between 1 and 500"),
         ({"name": "("}, "invalid `name`"),

@@ -1,5 +1,7 @@
 //! Extractors that bound their input and report errors as problem details.
 
+mod field_error;
+
 use std::time::Duration;
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -66,7 +68,7 @@ pub fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T> {
     serde_path_to_error::deserialize(deserializer).map_err(|error| {
         // The `+` of a UTC offset is decoded as a space.
         let hint = if uri.query().is_some_and(|it| it.contains('+')) { "; write a plus sign as `%2B`" } else { "" };
-        Problem::invalid(format!("invalid query: {error}{hint}"))
+        field_error::problem::<T>(error.path(), format_args!("{}{hint}", error.inner()))
     })
 }
 
@@ -128,7 +130,13 @@ impl JsonBody {
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         let invalid = |error: &dyn std::error::Error| Problem::invalid(format!("invalid request body: {error}"));
         let mut deserializer = serde_json::Deserializer::from_slice(&self.text);
-        let value = serde_path_to_error::deserialize(&mut deserializer).map_err(|error| invalid(&error))?;
+        let value = serde_path_to_error::deserialize(&mut deserializer).map_err(|error| {
+            if error.inner().is_data() {
+                field_error::problem::<T>(error.path(), error.inner())
+            } else {
+                invalid(&error)
+            }
+        })?;
         deserializer.end().map_err(|error| invalid(&error))?;
         Ok(value)
     }
@@ -182,6 +190,32 @@ impl<T: Serialize> IntoResponse for Json<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(Debug, Default, Serialize, serde::Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct Tree {
+        size: u32,
+        headers: crate::json::Headers,
+        #[serde(deserialize_with = "crate::json::list")]
+        children: Vec<Option<Tree>>,
+    }
+
+    #[test]
+    fn a_parse_error_has_a_reason_and_a_field() {
+        for (text, reason, field) in [
+            (r#"{"width": 1}"#, "UNKNOWN_FIELD", Some("width")),
+            (r#"{"children": [{}, {"width": null}]}"#, "UNKNOWN_FIELD", Some("children[1].width")),
+            (r#"{"children": [{"size": -1}]}"#, "INVALID_FIELD", Some("children[0].size")),
+            (r#"{"headers": {"width": 1}}"#, "INVALID_FIELD", Some("headers.width")),
+            (r#"{"size": 1, "size": 2}"#, "INVALID_REQUEST", None),
+            (r#"{"size": "#, "INVALID_REQUEST", None),
+        ] {
+            let body = JsonBody { text: text.into(), memory: Vec::new() };
+            let problem = serde_json::json!(body.parse::<Tree>().unwrap_err());
+            assert_eq!(problem["reason"], reason, "{text}");
+            assert_eq!(problem["field_violations"][0]["field"].as_str(), field, "{text}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_times_out_only_if_it_stalls() {

@@ -2,6 +2,7 @@
 
 mod field_names;
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Response};
@@ -18,6 +19,8 @@ use self::field_names::json_path;
 pub const PROBLEM_JSON: &str = "application/problem+json";
 /// The maximum length of [`Problem::detail`], which can quote the request.
 const DETAIL_BYTES_MAX: usize = 2000;
+/// The maximum length of a field's path, which can contain names from the request.
+const FIELD_BYTES_MAX: usize = 255;
 
 pub type Result<T, E = Problem> = std::result::Result<T, E>;
 
@@ -137,6 +140,33 @@ impl Problem {
         Problem::new(ErrorCode::InvalidArgument, detail)
     }
 
+    /// Returns an `INVALID_FIELD` error. `description` is worded to follow the name of the field.
+    pub fn invalid_field(field: &str, description: impl Into<String>) -> Problem {
+        let (field, mut description) =
+            (field[..field.floor_char_boundary(FIELD_BYTES_MAX)].to_owned(), description.into());
+        description.truncate(description.floor_char_boundary(DETAIL_BYTES_MAX));
+        let problem = Problem::invalid(format!("`{field}` {description}"));
+        let field_violations = vec![FieldViolation { field, description }];
+        Problem { reason: Some(ErrorReason::InvalidField), field_violations, ..problem }
+    }
+
+    /// Returns an `UNKNOWN_FIELD` error that lists the `known` names. `kind` is `field` or `query parameter`.
+    pub fn unknown_field(field: &str, kind: &str, known: &[impl Borrow<str>]) -> Problem {
+        let expected = if known.is_empty() { "none".to_owned() } else { format!("one of `{}`", known.join("`, `")) };
+        let problem = Problem::invalid_field(field, format!("is an unknown {kind}; expected {expected}"));
+        Problem { reason: Some(ErrorReason::UnknownField), ..problem }
+    }
+
+    /// Attributes the error in a nested object to that object's `path`, such as `messages[0]`.
+    pub fn within(self, path: &str) -> Problem {
+        match self.field_violations.first() {
+            Some(FieldViolation { field, description }) => {
+                Problem::invalid_field(&format!("{path}.{field}"), description)
+            }
+            None => Problem::invalid_field(path, format!("is invalid: {}", self.detail)),
+        }
+    }
+
     /// Returns the error for a missing object. `kind` is its metadata key, such as `exchange`.
     pub fn not_found(reason: ErrorReason, kind: &'static str, name: &str) -> Problem {
         Status::from(Failure::new(reason, format!("{kind} `{name}` does not exist")).with(kind, name)).into()
@@ -191,7 +221,13 @@ impl From<Status> for Problem {
             Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => ErrorCode::Unavailable,
             Code::Ok | Code::Internal | Code::DataLoss => ErrorCode::Internal,
         };
-        let mut problem = Problem::new(code, failure.reworded(json_path).unwrap_or_else(|| failure.to_string()));
+        let detail = match failure.reworded(json_path) {
+            // The remedy is a higher `version`, which is not in the body with the settings.
+            Some(text) if failure.reason() == ErrorReason::QueueConflict => text + " in the query string",
+            Some(text) => text,
+            None => failure.to_string(),
+        };
+        let mut problem = Problem::new(code, detail);
         problem.reason = Some(failure.reason()).filter(|it| *it != ErrorReason::Unspecified).or(problem.reason);
         problem.metadata = failure.metadata;
         problem.metadata.entry("field".to_owned()).and_modify(|field| *field = json_path(field));

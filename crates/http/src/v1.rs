@@ -85,10 +85,10 @@ async fn apply_query(route: MatchedPath, caller: Caller, mut request: Request) -
     for (name, value) in parse_query::<Vec<(String, String)>>(request.uri())? {
         let known = DOCUMENT.query_parameters(request.method(), route.as_str());
         if !known.contains(&name) {
-            return Err(Problem::invalid(format!("unknown query parameter `{name}`; this route accepts {known:?}")));
+            return Err(Problem::unknown_field(&name, "query parameter", known));
         }
         if name == "namespace" && namespace.replace(value).is_some() {
-            return Err(Problem::invalid("`namespace` must not be repeated"));
+            return Err(Problem::invalid_field("namespace", "must not be repeated"));
         }
     }
     if let Some(namespace) = namespace {

@@ -62,7 +62,10 @@ async fn list_messages(
 ) -> Result<Json<MessagePage>> {
     if let Some(id) = search.id.take() {
         if search != (Search { bodies: search.bodies, ..Search::default() }) {
-            return Err(Problem::invalid("`id` cannot be combined with `state`, `header`, `due_from` or `due_before`"));
+            return Err(Problem::invalid_field(
+                "id",
+                "cannot be combined with `state`, `header`, `due_from` or `due_before`",
+            ));
         }
         return find_by_id(&caller, queue, id, search.bodies, paging).await.map(Json);
     }
@@ -88,10 +91,10 @@ fn parse_headers(conditions: &[String]) -> Result<BTreeMap<String, String>> {
     let mut headers = BTreeMap::new();
     for text in conditions {
         let Some((name, value)) = text.split_once('=') else {
-            return Err(Problem::invalid(format!("`header` must have the form NAME=VALUE (got `{text}`)")));
+            return Err(Problem::invalid_field("header", format!("must have the form NAME=VALUE (got `{text}`)")));
         };
         if headers.insert(name.to_owned(), value.to_owned()).is_some_and(|other| other != value) {
-            return Err(Problem::invalid(format!("`header` must not require two values for `{name}`")));
+            return Err(Problem::invalid_field("header", format!("must not require two values for `{name}`")));
         }
     }
     Ok(headers)
@@ -132,7 +135,7 @@ async fn find_by_id(
 )]
 async fn get_message(caller: Caller, Path((queue, sequence)): Path<(String, String)>) -> Result<Json<Message>> {
     let sequence = sequence.parse().map_err(|_| {
-        Problem::invalid(format!("`sequence` must be a number (got `{sequence}`); for a message ID, use `?id=`"))
+        Problem::invalid_field("sequence", format!("must be a number (got `{sequence}`); for a message ID, use `?id=`"))
     })?;
     let found = caller.read(v1::GetMessageRequest { queue, sequence, ..Default::default() }).await?;
     Ok(Json(found.message.unwrap_or_default().into()))

@@ -20,7 +20,7 @@ pub struct Paging {
 }
 
 pub fn invalid_page_token<E>(_: E) -> Problem {
-    Problem::invalid("`page_token` must be the `next_page_token` of an earlier response")
+    Problem::invalid_field("page_token", "must be the `next_page_token` of an earlier response")
 }
 
 /// The result of creating or updating a resource.

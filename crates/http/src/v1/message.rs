@@ -45,7 +45,7 @@ impl Encoding {
             Encoding::Base64 => BASE64_STANDARD
                 .decode(body)
                 .map(Bytes::from)
-                .map_err(|error| Problem::invalid(format!("`body` is not valid Base64: {error}"))),
+                .map_err(|error| Problem::invalid_field("body", format!("is not valid Base64: {error}"))),
         }
     }
 }

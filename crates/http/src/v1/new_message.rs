@@ -86,7 +86,9 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
             (Some(name), ..) | (_, Some(name), _) if name.is_empty() => {
                 return Err(Problem::invalid("the name of the `queue` or `exchange` must not be empty"));
             }
-            (Some(_), None, Some(_)) => return Err(Problem::invalid("`routing_key` applies only to an exchange")),
+            (Some(_), None, Some(_)) => {
+                return Err(Problem::invalid_field("routing_key", "applies only to an exchange"));
+            }
             (Some(queue), None, None) => (String::new(), queue),
             (None, Some(exchange), routing_key) => (exchange, routing_key.unwrap_or_default()),
             _ => return Err(Problem::invalid("set either `queue`, or `exchange` with an optional `routing_key`")),
@@ -94,7 +96,7 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
         let (body, default_type) = match (new.json, new.body, new.encoding) {
             (None, body, encoding) => (encoding.unwrap_or(Encoding::Text).decode(body.unwrap_or_default())?, ""),
             (Some(json), None, None) => (String::from(Box::<str>::from(json)).into(), "application/json"),
-            _ => return Err(Problem::invalid("`json` cannot be combined with `body` or `encoding`")),
+            _ => return Err(Problem::invalid_field("json", "cannot be combined with `body` or `encoding`")),
         };
         let visible = match (new.delay, new.due_at) {
             (delay, None) => delay.map(|delay| Visible::DelayMs(delay.ms())),
@@ -102,7 +104,7 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
             _ => return Err(Problem::invalid("set either `delay` or `due_at`, not both")),
         };
         if new.max_wait.is_some() && new.on_conflict.is_none() {
-            return Err(Problem::invalid("`max_wait` requires `on_conflict`"));
+            return Err(Problem::invalid_field("max_wait", "requires `on_conflict`"));
         }
         let max_wait_ms = new.max_wait.map_or(0, Duration::ms);
         let (ttl_ms, expires_at_ms) = (new.ttl.map(Duration::ms), new.expires_at.map(Timestamp::ms));

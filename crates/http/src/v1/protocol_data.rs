@@ -22,7 +22,7 @@ pub fn restore(publish: v1::PublishMessage, data: Option<String>) -> Result<v1::
     let bytes = BASE64_STANDARD.decode(data.unwrap_or_default()).ok();
     let v1::PublishMessage { message, mandatory, independent, .. } = bytes
         .and_then(|bytes| v1::PublishMessage::decode(&*bytes).ok())
-        .ok_or_else(|| Problem::invalid("`protocol_data` must be a value from an earlier response"))?;
+        .ok_or_else(|| Problem::invalid_field("protocol_data", "must be a value from an earlier response"))?;
     let v1::Message { properties, mut header_types, .. } = message.unwrap_or_default();
     let content = publish.message.unwrap_or_default();
     header_types.retain(|name, _| content.headers.contains_key(name));

@@ -139,7 +139,7 @@ async fn publish_batch(
     request: Request,
 ) -> Result<Json<BatchPublished>> {
     let convert = |(index, message): (usize, NewMessage)| {
-        message.try_into().map_err(|it: Problem| Problem::invalid(format!("messages[{index}]: {}", it.detail)))
+        message.try_into().map_err(|it: Problem| it.within(&format!("messages[{index}]")))
     };
     let convert_batch = move |batch: Batch| batch.messages.into_iter().enumerate().map(convert).collect();
     Ok(Json(BatchPublished { results: send(&app, &caller, key, request, convert_batch).await? }))

@@ -101,12 +101,12 @@ impl ScheduleDefinition {
             }
         };
         match self {
-            Self { dialect: Some(_), .. } => Err(Problem::invalid("`dialect` requires `cron`")),
+            Self { dialect: Some(_), .. } => Err(Problem::invalid_field("dialect", "requires `cron`")),
             Self { anchor: Some(_), .. } => {
-                Err(Problem::invalid("`anchor` requires `every`, `every_days` or `every_months`"))
+                Err(Problem::invalid_field("anchor", "requires `every`, `every_days` or `every_months`"))
             }
             Self { time_zone: Some(_), .. } => {
-                Err(Problem::invalid("`time_zone` requires `cron`, `every_days` or `every_months`"))
+                Err(Problem::invalid_field("time_zone", "requires `cron`, `every_days` or `every_months`"))
             }
             _ => Ok(recurrence),
         }
@@ -138,6 +138,8 @@ impl TryFrom<ScheduleDefinition> for v1::ScheduleDefinition {
     type Error = Problem;
 
     fn try_from(mut json: ScheduleDefinition) -> Result<Self> {
+        let message =
+            json.message.take().map(v1::PublishMessage::try_from).transpose().map_err(|it| it.within("message"))?;
         Ok(Self {
             recurrence: Some(json.take_recurrence()?),
             start_at_ms: json.start_at.map(Timestamp::ms),
@@ -148,7 +150,7 @@ impl TryFrom<ScheduleDefinition> for v1::ScheduleDefinition {
             misfires_max: json.misfires_max.unwrap_or_default(),
             firings_max: json.firings_max.unwrap_or_default(),
             overlap: json.overlap.map_or(0, Overlap::to_proto),
-            message: json.message.map(|it| protocol_data::restore(it.try_into()?, json.protocol_data)).transpose()?,
+            message: message.map(|it| protocol_data::restore(it, json.protocol_data)).transpose()?,
         })
     }
 }

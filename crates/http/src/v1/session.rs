@@ -68,7 +68,7 @@ impl Credentials {
             _ => return Err(Problem::invalid("set either `user` and `password`, or `token`")),
         };
         let mut header =
-            HeaderValue::try_from(text).map_err(|_| Problem::invalid("`token` contains control characters"))?;
+            HeaderValue::try_from(text).map_err(|_| Problem::invalid_field("token", "contains control characters"))?;
         header.set_sensitive(true);
         Ok(header)
     }
