@@ -21,7 +21,8 @@ use crate::output;
 pub enum QueueCommand {
     /// Create a queue
     ///
-    /// Succeeds if the queue already exists with the same settings. To change them, pass a higher --version.
+    /// Succeeds if the queue already exists with the same settings. To change them, pass a higher --version. An omitted
+    /// setting means its default.
     #[command(visible_alias = "create")]
     Declare {
         /// Queue name (1 to 255 bytes)
@@ -51,6 +52,9 @@ pub enum QueueCommand {
         read: ReadArguments,
     },
     /// Show the settings and statistics of a queue
+    ///
+    /// Messages are scheduled (not due yet), ready (waiting for a consumer), leased (being processed), failed (kept for
+    /// `dwell retry`) or retained (dead letters that cannot be routed yet).
     Describe {
         /// Queue name
         queue: String,

@@ -33,6 +33,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("next_max", "--next"),
     ("rate_limit.burst", "--rate-burst"),
     ("routing_key", "--key"),
+    ("routing_key", "--queue"),
     ("span_ms", "--within"),
     ("start_at_ms", "--start"),
 ];
@@ -44,8 +45,18 @@ pub fn reworded(failure: &Failure, words: &[String]) -> Option<String> {
     let is_setting = matches!(failure.reason(), ErrorReason::QueueConflict | ErrorReason::SettingImmutable);
     failure.reworded(|path| {
         let flags = flags_for(path);
-        flags.iter().find(is_given).or(flags.first().filter(|_| is_setting)).map_or(path, String::as_str).to_owned()
+        let flag = flags.iter().find(is_given).or(flags.first().filter(|_| is_setting));
+        flag.map_or(argument_name(path), String::as_str).to_owned()
     })
+}
+
+/// Returns the name for a field that no flag has set, such as a positional argument.
+fn argument_name(path: &str) -> &str {
+    match path.rsplit('.').next().unwrap_or(path) {
+        // A message for a queue has the queue's name as its routing key.
+        "routing_key" if path.starts_with("messages[") => "queue",
+        field => field.trim_end_matches("_ms"),
+    }
 }
 
 /// Returns the flags that can set the protobuf field at `path`.
@@ -72,7 +83,10 @@ mod tests {
             ("definition.dates.at_ms[0]", "schedule preview --at 5", "--at"),
             ("time.due_at_ms", "reschedule q 7 --at 5", "--at"),
             ("messages_max", "receive q --max 5000", "--max"),
-            ("messages[0].routing_key", "publish q", "messages[0].routing_key"),
+            ("messages[0].routing_key", "publish q", "queue"),
+            ("messages[0].routing_key", "publish --exchange x --routing-key k", "--routing-key"),
+            ("definition.message.routing_key", "schedule declare s --queue q", "--queue"),
+            ("binding.exchange", "binding add x q", "exchange"),
             ("replicas", "namespace create shop --replicas 2", "--replicas"),
         ] {
             let words: Vec<_> = line.split(' ').map(str::to_owned).collect();

@@ -83,8 +83,8 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
             "View its settings with `dwell namespace describe`, or change its replicas with `dwell namespace update`."
         }
         Reason::QueueConflict => {
-            "View its settings with `dwell queue describe`. Use the same settings, change them with \
-             `dwell queue update`, or delete the queue first."
+            "View its settings with `dwell queue describe`. In a declaration, an omitted flag means the default. To \
+             change only some settings, use `dwell queue update`."
         }
         Reason::ExchangeConflict => {
             "View its settings with `dwell exchange list`. Use the same settings, or delete the exchange first."

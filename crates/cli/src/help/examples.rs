@@ -37,6 +37,7 @@ pub const EXAMPLES: &[Example] = &[
         "Dead-letter messages after five attempts",
         "dwell queue declare payments --attempts-max 5 --dead-letter-key failed",
     ),
+    ("Change a declared setting", "dwell queue declare orders --attempts-max 5 --version 1"),
     ("Limit the delivery rate and concurrency", "dwell queue declare sms --rate-limit 100/s --concurrency-max 20"),
     ("List all queues", "dwell queue list"),
     ("List queues whose names start with 'order', as JSON", "dwell queue list order --output json"),

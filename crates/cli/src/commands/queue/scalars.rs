@@ -40,7 +40,7 @@ scalar!(u64, |flag| if flag.get_id().as_str().ends_with("bytes_max") {
     flag.value_name("NUMBER").value_parser(value_parser!(u64))
 });
 scalar!(bool, |flag| {
-    let flag = flag.value_name("true|false").value_parser(value_parser!(bool));
+    let flag = flag.value_name("true|false").value_parser(value_parser!(bool)).hide_possible_values(true);
     flag.num_args(0..=1).default_missing_value("true").require_equals(true)
 });
 

@@ -50,7 +50,7 @@ pub struct SettingsArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum BackoffArgument {
-    /// Retry immediately
+    /// Retry immediately; SDK workers wait 1s instead, doubling up to 1m
     None,
     /// Wait for the base delay before every retry
     Fixed,
