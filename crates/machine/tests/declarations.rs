@@ -114,10 +114,28 @@ fn an_updated_dead_letter_target_takes_precedence_over_a_declared_failed_setting
 fn an_amqp_declaration_is_never_superseded() {
     let (mut node, amqp) = (Replicas::new(), |max| QueueSettings { amqp: Some(Default::default()), ..attempts(max) });
     node.run_all(vec![declare(0, amqp(3)), declare(1, attempts(5))]);
-    assert_eq!(node.queue("q").settings, amqp(5));
+    assert_eq!(node.queue("q").settings, QueueSettings { failed: Some(FailedSettings::default()), ..amqp(5) });
     assert_eq!(node.run(declare(0, amqp(5))), UNCHANGED);
     for settings in [amqp(3), QueueSettings { priority_max: Some(9), ..amqp(5) }] {
         assert!(matches!(node.run(declare(0, settings)), Reply::Refused(Refusal::QueueDiffers { .. })));
+    }
+}
+
+#[test]
+fn a_new_version_of_an_amqp_queue_keeps_failed_messages_by_default() {
+    let mut node = Replicas::new();
+    node.run(declare(0, QueueSettings { amqp: Some(Default::default()), ..attempts(3) }));
+    let [keep, discard] = [false, true].map(|discard| Some(FailedSettings { discard, ..Default::default() }));
+    for (version, settings, failed) in [
+        (1, attempts(3), keep),
+        (2, forwarding(3), None),
+        (3, attempts(3), keep),
+        (4, QueueSettings { failed: discard, ..attempts(3) }, discard),
+        (5, attempts(3), keep),
+    ] {
+        assert_eq!(node.run(declare(version, settings.clone())), UPDATED);
+        assert_eq!(node.run(declare(version, settings)), UNCHANGED);
+        assert_eq!(node.queue("q").settings.failed, failed);
     }
 }
 

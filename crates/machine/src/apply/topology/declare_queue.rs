@@ -80,7 +80,10 @@ fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue
         return Err(other_kind(queue, &command.declared_with).into());
     }
     let mut declared = queue.declared_settings().clone();
-    let changed = declared.differences(&command.settings);
+    let settings = with_explicit_failed(queue, command.settings.clone());
+    let has_amqp_default = queue.version() == 0 && queue.own_settings().failed.is_none();
+    let previous = if has_amqp_default { declared.clone() } else { with_explicit_failed(queue, declared.clone()) };
+    let changed = previous.differences(&settings);
     let diverts = changed.iter().any(|field| matches!(*field, "dead_letter" | "dead_letter_strategy"));
     let is_needed =
         |action: &DeclareAction| *action == DeclareAction::Update || *action == DeclareAction::Divert && diverts;
@@ -88,14 +91,22 @@ fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue
         return Ok(Reply::DeclarationForbidden(action));
     }
     // Copying keeps the options of a queue that was created over AMQP.
-    for field in &changed {
+    for field in declared.differences(&command.settings) {
         declared.copy_field(&command.settings, field);
     }
     let fields = changed.into_iter().map(str::to_owned).collect();
-    update(step, &UpdateQueue { queue: command.queue, settings: command.settings, fields })?;
-    let kept = compare(step.queues[id].own_settings(), &declared);
+    update(step, &UpdateQueue { queue: command.queue, settings: settings.clone(), fields })?;
+    let kept = compare(step.queues[id].own_settings(), &settings);
     step.queues.modify(id).set_declaration(command.version, declared);
     Ok(Reply::QueueUpdated { kept })
+}
+
+/// Spells out that a versioned declaration keeps failed messages by default, because an AMQP queue would discard them.
+fn with_explicit_failed(queue: &Queue, mut settings: QueueSettings) -> QueueSettings {
+    if queue.own_settings().amqp.is_some() && settings.dead_letter.is_none() {
+        settings.failed.get_or_insert_default();
+    }
+    settings
 }
 
 fn compare(current: &QueueSettings, requested: &QueueSettings) -> Vec<SettingDifference> {
