@@ -144,7 +144,7 @@ pub const DEDUPE_ENTRIES_MAX: u64 = 1_000_000;
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of messages that a bulk recall, reschedule or expiry examines per batch.
 pub const MUTATE_STEP_MAX: usize = 2000;
-/// Maximum number of message body bytes to read in one batch of a bulk mutation or redrive. These operations must read
+/// Maximum number of message bytes to read in one batch of a bulk mutation or redrive. These operations must read
 /// entire messages in order to filter them by header or rewrite them.
 pub const MUTATE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Maximum number of messages that one recall, reschedule or expire command can select by handle or by message ID.
@@ -208,7 +208,7 @@ pub const MOVED_SCHEDULES_MAX: usize = 100;
 pub const BROWSE_PAGE_MAX: usize = 1000;
 /// Maximum number of messages examined for one page of filtered browse results.
 pub const BROWSE_STEP_MAX: usize = 2000;
-/// Maximum total size of the message bodies read for one page of browse results or one batch of a dry run, in bytes.
+/// Maximum total size of the messages read for one page of browse results or one batch of a dry run, in bytes.
 /// Filtering by header requires reading whole messages, and no commands can be applied while the query runs.
 pub const QUERY_READ_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Maximum number of users. Each is held in memory with its compiled permission patterns.

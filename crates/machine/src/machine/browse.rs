@@ -111,7 +111,7 @@ impl Machine {
     ) -> StoreResult<Option<MessageView>> {
         match entry {
             Entry::Own(Some(found)) if matches_filter(store, queue.id, &browse.filter, &found, bytes_read)? => {
-                *bytes_read = bytes_read.saturating_add(found.ticket.size());
+                *bytes_read = bytes_read.saturating_add(found.ticket.read_bytes());
                 self.message_view(store, queue, found, browse.with_bodies)
             }
             Entry::Own(_) => Ok(None),

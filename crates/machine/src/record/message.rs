@@ -276,6 +276,12 @@ impl Ticket {
         self.bytes.saturating_add(self.metadata_bytes)
     }
 
+    /// Returns the approximate number of bytes that reading the message costs, including its dead-letter history.
+    #[inline]
+    pub fn read_bytes(&self) -> u64 {
+        self.size().max(self.delivered_bytes())
+    }
+
     /// Returns the number of bytes that the message adds to its queue's size.
     #[inline]
     pub fn size(&self) -> u64 {

@@ -341,7 +341,7 @@ impl<'a> FilterScan<'a> {
         if sequence <= *last_sequence || sequence > *last_routed {
             return Ok(sequence <= *last_sequence);
         }
-        self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.size());
+        self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.read_bytes());
         let row = message_records::read(store, self.queue_id, sequence, &found.ticket)?;
         // A dead letter that this scan has produced may have returned to the queue.
         let is_new_letter =
@@ -362,7 +362,7 @@ impl<'a> FilterScan<'a> {
         to: Option<u64>,
     ) -> StoreResult<Option<(u64, MessageRecord)>> {
         let (queue_id, sequence) = (self.queue_id, found.position.sequence);
-        self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.bytes);
+        self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.read_bytes());
         let Some(message) = message_records::read(store, queue_id, sequence, &found.ticket)? else {
             return Err(corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing")));
         };
@@ -437,7 +437,7 @@ pub fn matches_filter(
     if !filter.has_header_condition() {
         return Ok(is_in_range);
     }
-    *bytes_read = bytes_read.saturating_add(found.ticket.size());
+    *bytes_read = bytes_read.saturating_add(found.ticket.read_bytes());
     let message = if is_in_range {
         message_records::read(store, queue_id, found.position.sequence, &found.ticket)?
     } else {

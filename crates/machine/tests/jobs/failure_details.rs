@@ -60,3 +60,22 @@ fn a_dead_letter_keeps_only_its_newest_stack_trace_and_none_in_its_headers() {
     assert_eq!(sizes, [(1024, 8192, 255), (1024, 0, 255)]);
     assert!(letter.content.headers_bytes() < 2500, "the headers must fit in AMQP's smallest frame");
 }
+
+#[test]
+fn stack_traces_count_toward_the_work_of_a_log_entry() {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+    let mut node = Node::new(QueueSettings { dead_letter, ..Default::default() });
+    node.apply(Command::DeclareQueue(DeclareQueue { queue: "dead".into(), ..Default::default() }));
+    node.publish(vec![job("a"); 900]);
+    node.receive(900);
+    let leases = node.runs.iter().map(|run| run.lease).collect();
+    node.apply(Command::Nack(Nack { queue: QUEUE.into(), leases, reject: true, ..largest_failure() }));
+    let failure_bytes = largest_failure().failure_bytes() as u64;
+    let letters = |node: &Node| node.machine.queue("dead").unwrap().counts.ready;
+    assert!(letters(&node) * failure_bytes <= (limits::BACKGROUND_COST_MAX * limits::BYTES_PER_COST_UNIT) as u64);
+
+    node.run_until(HOUR_MS);
+    assert_eq!(letters(&node), 900);
+    node.apply(Command::RedriveMatching(RedriveMatching { queue: "dead".into(), ..Default::default() }));
+    assert!((1..=limits::MUTATE_BYTES_MAX).contains(&(node.view().counts.ready * failure_bytes)));
+}

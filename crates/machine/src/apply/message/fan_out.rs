@@ -108,7 +108,7 @@ pub fn store_batch(
     let batch_max = (FAN_OUT_BATCH_BYTES_MAX.max(body_bytes) / row_bytes.max(1)).max(1);
     let mut remaining = targets.queues.iter().copied().filter(|target| *target > after);
     let batch: Vec<u64> = remaining.by_ref().take(batch_max).collect();
-    step.budget.charge_background(0, batch.len() + 1, body_bytes + copy_bytes * batch.len().max(1));
+    step.budget.charge_background(0, batch.len() + 1, body_bytes + row_bytes * batch.len().max(1));
     step.meta.count_copied(body_bytes + (row_bytes + COPY_OVERHEAD_BYTES) * batch.len());
     draft.share_body(step.store, step.meta, batch.len())?;
     let (size, cost_before) = (draft.load(), step.budget.background);

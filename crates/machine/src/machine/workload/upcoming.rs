@@ -180,7 +180,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         if *bytes_read >= QUERY_READ_BYTES_MAX {
             return Ok(());
         }
-        *bytes_read += LOOKUP_BYTES.max(ticket.size());
+        *bytes_read += LOOKUP_BYTES.max(ticket.read_bytes());
         let job = Job::scheduled(queue, position, ticket);
         let stage = match state {
             MessageState::Scheduled => Stage::Scheduled,
