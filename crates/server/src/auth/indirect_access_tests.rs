@@ -287,6 +287,13 @@ impl World {
         }
         let pattern = || (self.flaw != Some(Flaw::NoRecallPattern)).then(|| permissions.recall_pattern().to_owned());
         match &mut command {
+            Command::DeclareQueue(declare) => {
+                let skips_read = self.flaw == Some(Flaw::NoReadOnRouteSource);
+                let lacking = redeclaration::forbidden(declare, |need| {
+                    permissions.allow(need) || skips_read && matches!(need, Requirement::Read(_))
+                });
+                declare.forbidden = lacking.into_iter().map(|(action, _)| action.into()).collect();
+            }
             Command::Publish(publish) => publish.restrict_recall(pattern),
             Command::MutateMatching(mutate) => mutate.recall_pattern = pattern(),
             Command::Transact(transact) => transact.publish.restrict_recall(pattern),

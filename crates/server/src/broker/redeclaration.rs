@@ -32,10 +32,9 @@ pub async fn authorize(executor: &Executor, caller: &Caller, declaration: &Comma
     Err(caller.deny(&lacking).into())
 }
 
-/// Returns the permissions needed to create the route that a command declares, if it declares one.
+/// Returns the permissions needed for the alternate exchange that a command declares, if it declares one.
 pub fn requirements(declaration: &Command) -> Option<[Requirement<'_>; 2]> {
     match declaration {
-        Command::DeclareQueue(declare) => dead_letter_route(declare),
         Command::DeclareExchange(declare) if !declare.alternate.is_empty() => {
             Some([Requirement::Read(&declare.exchange), Requirement::Write(&declare.alternate)])
         }
@@ -51,7 +50,10 @@ fn dead_letter_route(declare: &DeclareQueue) -> Option<[Requirement<'_>; 2]> {
 }
 
 /// Returns the actions that the caller's declaration of a queue must not take, each with a permission that is lacking.
-pub fn forbidden<'a>(caller: &Caller, declare: &'a DeclareQueue) -> Vec<(DeclareAction, Requirement<'a>)> {
+pub fn forbidden(
+    declare: &DeclareQueue,
+    meets: impl Fn(&Requirement<'_>) -> bool,
+) -> Vec<(DeclareAction, Requirement<'_>)> {
     let mut needs: Vec<_> =
         dead_letter_route(declare).into_iter().flatten().map(|need| (DeclareAction::Create, need)).collect();
     if declare.version > 0 {
@@ -62,6 +64,6 @@ pub fn forbidden<'a>(caller: &Caller, declare: &'a DeclareQueue) -> Vec<(Declare
             needs.push((DeclareAction::Divert, Requirement::to_divert(&to.exchange, to.routing_key())));
         }
     }
-    needs.retain(|(_, need)| !caller.meets(need));
+    needs.retain(|(_, need)| !meets(need));
     needs
 }

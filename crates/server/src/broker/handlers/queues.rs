@@ -50,7 +50,7 @@ impl QueuesHandler {
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
         let declare = validate::declare_queue(request)?;
-        let lacking = redeclaration::forbidden(&call.caller, &declare);
+        let lacking = redeclaration::forbidden(&declare, |need| call.caller.meets(need));
         let denial = |action: DeclareAction| {
             lacking.iter().find(|(of, _)| *of == action).map(|(_, need)| RequestError::from(call.caller.deny(need)))
         };
