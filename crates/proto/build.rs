@@ -1,5 +1,9 @@
 //! Generates Rust code from `proto/`. Uses protox, a pure Rust protobuf compiler, so `protoc` is not required.
 
+#[path = "build/comments.rs"]
+mod comments;
+#[path = "build/enums.rs"]
+mod enums;
 #[path = "build/settings.rs"]
 mod settings;
 
@@ -31,7 +35,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    std::fs::write(out.join("settings.rs"), settings::generate(descriptors.clone())?)?;
+    let pool = protox::prost_reflect::DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
+    std::fs::write(out.join("enums.rs"), enums::generate(&pool))?;
+    std::fs::write(out.join("settings.rs"), settings::generate(&pool)?)?;
     std::fs::write(out.join("operations.rs"), operations_macro(&descriptors))?;
     let mut types = tonic_prost_build::Config::new();
     types.enable_type_names();

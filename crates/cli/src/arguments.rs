@@ -1,6 +1,7 @@
 //! Options that several commands share.
 
 mod builder;
+mod choice;
 mod confirm;
 mod directory;
 mod size;
@@ -14,6 +15,7 @@ pub mod target;
 pub mod settle;
 
 pub use self::builder::SetIfSome;
+pub use self::choice::{choice_name, one_of};
 pub use self::confirm::ConfirmArguments;
 pub use self::directory::local_directory;
 pub use self::global::{GLOBAL_HEADING, GlobalArguments, ReadArguments};

@@ -33,9 +33,11 @@ pub fn string<'de, D: Deserializer<'de>>(input: D, expected: &'static str) -> Re
     input.deserialize_string(Expected(expected))
 }
 
-/// Defines a JSON enum with the name and variants of a `dwell.v1` enum, except for `Unspecified`. The conversion is
-/// exhaustive, so a variant that is added to the protobuf enum must be added here too.
+/// Defines a JSON enum with the name and variants of a `dwell.v1` enum, except for `Unspecified`.
 macro_rules! proto_enum {
+    ($(#[$attribute:meta])* $name:ident) => {
+        dwell_proto::with_variants!($name, proto_enum $(#[$attribute])*);
+    };
     ($(#[$attribute:meta])* $name:ident { $($variant:ident),+ $(,)? }) => {
         $(#[$attribute])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

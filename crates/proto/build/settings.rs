@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 
-use heck::{ToKebabCase as _, ToShoutySnakeCase as _, ToUpperCamelCase as _};
-use protox::prost_reflect::prost_types::FileDescriptorSet;
-use protox::prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use heck::ToKebabCase as _;
+use protox::prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+
+use crate::comments::comment;
 
 /// Returns the generated source code.
-pub fn generate(descriptors: FileDescriptorSet) -> Result<String, Box<dyn Error>> {
-    let pool = DescriptorPool::from_file_descriptor_set(descriptors)?;
+pub fn generate(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     let root = pool.get_message_by_name("dwell.v1.QueueSettings").ok_or("`QueueSettings` is missing")?;
     let (mut messages, mut enums, mut pending) = (BTreeMap::new(), BTreeMap::new(), vec![root.clone()]);
     while let Some(message) = pending.pop() {
@@ -64,12 +64,7 @@ fn message_entry(message: &MessageDescriptor) -> String {
 }
 
 fn enum_entry(choice: &EnumDescriptor) -> String {
-    let (file, prefix) = (choice.parent_file(), choice.name().to_shouty_snake_case());
-    let entries = choice.values().filter(|value| value.number() != 0).map(|value| {
-        let name = value.name().trim_start_matches(&prefix);
-        format!("{:?} {:?} {};\n", comment(&file, value.path()), name.to_kebab_case(), name.to_upper_camel_case())
-    });
-    format!("{:?} {} {{\n{}}}\n", comment(&file, choice.path()), choice.name(), entries.collect::<String>())
+    format!("{:?} {};\n", comment(&choice.parent_file(), choice.path()), choice.name())
 }
 
 fn type_name(field: &FieldDescriptor) -> String {
@@ -86,11 +81,4 @@ fn type_name(field: &FieldDescriptor) -> String {
         other => panic!("`{}` has the type {other:?}, which a queue setting cannot have", field.full_name()),
     }
     .to_owned()
-}
-
-/// Returns the comment of a definition, with public names in place of field names.
-fn comment(file: &FileDescriptor, path: &[i32]) -> String {
-    let mut locations = file.file_descriptor_proto().source_code_info.iter().flat_map(|info| &info.location);
-    let text = locations.find(|location| location.path == path).map_or("", |location| location.leading_comments());
-    text.trim().replace("\n ", "\n").replace("_ms`", "`")
 }

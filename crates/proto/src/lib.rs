@@ -6,6 +6,7 @@
 
 pub mod v1;
 pub mod duration;
+pub mod enums;
 pub mod limits;
 pub mod rate;
 pub mod request;

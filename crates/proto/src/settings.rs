@@ -1,14 +1,14 @@
 //! The queue settings as lists, from which the client, the HTTP API and the CLI derive their code at compile time.
 //!
 //! Each list is a macro that is generated from `queues.proto`. `settings_scalars!(setters)` expands to
-//! `setters! { ENTRY ENTRY ... }`. The lists omit `amqp`, and the unspecified value of each enum.
+//! `setters! { ENTRY ENTRY ... }`. The lists omit `amqp`.
 //!
 //! | Macro | Lists | Entry |
 //! |---|---|---|
 //! | `settings_fields` | All settings | `idle_ttl_ms` |
 //! | `settings_scalars` | The settings that are not messages | `"Doc" "idle-ttl" idle_ttl = idle_ttl_ms: Duration;` |
 //! | `settings_messages` | `QueueSettings` and its messages | `"Doc" Backoff { "Doc" cap = cap_ms: [Option<Duration>]; }` |
-//! | `settings_enums` | The enums in those messages | `"Doc" Overflow { "Doc" "drop-head" DropHead; }` |
+//! | `settings_enums` | The enums in those messages | `"Doc" Overflow;` |
 //!
 //! The calling module supplies the type `Duration`. A message's field is an `Option` unless its comment starts with
 //! "Required."

@@ -1,7 +1,7 @@
 //! Options for filtering the messages in a queue.
 
-use clap::{Args, ValueEnum};
-use dwell_client::{Filter, MessageState};
+use clap::Args;
+use dwell_client::Filter;
 
 use super::builder::SetIfSome as _;
 use super::message::parse_header;
@@ -47,32 +47,5 @@ impl ConditionArguments {
             .set_if_some(zone.resolve_optional(self.due_before)?, Filter::due_before_ms)
             .set_if_some(self.priority_min, Filter::priority_min)
             .set_if_some(self.priority_max, Filter::priority_max))
-    }
-}
-
-/// The value of `--state`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum StateArgument {
-    /// Waiting for its due time
-    Scheduled,
-    /// Waiting for a consumer
-    Ready,
-    /// Delivered to a consumer and not yet acknowledged
-    Leased,
-    /// A dead letter that is kept in its queue until it can be routed
-    Retained,
-    /// Rejected or out of attempts, and kept for `dwell retry`
-    Failed,
-}
-
-impl From<StateArgument> for MessageState {
-    fn from(state: StateArgument) -> MessageState {
-        match state {
-            StateArgument::Scheduled => MessageState::Scheduled,
-            StateArgument::Ready => MessageState::Ready,
-            StateArgument::Leased => MessageState::Leased,
-            StateArgument::Retained => MessageState::Retained,
-            StateArgument::Failed => MessageState::Failed,
-        }
     }
 }

@@ -3,10 +3,12 @@
 use clap::{Args, Subcommand};
 use dwell_client::{Binding, Destination, HeaderType};
 use dwell_http::resources;
+use dwell_proto::enums::ApiEnum as _;
 use serde_json::{Value, json};
 
 use crate::arguments::message::parse_header;
 use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments};
+use crate::output::render::value_name;
 use crate::output::{self, Listed};
 
 #[derive(Debug, Subcommand)]
@@ -113,7 +115,7 @@ impl Listed<4> for Binding {
         // The HTTP API has the exchange in the request's path.
         value["exchange"] = json!(self.exchange);
         // Removing a binding that an AMQP client made requires the types of its headers.
-        value["header_types"] = self.header_types.iter().map(|(key, kind)| (key, type_name(*kind))).collect();
+        value["header_types"] = self.header_types.iter().map(|(key, kind)| (key, value_name(*kind))).collect();
         value
     }
 }
@@ -127,24 +129,16 @@ fn destination(binding: &Binding) -> String {
 
 fn headers(binding: &Binding) -> String {
     let headers = binding.headers.iter().map(|(key, value)| match binding.header_types.get(key) {
-        Some(kind) => format!("{key}={value} ({})", type_name(*kind)),
+        Some(kind) => format!("{key}={value} ({})", value_name(*kind)),
         None => format!("{key}={value}"),
     });
     headers.collect::<Vec<_>>().join(if binding.match_any { " or " } else { " and " })
 }
 
-/// The prefix of the header type names in the protobuf enum.
-const TYPE_PREFIX: &str = "HEADER_TYPE_";
-
-fn type_name(kind: HeaderType) -> String {
-    kind.as_str_name().trim_start_matches(TYPE_PREFIX).to_lowercase()
-}
-
 fn parse_type(text: &str) -> Result<(String, HeaderType), String> {
     let (key, name) = parse_header(text)?;
-    let kind = HeaderType::from_str_name(&format!("{TYPE_PREFIX}{}", name.to_uppercase()));
-    let known = "text, integer, float, decimal, boolean, timestamp, bytes, list, table or void";
-    Ok((key, kind.ok_or_else(|| format!("the type must be {known}, not `{name}`"))?))
+    let unknown = || format!("the type must be one of {} (got `{name}`)", HeaderType::public_names());
+    Ok((key, HeaderType::from_public_name(&name).ok_or_else(unknown)?))
 }
 
 fn describe(binding: &Binding) -> String {

@@ -9,9 +9,9 @@ use dwell_http::resources;
 use futures::{Stream, StreamExt, TryStreamExt as _};
 use serde_json::json;
 
-use crate::arguments::filter::{ConditionArguments, StateArgument};
-use crate::arguments::{GlobalArguments, ReadArguments};
-use crate::output::render::{deaths_text, headers_text, state_name};
+use crate::arguments::filter::ConditionArguments;
+use crate::arguments::{GlobalArguments, ReadArguments, one_of};
+use crate::output::render::{deaths_text, headers_text, value_name};
 use crate::output::{self, OutputFormat};
 use crate::time::{format_duration_ms, format_time_ms, parse_duration};
 
@@ -23,8 +23,8 @@ pub struct BrowseArguments {
     /// Queue name
     queue: String,
     /// Select messages in this state (repeatable) [default: all states]
-    #[arg(long = "state", value_enum)]
-    states: Vec<StateArgument>,
+    #[arg(long = "state", value_parser = one_of::<MessageState>())]
+    states: Vec<MessageState>,
     #[command(flatten)]
     conditions: ConditionArguments,
     /// Select messages with this message ID
@@ -47,18 +47,18 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
     let client = arguments.read.client(global)?;
     let states = match &arguments.states[..] {
         [] => &[
-            StateArgument::Leased,
-            StateArgument::Ready,
-            StateArgument::Scheduled,
-            StateArgument::Retained,
-            StateArgument::Failed,
+            MessageState::Leased,
+            MessageState::Ready,
+            MessageState::Scheduled,
+            MessageState::Retained,
+            MessageState::Failed,
         ],
         states => states,
     };
     let page = u32::try_from(arguments.limit.clamp(1, PAGE_MAX))?;
     let filter = arguments.conditions.filter(global.zone())?;
     let options = BrowseOptions::default().page_size(page).with_bodies(arguments.bodies).filter(filter);
-    let browses = states.iter().map(|state| client.browse(&arguments.queue, (*state).into(), options.clone()));
+    let browses = states.iter().map(|state| client.browse(&arguments.queue, *state, options.clone()));
     let mut messages = match &arguments.message_id {
         Some(id) => with_id(&client, &arguments, id, states).boxed_local(),
         None => futures::stream::iter(browses).flatten().boxed_local(),
@@ -89,12 +89,12 @@ fn with_id(
     client: &Client,
     arguments: &BrowseArguments,
     id: &str,
-    states: &[StateArgument],
+    states: &[MessageState],
 ) -> impl Stream<Item = Result<StoredMessage, Error>> {
     client
         .messages_by_id(&arguments.queue, id)
         .filter(|found| ready(!matches!(found, Err(error) if error.reason() == Some(ErrorReason::MessageNotFound))))
-        .try_filter(move |stored| ready(states.iter().any(|state| stored.state() == MessageState::from(*state))))
+        .try_filter(move |stored| ready(states.contains(&stored.state())))
         .map_ok(move |mut stored| {
             if !arguments.bodies
                 && let Some(message) = &mut stored.message
@@ -121,7 +121,7 @@ fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comf
         let leased = stored.state() == MessageState::Leased;
         let mut row = vec![
             sequence.to_string(),
-            state_name(stored.state()).to_owned(),
+            value_name(stored.state()).to_owned(),
             format_time_ms(stored.due_at_ms),
             if leased { format_time_ms(stored.lease_deadline_ms) } else { "-".into() },
             message.priority.to_string(),

@@ -1,11 +1,11 @@
 //! `dwell exchange`: declares, lists and deletes exchanges.
 
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
 use dwell_client::{Exchange, ExchangeKind, ExchangeSettings, HashProperty};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
-use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, SetIfSome as _};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, SetIfSome as _, choice_name, one_of};
 use crate::output::{self, Listed};
 use crate::time::format_time_ms;
 
@@ -19,8 +19,8 @@ pub enum ExchangeCommand {
         /// Exchange name (1 to 255 bytes)
         exchange: String,
         /// Exchange type
-        #[arg(long, value_enum, default_value = "direct")]
-        kind: KindArgument,
+        #[arg(long, value_parser = one_of::<ExchangeKind>(), default_value = "direct")]
+        kind: ExchangeKind,
         /// Send unroutable messages to this exchange, which does not have to exist yet
         #[arg(long, value_name = "EXCHANGE")]
         alternate: Option<String>,
@@ -37,8 +37,8 @@ pub enum ExchangeCommand {
         #[arg(long, value_name = "KEY", conflicts_with = "hash_property")]
         hash_header: Option<String>,
         /// Hash this property instead of the routing key (consistent-hash exchanges only)
-        #[arg(long, value_enum, value_name = "PROPERTY")]
-        hash_property: Option<PropertyArgument>,
+        #[arg(long, value_parser = one_of::<HashProperty>(), value_name = "PROPERTY")]
+        hash_property: Option<HashProperty>,
     },
     /// List exchanges
     #[command(visible_alias = "ls")]
@@ -61,52 +61,6 @@ pub enum ExchangeCommand {
     },
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum KindArgument {
-    /// Route to bindings whose key equals the routing key
-    Direct,
-    /// Route by a pattern of dot-separated words (`*` matches one word, `#` zero or more)
-    Topic,
-    /// Route to all bound queues and exchanges
-    Fanout,
-    /// Route to bindings whose headers match the message's headers
-    Headers,
-    /// Route to one destination, selected by a hash of the routing key; binding keys are weights
-    ConsistentHash,
-}
-
-impl From<KindArgument> for ExchangeKind {
-    fn from(kind: KindArgument) -> ExchangeKind {
-        match kind {
-            KindArgument::Direct => ExchangeKind::Direct,
-            KindArgument::Topic => ExchangeKind::Topic,
-            KindArgument::Fanout => ExchangeKind::Fanout,
-            KindArgument::Headers => ExchangeKind::Headers,
-            KindArgument::ConsistentHash => ExchangeKind::ConsistentHash,
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PropertyArgument {
-    /// The message ID
-    MessageId,
-    /// The correlation ID
-    CorrelationId,
-    /// The timestamp of a message published over AMQP
-    Timestamp,
-}
-
-impl From<PropertyArgument> for HashProperty {
-    fn from(property: PropertyArgument) -> HashProperty {
-        match property {
-            PropertyArgument::MessageId => HashProperty::MessageId,
-            PropertyArgument::CorrelationId => HashProperty::CorrelationId,
-            PropertyArgument::Timestamp => HashProperty::Timestamp,
-        }
-    }
-}
-
 pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::Result<()> {
     let client = global.client()?;
     match command {
@@ -120,12 +74,12 @@ pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::
             hash_header,
             hash_property,
         } => {
-            let settings = ExchangeSettings::new(kind.into())
+            let settings = ExchangeSettings::new(kind)
                 .auto_delete(auto_delete)
                 .internal(internal)
                 .routes_when_due(routes_when_due)
                 .set_if_some(hash_header, ExchangeSettings::hash_header)
-                .set_if_some(hash_property.map(HashProperty::from), ExchangeSettings::hash_property)
+                .set_if_some(hash_property, ExchangeSettings::hash_property)
                 .set_if_some(alternate, ExchangeSettings::alternate);
             let declared = client.declare_exchange(&exchange, settings).await?;
             let state = if declared.created { "created" } else { "already exists" };
@@ -169,7 +123,7 @@ impl Listed<6> for Exchange {
 
 fn kind_with_flags(exchange: &Exchange) -> String {
     let header = (!exchange.hash_header.is_empty()).then(|| format!("by header {}", exchange.hash_header));
-    let hashed = header.or_else(|| property_name(exchange.hash_property()).map(|name| format!("by {name}")));
+    let hashed = header.or_else(|| choice_name(exchange.hash_property()).map(|name| format!("by {name}")));
     let flags = [
         (hashed.as_deref().unwrap_or_default(), hashed.is_some()),
         ("auto-delete", exchange.auto_delete),
@@ -177,25 +131,5 @@ fn kind_with_flags(exchange: &Exchange) -> String {
         ("routes when due", exchange.routes_when_due),
     ];
     let set = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name));
-    std::iter::once(kind_name(exchange.kind())).chain(set).collect::<Vec<_>>().join(", ")
-}
-
-fn kind_name(kind: ExchangeKind) -> &'static str {
-    match kind {
-        ExchangeKind::Direct => "direct",
-        ExchangeKind::Topic => "topic",
-        ExchangeKind::Fanout => "fanout",
-        ExchangeKind::Headers => "headers",
-        ExchangeKind::ConsistentHash => "consistent-hash",
-        ExchangeKind::Unspecified => "unknown",
-    }
-}
-
-fn property_name(property: HashProperty) -> Option<&'static str> {
-    match property {
-        HashProperty::MessageId => Some("message-id"),
-        HashProperty::CorrelationId => Some("correlation-id"),
-        HashProperty::Timestamp => Some("timestamp"),
-        HashProperty::Unspecified => None,
-    }
+    std::iter::once(choice_name(exchange.kind()).unwrap_or("unknown")).chain(set).collect::<Vec<_>>().join(", ")
 }

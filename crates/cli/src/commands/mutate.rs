@@ -13,8 +13,8 @@ use dwell_client::{Client, MessageState, MutationOutcome, MutationResult, Select
 use self::change::Change;
 use self::due_time::{DueTime, Requested};
 use self::progress::{REDRIVEN, report};
-use crate::arguments::filter::{ConditionArguments, StateArgument};
-use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, target};
+use crate::arguments::filter::ConditionArguments;
+use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, one_of, target};
 use crate::errors::revoked::Revoked;
 use crate::output::render::handle_text;
 use crate::output::{self, OutputFormat, json_fields};
@@ -81,8 +81,8 @@ struct FilterArguments {
     /// Select messages in this state (repeatable)
     ///
     /// Without this option, only `dwell recall` includes retained and failed messages.
-    #[arg(long = "state", value_enum)]
-    states: Vec<StateArgument>,
+    #[arg(long = "state", value_parser = one_of::<MessageState>())]
+    states: Vec<MessageState>,
     #[command(flatten)]
     conditions: ConditionArguments,
 }
@@ -184,8 +184,7 @@ impl FilterArguments {
             return Ok(Some(Selection::all(queue)));
         }
         let is_given = !self.states.is_empty() || self.conditions.are_given();
-        let filter =
-            self.states.iter().fold(self.conditions.filter(zone)?, |filter, state| filter.state((*state).into()));
+        let filter = self.states.iter().fold(self.conditions.filter(zone)?, |filter, state| filter.state(*state));
         Ok(is_given.then(|| Selection::matching(queue, filter)))
     }
 }

@@ -2,33 +2,13 @@
 
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dwell_client::{AmqpOverflow, DeadLetterStrategy, Policy, PolicySettings, PolicyTarget, QueueType};
 use serde_json::{Value, json};
 
-use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, parse_bytes};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, choice_name, one_of, parse_bytes};
 use crate::output::{self, Listed, json_fields};
 use crate::time::{format_duration_ms, parse_duration};
-
-/// The names of an enum's values, for both arguments and output.
-type Names<T> = &'static [(&'static str, T)];
-
-const TARGETS: Names<PolicyTarget> = &[
-    ("all", PolicyTarget::All),
-    ("queues", PolicyTarget::Queues),
-    ("classic-queues", PolicyTarget::ClassicQueues),
-    ("quorum-queues", PolicyTarget::QuorumQueues),
-    ("exchanges", PolicyTarget::Exchanges),
-];
-const OVERFLOWS: Names<AmqpOverflow> = &[
-    ("drop-head", AmqpOverflow::DropHead),
-    ("reject-publish", AmqpOverflow::RejectPublish),
-    ("reject-publish-dlx", AmqpOverflow::RejectPublishDlx),
-];
-const STRATEGIES: Names<DeadLetterStrategy> =
-    &[("at-least-once", DeadLetterStrategy::AtLeastOnce), ("at-most-once", DeadLetterStrategy::AtMostOnce)];
-const QUEUE_TYPES: Names<QueueType> = &[("classic", QueueType::Classic), ("quorum", QueueType::Quorum)];
 
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
@@ -56,7 +36,7 @@ pub enum PolicyCommand {
     /// Show or set the type of durable AMQP queues that are declared without x-queue-type
     DefaultQueueType {
         /// New default; existing queues keep their type
-        #[arg(value_name = "TYPE", value_parser = one_of(QUEUE_TYPES))]
+        #[arg(value_name = "TYPE", value_parser = one_of::<QueueType>())]
         queue_type: Option<QueueType>,
     },
 }
@@ -71,7 +51,7 @@ pub struct SetArguments {
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     priority: i32,
     /// Kind of resource that the policy applies to
-    #[arg(long, value_name = "KIND", default_value = "all", value_parser = one_of(TARGETS))]
+    #[arg(long, value_name = "KIND", default_value = "all", value_parser = one_of::<PolicyTarget>())]
     apply_to: PolicyTarget,
     /// Set an operator policy, which applies in addition to the regular policy and caps its limits
     #[arg(long)]
@@ -89,7 +69,7 @@ pub struct SetArguments {
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     ready_bytes_max: Option<u64>,
     /// Action to take when a queue is full
-    #[arg(long, value_parser = one_of(OVERFLOWS))]
+    #[arg(long, value_parser = one_of::<AmqpOverflow>())]
     overflow: Option<AmqpOverflow>,
     /// Send dead letters to this exchange ('' for the default exchange)
     #[arg(long, value_name = "EXCHANGE")]
@@ -98,7 +78,7 @@ pub struct SetArguments {
     #[arg(long, value_name = "KEY")]
     dead_letter_key: Option<String>,
     /// Whether unroutable dead letters are kept; if set, the policy matches no AMQP classic queue
-    #[arg(long, value_name = "STRATEGY", value_parser = one_of(STRATEGIES))]
+    #[arg(long, value_name = "STRATEGY", value_parser = one_of::<DeadLetterStrategy>())]
     dead_letter_strategy: Option<DeadLetterStrategy>,
     /// Maximum number of redeliveries; if set, the policy matches no AMQP classic queue
     #[arg(long, value_name = "COUNT")]
@@ -171,7 +151,7 @@ pub async fn run(global: &GlobalArguments, command: PolicyCommand) -> anyhow::Re
             if let Some(queue_type) = queue_type {
                 client.set_default_queue_type(queue_type).await?;
             }
-            let name = name_of(QUEUE_TYPES, client.list_policies().await?.default_queue_type()).unwrap_or("classic");
+            let name = choice_name(client.list_policies().await?.default_queue_type()).unwrap_or("classic");
             output::print(global.output, format!("default queue type: {name}"), json!({ "default_queue_type": name }))
         }
     }
@@ -186,7 +166,7 @@ impl Listed<6> for Policy {
             self.name.clone(),
             if self.operator { "operator" } else { "regular" }.to_owned(),
             self.pattern.clone(),
-            name_of(TARGETS, self.apply_to()).unwrap_or("unknown").to_owned(),
+            choice_name(self.apply_to()).unwrap_or("unknown").to_owned(),
             self.priority.to_string(),
             self.settings.as_ref().map(settings_text).unwrap_or_default(),
         ]
@@ -197,13 +177,13 @@ impl Listed<6> for Policy {
         let settings = json_fields! {
             settings => message_ttl_ms, idle_ttl_ms, messages_max, ready_bytes_max, dead_letter_exchange,
                 dead_letter_routing_key, delivery_limit, default_delivery_limit, work_timeout_ms, alternate_exchange;
-            "overflow": name_of(OVERFLOWS, settings.overflow()),
-            "dead_letter_strategy": name_of(STRATEGIES, settings.dead_letter_strategy()),
+            "overflow": choice_name(settings.overflow()),
+            "dead_letter_strategy": choice_name(settings.dead_letter_strategy()),
         };
         json_fields! {
             self => pattern, priority, operator;
             "policy": self.name,
-            "apply_to": name_of(TARGETS, self.apply_to()),
+            "apply_to": choice_name(self.apply_to()),
             "settings": settings,
         }
     }
@@ -217,23 +197,14 @@ fn settings_text(settings: &PolicySettings) -> String {
         ("idle-ttl", settings.idle_ttl_ms.map(format_duration_ms)),
         ("messages-max", settings.messages_max.map(|max| max.to_string())),
         ("ready-bytes-max", settings.ready_bytes_max.map(|max| max.to_string())),
-        ("overflow", name_of(OVERFLOWS, settings.overflow()).map(str::to_owned)),
+        ("overflow", choice_name(settings.overflow()).map(str::to_owned)),
         ("dead-letter-exchange", settings.dead_letter_exchange.as_deref().map(quoted)),
         ("dead-letter-key", settings.dead_letter_routing_key.as_deref().map(quoted)),
-        ("dead-letter-strategy", name_of(STRATEGIES, settings.dead_letter_strategy()).map(str::to_owned)),
+        ("dead-letter-strategy", choice_name(settings.dead_letter_strategy()).map(str::to_owned)),
         ("delivery-limit", settings.delivery_limit.map(|limit| limit.to_string())),
         ("default-delivery-limit", settings.default_delivery_limit.map(|limit| limit.to_string())),
         ("work-timeout", settings.work_timeout_ms.map(format_duration_ms)),
         ("alternate", settings.alternate_exchange.as_deref().map(quoted)),
     ];
     options.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))).collect::<Vec<_>>().join(", ")
-}
-
-fn one_of<T: Copy + Default + Send + Sync + 'static>(names: Names<T>) -> impl TypedValueParser<Value = T> {
-    PossibleValuesParser::new(names.iter().map(|(name, _)| *name))
-        .map(move |given: String| names.iter().find(|(name, _)| *name == given).map(|it| it.1).unwrap_or_default())
-}
-
-fn name_of<T: Copy + PartialEq + 'static>(names: Names<T>, value: T) -> Option<&'static str> {
-    names.iter().find(|(_, named)| *named == value).map(|(name, _)| *name)
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use bytes::Bytes;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use dwell_client::{
     Client, Confirm, ConflictAction, Error, MessageState, PublishMessage, PublishOutcome, Published, Publisher,
     PublisherOptions,
@@ -17,7 +17,8 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::arguments::message::{BodyArguments, MessageArguments};
-use crate::arguments::{GlobalArguments, SetIfSome as _, Time};
+use crate::arguments::{GlobalArguments, SetIfSome as _, Time, one_of};
+use crate::output::render::value_name;
 use crate::output::{self, OutputFormat};
 use crate::time::{format_time_ms, parse_duration, since_epoch_ms};
 
@@ -58,9 +59,9 @@ pub struct PublishArguments {
     /// Action to take if a message with the same --message-id is scheduled, ready or awaiting a retry
     ///
     /// If the only such message is leased, the new message is delivered after that lease ends.
-    #[arg(long, value_enum, value_name = "ACTION")]
+    #[arg(long, value_parser = one_of::<ConflictAction>(), value_name = "ACTION")]
     #[arg(requires = "message_id", conflicts_with_all = ["dedupe_id", "unique"])]
-    on_conflict: Option<ConflictArgument>,
+    on_conflict: Option<ConflictAction>,
     /// Maximum time after the first publish that replacements can postpone the message (at least --delay)
     #[arg(long, value_name = "DURATION", value_parser = parse_max_wait)]
     #[arg(requires = "on_conflict", conflicts_with = "due_at")]
@@ -72,29 +73,6 @@ fn parse_max_wait(text: &str) -> Result<Duration, String> {
     match parse_duration(text)? {
         Duration::ZERO => Err("must be greater than zero; omit the option for no limit".to_owned()),
         max_wait => Ok(max_wait),
-    }
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum ConflictArgument {
-    /// Keep the waiting message and discard the new one
-    Keep,
-    /// Replace the waiting message and its due time
-    Replace,
-    /// Replace the waiting message, but keep its due time
-    ReplaceBody,
-    /// Keep the waiting message, but give it the new due time
-    ReplaceDueTime,
-}
-
-impl From<ConflictArgument> for ConflictAction {
-    fn from(action: ConflictArgument) -> ConflictAction {
-        match action {
-            ConflictArgument::Keep => ConflictAction::Keep,
-            ConflictArgument::Replace => ConflictAction::Replace,
-            ConflictArgument::ReplaceBody => ConflictAction::ReplaceBody,
-            ConflictArgument::ReplaceDueTime => ConflictAction::ReplaceDueTime,
-        }
     }
 }
 
@@ -163,7 +141,7 @@ impl Run<'_> {
             .message(queue.as_deref(), body)
             .set_if_some(self.due_at_ms, PublishMessage::due_at_ms)
             .set_if_some(self.expires_at_ms, PublishMessage::expires_at_ms)
-            .set_if_some(on_conflict.map(ConflictAction::from), PublishMessage::on_conflict)
+            .set_if_some(*on_conflict, PublishMessage::on_conflict)
             .set_if_some(*max_wait, PublishMessage::max_wait)
     }
 
@@ -255,7 +233,7 @@ impl Run<'_> {
                 Ok(published) => {
                     self.stored += 1;
                     if let Some(conflict) = published.conflict {
-                        *self.conflicts.entry(render::conflict_name(conflict)).or_default() += 1;
+                        *self.conflicts.entry(value_name(conflict.outcome()).to_owned()).or_default() += 1;
                     }
                     (self.last, self.last_due_at_ms) = (Some(published), due_at_ms);
                 }

@@ -6,10 +6,11 @@ mod source;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use dwell_client::{MovedSchedule, TimeZoneSource, TimeZones};
+use dwell_client::{MovedSchedule, TimeZones};
 use serde_json::{Value, json};
 
 use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::output::render::value_name;
 use crate::output::{self, OutputFormat, json_fields};
 use crate::time::format_time_ms;
 
@@ -65,13 +66,13 @@ fn print(format: OutputFormat, zones: &TimeZones) -> anyhow::Result<()> {
     if format == OutputFormat::Json {
         return output::line(json_fields! {
             zones => tzdb_version, zone_count, renewed_at_ms, previous_tzdb_version, moved_count, build_tzdb_version;
-            "source": source(zones),
+            "source": value_name(zones.source()),
             "moved": zones.moved.iter().map(moved_json).collect::<Vec<_>>(),
         });
     }
     let mut rows = vec![
         ("tzdb version", zones.tzdb_version.clone()),
-        ("source", source(zones).to_owned()),
+        ("source", value_name(zones.source()).to_owned()),
         ("time zones", zones.zone_count.to_string()),
         ("built-in version", zones.build_tzdb_version.clone()),
     ];
@@ -81,14 +82,6 @@ fn print(format: OutputFormat, zones: &TimeZones) -> anyhow::Result<()> {
         rows.push(("schedules", moved_text(zones.moved_count, &zones.moved)));
     }
     output::rows(&rows)
-}
-
-fn source(zones: &TimeZones) -> &'static str {
-    match zones.source() {
-        TimeZoneSource::Original => "original",
-        TimeZoneSource::Build => "build",
-        TimeZoneSource::Loaded => "loaded",
-    }
 }
 
 fn moved_text(count: u64, moved: &[MovedSchedule]) -> String {

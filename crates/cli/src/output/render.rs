@@ -1,6 +1,7 @@
 //! Text representations that several commands share.
 
-use dwell_client::{Death, DeathReason, Handle, Message, MessageState, StoredMessage};
+use dwell_client::{Death, Handle, Message, StoredMessage};
+use dwell_proto::enums::ApiEnum;
 
 use crate::output;
 use crate::time::format_time_ms;
@@ -10,27 +11,9 @@ pub fn handle_text(handle: &Handle) -> String {
     format!("{}/{}/{}", handle.namespace, handle.queue, handle.sequence)
 }
 
-/// Returns the display name of a message state.
-pub fn state_name(state: MessageState) -> &'static str {
-    match state {
-        MessageState::Scheduled => "scheduled",
-        MessageState::Ready => "ready",
-        MessageState::Leased => "leased",
-        MessageState::Retained => "retained",
-        MessageState::Failed => "failed",
-        MessageState::Unspecified => "unknown",
-    }
-}
-
-/// Returns the name of a dead-letter reason, as used in message headers.
-pub fn reason_name(reason: DeathReason) -> &'static str {
-    match reason {
-        DeathReason::Expired => "expired",
-        DeathReason::Rejected => "rejected",
-        DeathReason::Exhausted => "exhausted",
-        DeathReason::Overflow => "overflow",
-        DeathReason::Unspecified => "unknown",
-    }
+/// Returns the name of an enum value, which is "unknown" if a newer version added the value.
+pub fn value_name(value: impl ApiEnum) -> &'static str {
+    value.public_name().unwrap_or("unknown")
 }
 
 /// Formats a message's headers on one line. Returns an empty string if there are none.
@@ -47,7 +30,7 @@ pub fn deaths_text(deaths: &[Death]) -> String {
         } else {
             format!(" ({})", output::body_text(death.error.as_bytes()))
         };
-        format!("{} in {}{times}{error}", reason_name(death.reason()), death.queue)
+        format!("{} in {}{times}{error}", value_name(death.reason()), death.queue)
     };
     deaths.iter().map(death).collect::<Vec<_>>().join("; ")
 }
@@ -58,7 +41,7 @@ pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
     let time = |at_ms| if at_ms == 0 { String::new() } else { format_time_ms(at_ms) };
     let mut rows = vec![
         ("handle", handle_text(&stored.handle.clone().unwrap_or_default())),
-        ("state", state_name(stored.state()).to_owned()),
+        ("state", value_name(stored.state()).to_owned()),
         ("published at", time(stored.published_at_ms)),
         ("due at", time(stored.due_at_ms)),
         ("expires at", time(stored.expires_at_ms)),
@@ -98,6 +81,8 @@ pub fn amount_text(amount: Option<u64>, show: fn(u64) -> String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use dwell_client::{DeathReason, MessageState};
+
     use super::*;
 
     fn death(reason: DeathReason, queue: &str, count: u64) -> Death {

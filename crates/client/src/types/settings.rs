@@ -54,7 +54,7 @@ impl IntoField<i64> for Duration {
 }
 
 macro_rules! enums {
-    ($($_doc:tt $name:ident $_values:tt)*) => {$(
+    ($($_doc:tt $name:ident;)*) => {$(
         pub use dwell_proto::v1::$name;
 
         impl IntoField<i32> for $name {

@@ -143,16 +143,13 @@ async fn get_message(caller: Caller, Path((queue, sequence)): Path<(String, Stri
 
 proto_enum! {
     /// The kind of an event in a message's history.
-    HistoryEventKind {
-        Published, Rescheduled, Delivered, Failed, TimedOut, ConsumerLost, Snoozed, Returned, Acknowledged, Recalled,
-        Revoked, Replaced, Expired, Rejected, Exhausted, Evicted, Redriven, Routed, Unroutable, Dropped,
-    }
+    HistoryEventKind
 }
 
 proto_enum! {
     /// The disposition of a message. After `retained` or `failed`, it is still in the queue. `lost` means that it was
     /// dropped, because no destination queue existed or accepted it.
-    Disposition { DeadLettered, Retained, Lost, Failed }
+    Disposition
 }
 
 #[derive(Default, Deserialize, IntoParams)]

@@ -25,7 +25,7 @@ pub fn routes() -> OpenApiRouter<AppState> {
 
 proto_enum! {
     /// The routing algorithm of an exchange.
-    ExchangeKind { Direct, Topic, Fanout, Headers, ConsistentHash }
+    ExchangeKind
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]

@@ -14,12 +14,12 @@ use crate::problem::{Problem, Result};
 proto_enum! {
     /// The state of a message. A retained message is a dead letter that has no route to its destination. A failed
     /// message was rejected or ran out of attempts.
-    MessageState { Scheduled, Ready, Leased, Retained, Failed }
+    MessageState
 }
 
 proto_enum! {
     /// The reason that a message was dead-lettered.
-    DeathReason { Expired, Rejected, Exhausted, Overflow }
+    DeathReason
 }
 
 /// The encoding of `body`. Responses use `text` for UTF-8 without control characters other than whitespace.

@@ -77,9 +77,7 @@ pub fn new_time(delay: Option<Duration>, due_at: Option<Timestamp>) -> Result<v1
 proto_enum! {
     /// The outcome for one message. `done` means success, and `revoked` means success although a consumer may have
     /// started to process the message. The other values tell why the message was not changed.
-    MutationOutcome {
-        Done, Leased, Gone, Unknown, Recalled, Acknowledged, Expired, Discarded, Revoked, Replaced, Routed
-    }
+    MutationOutcome
 }
 
 #[derive(Serialize, ToSchema)]

@@ -12,7 +12,7 @@ use crate::problem::{Problem, Result};
 
 proto_enum! {
     /// The action to take if a message with the same `id` is waiting in the queue.
-    ConflictAction { Keep, Replace, ReplaceBody, ReplaceDueTime }
+    ConflictAction
 }
 
 /// A message to publish.

@@ -26,12 +26,12 @@ pub fn routes() -> OpenApiRouter<AppState> {
 
 proto_enum! {
     /// The outcome of a publish. `rejected` means that a queue is full, and `duplicate` that `dedupe_id` matched.
-    PublishOutcome { Stored, Unroutable, Rejected, Duplicate }
+    PublishOutcome
 }
 
 proto_enum! {
     /// The effect of `on_conflict`. A successor waits for a leased message with the same ID.
-    ConflictOutcome { Inserted, Kept, Replaced, Rescheduled, Successor }
+    ConflictOutcome
 }
 
 /// The result of publishing one message.

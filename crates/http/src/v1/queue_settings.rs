@@ -55,8 +55,8 @@ field!(i64 => Duration, Duration, Duration::ms);
 field!(i64 => Option<Duration>, Duration::nonzero, |json| json.map_or(0, Duration::ms));
 
 macro_rules! enums {
-    ($($doc:tt $name:ident { $($_doc:tt $_text:tt $variant:ident;)* })*) => {$(
-        proto_enum! { #[doc = $doc] $name { $($variant),* } }
+    ($($doc:tt $name:ident;)*) => {$(
+        proto_enum! { #[doc = $doc] $name }
         field!(i32 => Option<$name>, $name::from_proto, |json| json.map_or(0, $name::to_proto));
     )*};
 }

@@ -12,17 +12,17 @@ use crate::problem::{Problem, Result};
 
 proto_enum! {
     /// The system that a cron expression was written for. Defaults to `dwell`.
-    CronDialect { Dwell, Kubernetes, Spring, Quartz, Eventbridge }
+    CronDialect
 }
 
 proto_enum! {
     /// The policy for missed firings. Defaults to `once`.
-    Misfire { Skip, Once, All }
+    Misfire
 }
 
 proto_enum! {
     /// The policy for a due time at which the previous run is unfinished. Defaults to `allow`.
-    Overlap { Allow, Skip }
+    Overlap
 }
 
 /// A message and when to publish it. Set one of `cron`, `every`, `every_days`, `every_months` and `dates`.

@@ -63,7 +63,7 @@ impl From<v1::Schedule> for Schedule {
 
 proto_enum! {
     /// The outcome of a firing. Only `stored` means that a message was published.
-    FiringOutcome { Stored, Duplicate, Unroutable, Rejected, Skipped, Overlapped }
+    FiringOutcome
 }
 
 /// The outcome of one due time or trigger of a schedule.

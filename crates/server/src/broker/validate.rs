@@ -6,6 +6,7 @@
 mod conflict;
 mod consume;
 mod delivery_limits;
+mod enums;
 mod exchanges;
 mod failed;
 mod history;

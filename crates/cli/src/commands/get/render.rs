@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use dwell_client::{Disposition, Handle, History, HistoryEvent, HistoryEventKind as Kind, StoredMessage};
 use dwell_http::resources;
+use dwell_proto::enums::ApiEnum as _;
 use serde_json::{Value, json};
 
-use crate::output::render::{handle_text, stored_rows};
+use crate::output::render::{handle_text, stored_rows, value_name};
 use crate::output::{body_text, json_fields};
 use crate::time::format_time_ms;
 
@@ -78,7 +79,7 @@ impl Report<'_> {
 
     /// Returns the state of a message that has left the queue.
     fn final_state(&self) -> String {
-        self.ending().map_or_else(|| "gone".to_owned(), |event| kind_name(event.kind()))
+        self.ending().map_or("gone", |event| value_name(event.kind())).to_owned()
     }
 
     /// Returns the error, the worker and the stack trace of the latest failed attempt.
@@ -142,10 +143,6 @@ fn coverage(history: &History) -> String {
     format!("history covers the time since {since} (by default, for messages with an ID)")
 }
 
-fn kind_name(kind: Kind) -> String {
-    kind.as_str_name().trim_start_matches("HISTORY_EVENT_KIND_").to_lowercase()
-}
-
 fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
     match event.disposition() {
         Disposition::Unspecified => None,
@@ -166,16 +163,14 @@ fn event_text(event: &HistoryEvent) -> String {
         (!event.error.is_empty()).then(|| format!(": {}", body_text(event.error.as_bytes()))),
     ];
     let details: String = details.into_iter().flatten().collect();
-    format!("{}  {}{details}", format_time_ms(event.at_ms), kind_name(event.kind()).replace('_', " "))
+    format!("{}  {}{details}", format_time_ms(event.at_ms), value_name(event.kind()).replace('_', " "))
 }
 
 fn event_json(event: &HistoryEvent) -> Value {
-    let disposition = Some(event.disposition()).filter(|it| *it != Disposition::Unspecified);
-    let disposition = disposition.map(|it| it.as_str_name().trim_start_matches("DISPOSITION_").to_lowercase());
     json_fields! {
         event => at_ms, attempt, due_at_ms, error, stack_trace, worker;
-        "kind": kind_name(event.kind()),
-        "disposition": disposition,
+        "kind": value_name(event.kind()),
+        "disposition": event.disposition().public_name(),
     }
 }
 

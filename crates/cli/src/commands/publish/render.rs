@@ -4,7 +4,7 @@ use dwell_client::{ConflictOutcome, ConflictResult, Handle, OriginalState, Publi
 use serde_json::{Value, json};
 
 use crate::output::json_fields;
-use crate::output::render::handle_text;
+use crate::output::render::{handle_text, value_name};
 use crate::time::format_time_ms;
 
 /// Describes the result of publishing one message.
@@ -46,13 +46,8 @@ fn conflict_text(handle: &Handle, conflict: ConflictResult) -> String {
     format!("{action}, due {}{capped}", format_time_ms(conflict.due_at_ms))
 }
 
-/// Returns the name of a conflict's outcome, such as `replaced`.
-pub fn conflict_name(conflict: ConflictResult) -> String {
-    conflict.outcome().as_str_name().trim_start_matches("CONFLICT_OUTCOME_").to_lowercase()
-}
-
 fn conflict_json(conflict: ConflictResult) -> Value {
-    json_fields!(conflict => due_at_ms, capped; "outcome": conflict_name(conflict))
+    json_fields!(conflict => due_at_ms, capped; "outcome": value_name(conflict.outcome()))
 }
 
 fn state_text(original_state: OriginalState) -> &'static str {
@@ -63,16 +58,6 @@ fn state_text(original_state: OriginalState) -> &'static str {
         OriginalState::Leased => "is leased to a consumer",
         OriginalState::Gone => "is no longer in the queue",
     }
-}
-
-fn state_name(original_state: Option<OriginalState>) -> Option<&'static str> {
-    Some(match original_state? {
-        OriginalState::Unspecified => return None,
-        OriginalState::Scheduled => "scheduled",
-        OriginalState::Ready => "ready",
-        OriginalState::Leased => "leased",
-        OriginalState::Gone => "gone",
-    })
 }
 
 /// Converts the result of publishing one message to JSON.
@@ -93,7 +78,7 @@ pub fn to_json(outcome: &PublishOutcome, due_at_ms: Option<i64>) -> Value {
         published.handle => namespace, queue, sequence;
         "outcome": if matches!(outcome, PublishOutcome::Duplicate(_)) { "duplicate" } else { "stored" },
         "duplicate": published.duplicate,
-        "original_state": state_name(published.original_state),
+        "original_state": published.original_state.map(value_name),
         "due_at_ms": due_at_ms,
         "conflict": published.conflict.map(conflict_json),
         "additional": additional.collect::<Vec<_>>(),
@@ -118,6 +103,6 @@ mod tests {
         assert_eq!(to_json(&PublishOutcome::Unroutable, None), json!({ "outcome": "unroutable" }));
         let rejected = to_json(&PublishOutcome::Rejected { queue: "full".into() }, None);
         assert_eq!(rejected["rejected_by"], "full");
-        assert_eq!(state_name(Some(OriginalState::Leased)), Some("leased"));
+        assert_eq!(value_name(OriginalState::Leased), "leased");
     }
 }

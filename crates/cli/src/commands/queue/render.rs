@@ -1,9 +1,10 @@
 //! Table and JSON output for queues.
 
-use dwell_client::{AmqpOverflow, ExclusiveOwner, Queue, QueueType, rate};
+use dwell_client::{ExclusiveOwner, Queue, rate};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
+use crate::arguments::choice_name;
 use crate::output::{self, Listed, OutputFormat};
 use crate::time::format_time_ms;
 
@@ -133,8 +134,8 @@ fn shown_settings(queue: &Queue) -> Value {
     }
     if let Some(amqp) = settings.amqp {
         shown["amqp"] = json!({
-            "queue_type": queue_type_name(amqp.queue_type()),
-            "overflow": amqp_overflow_name(amqp.overflow()),
+            "queue_type": choice_name(amqp.queue_type()),
+            "overflow": choice_name(amqp.overflow()),
             "ignores_priority": amqp.ignores_priority,
         });
         // A limit of 0 is stored as a placeholder value and a flag, because 0 means unlimited.
@@ -172,31 +173,17 @@ fn exclusive_owner_name(queue: &Queue) -> Option<&'static str> {
     }
 }
 
-fn queue_type_name(queue_type: QueueType) -> Option<&'static str> {
-    match queue_type {
-        QueueType::Unspecified => None,
-        QueueType::Classic => Some("classic"),
-        QueueType::Quorum => Some("quorum"),
-    }
-}
-
-fn amqp_overflow_name(overflow: AmqpOverflow) -> Option<&'static str> {
-    match overflow {
-        AmqpOverflow::Unspecified => None,
-        AmqpOverflow::DropHead => Some("drop-head"),
-        AmqpOverflow::RejectPublish => Some("reject-publish"),
-        AmqpOverflow::RejectPublishDlx => Some("reject-publish-dlx"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn describe_shows_the_effective_settings_of_an_amqp_queue() {
-        let amqp =
-            dwell_client::AmqpSettings { queue_type: QueueType::Quorum.into(), zero_ttl: true, ..Default::default() };
+        let amqp = dwell_client::AmqpSettings {
+            queue_type: dwell_client::QueueType::Quorum.into(),
+            zero_ttl: true,
+            ..Default::default()
+        };
         let settings = dwell_client::QueueSettings::default().dead_letter_queue("failed").amqp(amqp);
         let rows = rows(&Queue { settings: Some(settings.values().clone()), ..Default::default() });
         for (name, value) in

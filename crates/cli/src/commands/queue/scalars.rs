@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dwell_client::QueueSettings;
 
-use crate::arguments::{SetIfSome as _, parse_bytes};
+use crate::arguments::{SetIfSome as _, one_of, parse_bytes};
 use crate::time::parse_duration;
 
 /// The scalar settings that the command line specifies.
@@ -45,15 +44,9 @@ scalar!(bool, |flag| {
 });
 
 macro_rules! enums {
-    ($($_doc:tt $name:ident { $($doc:tt $text:tt $variant:ident;)* })*) => {$(
-        scalar!(dwell_proto::v1::$name, |flag| {
-            let choices = PossibleValuesParser::new([$(PossibleValue::new($text).help(help($doc))),*]);
-            flag.value_name("CHOICE").value_parser(choices.map(|text| match text.as_str() {
-                $($text => Self::$variant,)*
-                _ => Self::Unspecified,
-            }))
-        });
-    )*};
+    ($($_doc:tt $name:ident;)*) => {
+        $(scalar!(dwell_proto::v1::$name, |flag| flag.value_name("CHOICE").value_parser(one_of::<Self>()));)*
+    };
 }
 dwell_proto::settings_enums!(enums);
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use dwell_client::{CronDialect, ScheduleDefinition};
+use dwell_proto::v1::{Misfire, Overlap};
 
 use super::every::Every;
-use crate::arguments::{LocalZone, SetIfSome as _, Time};
+use crate::arguments::{LocalZone, SetIfSome as _, Time, one_of};
 use crate::time::parse_duration;
 
 /// The cron syntax summary in the long help.
@@ -52,8 +53,8 @@ pub struct DefinitionArguments {
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// System that the cron expression was written for [default: dwell]
-    #[arg(long, value_enum, ignore_case = true, conflicts_with_all = ["every", "at"])]
-    dialect: Option<DialectArgument>,
+    #[arg(long, value_parser = one_of::<CronDialect>(), ignore_case = true, conflicts_with_all = ["every", "at"])]
+    dialect: Option<CronDialect>,
     /// Align --every to this time; a calendar interval starts then [default: --start, or the creation time]
     #[arg(long, value_name = "TIME")]
     #[arg(conflicts_with_all = ["cron", "at"])]
@@ -68,15 +69,15 @@ pub struct DefinitionArguments {
     #[arg(long, visible_alias = "count", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     firings_max: Option<u32>,
     /// Policy for a due time at which the previous run is unfinished [default: allow]
-    #[arg(long, value_enum)]
-    overlap: Option<OverlapArgument>,
+    #[arg(long, value_parser = one_of::<Overlap>())]
+    overlap: Option<Overlap>,
     /// Delay each firing by a pseudorandom amount up to this duration (deterministic for each due time)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     jitter: Option<Duration>,
     /// Policy for firings missed while the cluster was unavailable [default: once]
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = one_of::<Misfire>())]
     #[arg(requires_if("all", "misfires_max"))]
-    misfire: Option<MisfireArgument>,
+    misfire: Option<Misfire>,
     /// Maximum number of missed firings to catch up on with --misfire all; must be between 1 and 1000
     #[arg(long, value_name = "COUNT", requires = "misfire")]
     misfires_max: Option<u32>,
@@ -102,50 +103,6 @@ struct RecurrenceArguments {
     at: Vec<Time>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum MisfireArgument {
-    /// Skip all missed firings
-    Skip,
-    /// Fire once, for the earliest missed due time
-    Once,
-    /// Fire for each missed due time, oldest first
-    All,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum OverlapArgument {
-    /// Fire regardless of earlier runs
-    Allow,
-    /// Skip while a message of the previous run is waiting, running or awaiting a retry
-    Skip,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum DialectArgument {
-    /// Dwell's own syntax
-    Dwell,
-    /// Kubernetes CronJob
-    Kubernetes,
-    /// Spring's @Scheduled annotation
-    Spring,
-    /// Quartz Scheduler
-    Quartz,
-    /// Amazon EventBridge
-    Eventbridge,
-}
-
-impl From<DialectArgument> for CronDialect {
-    fn from(dialect: DialectArgument) -> CronDialect {
-        match dialect {
-            DialectArgument::Dwell => CronDialect::Dwell,
-            DialectArgument::Kubernetes => CronDialect::Kubernetes,
-            DialectArgument::Spring => CronDialect::Spring,
-            DialectArgument::Quartz => CronDialect::Quartz,
-            DialectArgument::Eventbridge => CronDialect::Eventbridge,
-        }
-    }
-}
-
 impl DefinitionArguments {
     /// Returns the time zone of the recurrence. A list of times has none.
     pub fn time_zone(&self) -> Option<&str> {
@@ -165,21 +122,21 @@ impl DefinitionArguments {
         };
         definition = definition
             .set_if_some(self.time_zone(), ScheduleDefinition::time_zone)
-            .set_if_some(self.dialect.map(CronDialect::from), ScheduleDefinition::dialect)
+            .set_if_some(self.dialect, ScheduleDefinition::dialect)
             .set_if_some(self.firings_max, ScheduleDefinition::firings_max)
             .set_if_some(zone.resolve_optional(self.anchor)?, ScheduleDefinition::anchor_ms)
             .set_if_some(zone.resolve_optional(self.start)?, ScheduleDefinition::start_at_ms)
             .set_if_some(zone.resolve_optional(self.end)?, ScheduleDefinition::end_at_ms)
             .set_if_some(self.jitter, ScheduleDefinition::jitter)
             .set_if_some(self.misfire_after, ScheduleDefinition::misfire_after);
-        if self.overlap == Some(OverlapArgument::Skip) {
+        if self.overlap == Some(Overlap::Skip) {
             definition = definition.skip_overlapping();
         }
         Ok(match self.misfire {
-            None => definition,
-            Some(MisfireArgument::Skip) => definition.skip_missed(),
-            Some(MisfireArgument::Once) => definition.fire_missed_once(),
-            Some(MisfireArgument::All) => definition.fire_all_missed(self.misfires_max.unwrap_or_default()),
+            None | Some(Misfire::Unspecified) => definition,
+            Some(Misfire::Skip) => definition.skip_missed(),
+            Some(Misfire::Once) => definition.fire_missed_once(),
+            Some(Misfire::All) => definition.fire_all_missed(self.misfires_max.unwrap_or_default()),
         })
     }
 }

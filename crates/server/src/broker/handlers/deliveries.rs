@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use dwell_consensus::group::Group;
-use dwell_machine::{Death, DeathReason, Delivery, MessageRecord, MessageState, MessageView, read_delivered};
+use dwell_machine::{Death, Delivery, MessageRecord, MessageState, MessageView, read_delivered};
 use dwell_pools::{DeliveryMemory, Flow};
 use dwell_proto::v1;
 
 use crate::admission::principal::Principal;
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
 use crate::broker::output::MessageLimit;
 use crate::broker::resources::Resources;
@@ -116,7 +116,7 @@ pub(super) fn stored_message_to_proto(namespace: &Namespace, queue: &str, view: 
     let parts = Parts::new(queue, view.record);
     v1::StoredMessage {
         handle: Some(handle_of(namespace, queue, view.sequence)),
-        state: state_of(view.state).into(),
+        state: view.state.to_api().into(),
         message: Some(parts.message),
         body_bytes: view.body_bytes,
         attempt: view.delivery_count.saturating_add((view.state == MessageState::Leased).into()),
@@ -174,14 +174,8 @@ impl Parts {
 }
 
 fn death_to_proto(death: Death) -> v1::Death {
-    let reason = match death.reason() {
-        DeathReason::Expired => v1::DeathReason::Expired,
-        DeathReason::Rejected => v1::DeathReason::Rejected,
-        DeathReason::Exhausted => v1::DeathReason::Exhausted,
-        DeathReason::Overflow => v1::DeathReason::Overflow,
-    };
     v1::Death {
-        reason: reason.into(),
+        reason: death.reason().to_api().into(),
         queue: death.queue,
         exchange: death.exchange,
         routing_key: death.routing_key,
@@ -193,16 +187,6 @@ fn death_to_proto(death: Death) -> v1::Death {
         stack_trace: death.stack_trace,
         worker: death.worker,
         redriven: death.redriven,
-    }
-}
-
-fn state_of(state: MessageState) -> v1::MessageState {
-    match state {
-        MessageState::Scheduled => v1::MessageState::Scheduled,
-        MessageState::Ready => v1::MessageState::Ready,
-        MessageState::Leased => v1::MessageState::Leased,
-        MessageState::Retained => v1::MessageState::Retained,
-        MessageState::Failed => v1::MessageState::Failed,
     }
 }
 
@@ -244,7 +228,7 @@ mod tests {
     fn a_dead_letter_is_delivered_with_its_deaths_and_its_group() {
         let death = Death {
             queue: "orders".into(),
-            reason: DeathReason::Exhausted.into(),
+            reason: dwell_machine::DeathReason::Exhausted.into(),
             exchange: "e".into(),
             routing_key: "k".into(),
             count: 3,

@@ -2,8 +2,8 @@
 
 use dwell_api::reserved_names::{is_standard_declaration, standard_exchange};
 use dwell_machine::{
-    Binding, Command, DeleteExchange, DestinationKind, ExchangeKind, ExchangeView, Inspector, Machine, Refusal, Reply,
-    Unbind, holding_queue,
+    Binding, Command, DeleteExchange, DestinationKind, ExchangeView, Inspector, Machine, Refusal, Reply, Unbind,
+    holding_queue,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
@@ -12,7 +12,7 @@ use prost::Message as _;
 use crate::admission::principal::Principal;
 use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, inspected};
 use crate::broker::page::{Page, after};
@@ -194,16 +194,9 @@ fn checked_binding(binding: Option<v1::Binding>) -> Result<Binding, RequestError
 }
 
 fn exchange_to_proto((exchange, problems): (ExchangeView, Vec<String>)) -> v1::Exchange {
-    let kind = match exchange.kind {
-        ExchangeKind::Direct => v1::ExchangeKind::Direct,
-        ExchangeKind::Topic => v1::ExchangeKind::Topic,
-        ExchangeKind::Fanout => v1::ExchangeKind::Fanout,
-        ExchangeKind::Headers => v1::ExchangeKind::Headers,
-        ExchangeKind::ConsistentHash => v1::ExchangeKind::ConsistentHash,
-    };
     v1::Exchange {
         name: exchange.name,
-        kind: kind.into(),
+        kind: exchange.kind.to_api().into(),
         alternate: exchange.alternate,
         policy: exchange.policy,
         policy_alternate: exchange.policy_alternate,

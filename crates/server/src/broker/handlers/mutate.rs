@@ -17,6 +17,7 @@ use tonic::Status;
 
 use crate::admission::principal::{fairness_key, on_behalf_of};
 use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::convert::MachineEnum as _;
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, accepted};
 use crate::broker::handlers::deliveries::handle_of;
@@ -218,20 +219,7 @@ fn command(
 }
 
 fn mutated_of(namespace: &Namespace, queue: &str, (sequence, outcome): (u64, MutationOutcome)) -> v1::MutationResult {
-    let outcome = match outcome {
-        MutationOutcome::Done => v1::MutationOutcome::Done,
-        MutationOutcome::Leased => v1::MutationOutcome::Leased,
-        MutationOutcome::Gone => v1::MutationOutcome::Gone,
-        MutationOutcome::Unknown => v1::MutationOutcome::Unknown,
-        MutationOutcome::Recalled => v1::MutationOutcome::Recalled,
-        MutationOutcome::Acknowledged => v1::MutationOutcome::Acknowledged,
-        MutationOutcome::Expired => v1::MutationOutcome::Expired,
-        MutationOutcome::Discarded => v1::MutationOutcome::Discarded,
-        MutationOutcome::Revoked => v1::MutationOutcome::Revoked,
-        MutationOutcome::Routed => v1::MutationOutcome::Routed,
-        MutationOutcome::Replaced => v1::MutationOutcome::Replaced,
-    };
     // If the message ID was not found, there is no sequence number from which to build a message handle.
     let handle = (sequence != 0).then(|| handle_of(namespace, queue, sequence));
-    v1::MutationResult { handle, outcome: outcome.into() }
+    v1::MutationResult { handle, outcome: outcome.to_api().into() }
 }

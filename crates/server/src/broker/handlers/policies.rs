@@ -1,11 +1,11 @@
 //! Policy operations.
 
-use dwell_machine::{Command, DeletePolicy, Policy, PolicySettings, PolicyTarget};
+use dwell_machine::{Command, DeletePolicy, Policy, PolicySettings};
 use dwell_proto::v1;
 
 use crate::auth::Requirement;
 use crate::broker::context::CallContext;
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
@@ -78,13 +78,7 @@ impl PoliciesHandler {
 }
 
 fn policy_to_proto(policy: Policy) -> v1::Policy {
-    let apply_to = match policy.apply_to() {
-        PolicyTarget::All => v1::PolicyTarget::All,
-        PolicyTarget::Queues => v1::PolicyTarget::Queues,
-        PolicyTarget::ClassicQueues => v1::PolicyTarget::ClassicQueues,
-        PolicyTarget::QuorumQueues => v1::PolicyTarget::QuorumQueues,
-        PolicyTarget::Exchanges => v1::PolicyTarget::Exchanges,
-    };
+    let apply_to = policy.apply_to().to_api();
     let Policy { name, pattern, priority, settings, operator, .. } = policy;
     let settings = Some(settings_to_proto(settings));
     v1::Policy { name, pattern, priority, apply_to: apply_to.into(), settings, operator }

@@ -5,8 +5,7 @@ mod stream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, ConflictOutcome, ConflictResult, OriginalState, PublishMessage, PublishResult, Reply, RoutedCopy,
-    scoped_to_user,
+    Command, ConflictResult, OriginalState, PublishMessage, PublishResult, Reply, RoutedCopy, scoped_to_user,
 };
 use dwell_proto::v1;
 use tonic::Status;
@@ -15,7 +14,7 @@ use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::Principal;
 use crate::admission::watermarks::InFlight;
 use crate::broker::context::{CallContext, scoped_to};
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, accepted};
 use crate::broker::handlers::deliveries::handle_of;
@@ -260,13 +259,7 @@ fn result_of(namespace: &Namespace, routing_key: &str, result: PublishResult, re
 }
 
 fn copy_of(namespace: &Namespace, copy: RoutedCopy) -> v1::PublishCopy {
-    let original_state = match copy.first {
-        None => v1::OriginalState::Unspecified,
-        Some(OriginalState::Scheduled) => v1::OriginalState::Scheduled,
-        Some(OriginalState::Ready) => v1::OriginalState::Ready,
-        Some(OriginalState::Leased) => v1::OriginalState::Leased,
-        Some(OriginalState::Gone) => v1::OriginalState::Gone,
-    };
+    let original_state = copy.first.map(OriginalState::to_api).unwrap_or_default();
     v1::PublishCopy {
         handle: Some(handle_of(namespace, &copy.queue, copy.sequence)),
         duplicate: copy.first.is_some(),
@@ -276,13 +269,7 @@ fn copy_of(namespace: &Namespace, copy: RoutedCopy) -> v1::PublishCopy {
 }
 
 fn conflict_to_proto(conflict: ConflictResult) -> v1::ConflictResult {
-    let outcome = match conflict.outcome() {
-        ConflictOutcome::Inserted => v1::ConflictOutcome::Inserted,
-        ConflictOutcome::Kept => v1::ConflictOutcome::Kept,
-        ConflictOutcome::Replaced => v1::ConflictOutcome::Replaced,
-        ConflictOutcome::Rescheduled => v1::ConflictOutcome::Rescheduled,
-        ConflictOutcome::Successor => v1::ConflictOutcome::Successor,
-    };
+    let outcome = conflict.outcome().to_api();
     v1::ConflictResult { outcome: outcome.into(), due_at_ms: signed(conflict.due_at_ms), capped: conflict.capped }
 }
 

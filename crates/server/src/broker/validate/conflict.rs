@@ -4,6 +4,7 @@ use dwell_machine::limits::HORIZON_MS;
 use dwell_machine::{ConflictAction, OnConflict, PublishMessage};
 use dwell_proto::v1;
 
+use super::enums::required;
 use super::{Checked, invalid, within};
 use crate::admission::units::format_duration;
 
@@ -15,15 +16,7 @@ pub(super) fn on_conflict(given: v1::OnConflict, message: &PublishMessage) -> Ch
     if !message.dedupe_id.is_empty() {
         return invalid("on_conflict", "cannot be combined with `dedupe_id` or `unique`; set only one of them");
     }
-    let action = match given.action() {
-        v1::ConflictAction::Keep => ConflictAction::Keep,
-        v1::ConflictAction::Replace => ConflictAction::Replace,
-        v1::ConflictAction::ReplaceBody => ConflictAction::ReplaceBody,
-        v1::ConflictAction::ReplaceDueTime => ConflictAction::ReplaceDueTime,
-        v1::ConflictAction::Unspecified => {
-            return invalid("on_conflict.action", format!("must be a valid action, 1 to 4 (got {})", given.action));
-        }
-    };
+    let action: ConflictAction = required("on_conflict.action", given.action)?;
     Ok(OnConflict { action: action.into(), max_wait_ms: max_wait(given.max_wait_ms, action, message)? })
 }
 

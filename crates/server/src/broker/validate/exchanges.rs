@@ -5,6 +5,7 @@ use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 
+use super::enums::{known, required};
 use super::{Checked, declared_with, header_types, headers, invalid, name, optional_name, text, under};
 
 /// Validates an exchange declaration.
@@ -19,7 +20,7 @@ pub fn declare_exchange(request: v1::DeclareExchangeRequest) -> Checked<machine:
             format!("must be at most {bytes_max} bytes when `routes_when_due` is set (got {bytes} bytes)"),
         );
     }
-    let kind = kind(request.kind)?.into();
+    let kind = required::<machine::ExchangeKind>("kind", request.kind)?.into();
     hash_key(&request)?;
     Ok(machine::DeclareExchange {
         exchange: request.exchange,
@@ -38,11 +39,8 @@ pub fn declare_exchange(request: v1::DeclareExchangeRequest) -> Checked<machine:
 /// Checks the fields that select what a consistent-hash exchange hashes.
 fn hash_key(request: &v1::DeclareExchangeRequest) -> Checked<()> {
     text("hash_header", &request.hash_header)?;
-    let property = request.hash_property;
-    if machine::HashProperty::try_from(property).is_err() {
-        return invalid("hash_property", format!("must be message_id, correlation_id or timestamp (got {property})"));
-    }
-    let field = match (!request.hash_header.is_empty(), property != 0) {
+    let property: v1::HashProperty = known("hash_property", request.hash_property)?;
+    let field = match (!request.hash_header.is_empty(), property != v1::HashProperty::Unspecified) {
         (false, false) => return Ok(()),
         (true, true) => return invalid("hash_header", "cannot be combined with `hash_property`"),
         (true, false) => "hash_header",
@@ -51,19 +49,6 @@ fn hash_key(request: &v1::DeclareExchangeRequest) -> Checked<()> {
     match request.kind() {
         v1::ExchangeKind::ConsistentHash => Ok(()),
         _ => invalid(field, "requires a consistent-hash exchange"),
-    }
-}
-
-fn kind(kind: i32) -> Checked<machine::ExchangeKind> {
-    match v1::ExchangeKind::try_from(kind) {
-        Ok(v1::ExchangeKind::Direct) => Ok(machine::ExchangeKind::Direct),
-        Ok(v1::ExchangeKind::Topic) => Ok(machine::ExchangeKind::Topic),
-        Ok(v1::ExchangeKind::Fanout) => Ok(machine::ExchangeKind::Fanout),
-        Ok(v1::ExchangeKind::Headers) => Ok(machine::ExchangeKind::Headers),
-        Ok(v1::ExchangeKind::ConsistentHash) => Ok(machine::ExchangeKind::ConsistentHash),
-        Ok(v1::ExchangeKind::Unspecified) | Err(_) => {
-            invalid("kind", format!("must be direct, topic, fanout, headers or consistent-hash (got {kind})"))
-        }
     }
 }
 
@@ -122,11 +107,11 @@ mod tests {
         assert_eq!(declare("e", 2), Ok(machine::ExchangeKind::Topic));
         assert_eq!(
             declare("e", 0).unwrap_err(),
-            "`kind` must be direct, topic, fanout, headers or consistent-hash (got 0)"
+            "`kind` must be one of direct, topic, fanout, headers, consistent_hash (got 0)"
         );
         assert_eq!(
             declare("e", 6).unwrap_err(),
-            "`kind` must be direct, topic, fanout, headers or consistent-hash (got 6)"
+            "`kind` must be one of direct, topic, fanout, headers, consistent_hash (got 6)"
         );
         assert_eq!(declare("", 1).unwrap_err(), "`exchange` must not be empty");
     }

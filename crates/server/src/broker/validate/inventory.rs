@@ -6,6 +6,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
 
+use super::enums::required;
 use super::{
     Checked, count, header_names, headers, invalid, name, optional_name, optional_time, page_size, priority, time,
     under, within,
@@ -151,7 +152,7 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
         ..machine::Filter::default()
     };
     for wanted in filter.states {
-        match state("states", wanted)? {
+        match required("states", wanted)? {
             machine::MessageState::Scheduled => checked.scheduled = true,
             machine::MessageState::Ready => checked.ready = true,
             machine::MessageState::Leased => checked.leased = true,
@@ -160,19 +161,6 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
         }
     }
     Ok(checked)
-}
-
-fn state(field: &str, state: i32) -> Checked<machine::MessageState> {
-    match v1::MessageState::try_from(state) {
-        Ok(v1::MessageState::Scheduled) => Ok(machine::MessageState::Scheduled),
-        Ok(v1::MessageState::Ready) => Ok(machine::MessageState::Ready),
-        Ok(v1::MessageState::Leased) => Ok(machine::MessageState::Leased),
-        Ok(v1::MessageState::Retained) => Ok(machine::MessageState::Retained),
-        Ok(v1::MessageState::Failed) => Ok(machine::MessageState::Failed),
-        Ok(v1::MessageState::Unspecified) | Err(_) => {
-            invalid(field, format!("must be scheduled, ready, leased, retained or failed (got {state})"))
-        }
-    }
 }
 
 /// Validates the new due time in a reschedule request.
@@ -217,8 +205,8 @@ pub fn browse(request: v1::BrowseMessagesRequest, now_ms: u64) -> Checked<machin
 /// be browsed at a time.
 fn browsed_state(given: i32, of_filter: &[i32]) -> Checked<machine::MessageState> {
     match of_filter {
-        [] => state("state", given),
-        [of_filter] if given == 0 || given == *of_filter => state("filter.states", *of_filter),
+        [] => required("state", given),
+        [of_filter] if given == 0 || given == *of_filter => required("filter.states", *of_filter),
         _ if given == 0 => invalid("filter.states", "must contain exactly one state when browsing"),
         _ => invalid("filter.states", format!("must be empty or contain only the value of `state` ({given})")),
     }
@@ -437,10 +425,13 @@ mod tests {
         for (state, states) in [(2, &[][..]), (2, &[2]), (0, &[2])] {
             assert_eq!(show(state, states), Ok((machine::MessageState::Ready, 100)));
         }
-        assert_eq!(show(0, &[]).unwrap_err(), "`state` must be scheduled, ready, leased, retained or failed (got 0)");
+        assert_eq!(
+            show(0, &[]).unwrap_err(),
+            "`state` must be one of scheduled, ready, leased, retained, failed (got 0)"
+        );
         assert_eq!(
             show(0, &[6]).unwrap_err(),
-            "`filter.states` must be scheduled, ready, leased, retained or failed (got 6)"
+            "`filter.states` must be one of scheduled, ready, leased, retained, failed (got 6)"
         );
         let several = "`filter.states` must contain exactly one state when browsing";
         assert_eq!(show(0, &[1, 2]).unwrap_err(), several);

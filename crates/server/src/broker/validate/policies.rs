@@ -4,6 +4,7 @@ use dwell_machine as machine;
 use dwell_machine::limits::{DELIVERY_LIMIT_MAX, HORIZON_MS, TIMEOUT_MS_MIN};
 use dwell_proto::v1;
 
+use super::enums::{known, specified_or};
 use super::{Checked, invalid, name, optional_name, text, under, within};
 
 /// Validates a policy and converts it to a command.
@@ -13,7 +14,7 @@ pub fn set_policy(request: v1::SetPolicyRequest) -> Checked<machine::Policy> {
 
 /// Validates a new default queue type and converts it to a command.
 pub fn set_default_queue_type(request: &v1::SetDefaultQueueTypeRequest) -> Checked<machine::SetDefaultQueueType> {
-    Ok(machine::SetDefaultQueueType { queue_type: known::<machine::QueueType>("queue_type", request.queue_type)? })
+    Ok(machine::SetDefaultQueueType { queue_type: known::<v1::QueueType>("queue_type", request.queue_type)?.into() })
 }
 
 fn policy(policy: v1::Policy) -> Checked<machine::Policy> {
@@ -21,14 +22,7 @@ fn policy(policy: v1::Policy) -> Checked<machine::Policy> {
     if let Err(error) = machine::NamePattern::anywhere(&policy.pattern) {
         return invalid("pattern", error.to_string());
     }
-    known::<v1::PolicyTarget>("apply_to", policy.apply_to)?;
-    let apply_to = match policy.apply_to() {
-        v1::PolicyTarget::Unspecified | v1::PolicyTarget::All => machine::PolicyTarget::All,
-        v1::PolicyTarget::Queues => machine::PolicyTarget::Queues,
-        v1::PolicyTarget::ClassicQueues => machine::PolicyTarget::ClassicQueues,
-        v1::PolicyTarget::QuorumQueues => machine::PolicyTarget::QuorumQueues,
-        v1::PolicyTarget::Exchanges => machine::PolicyTarget::Exchanges,
-    };
+    let apply_to = specified_or("apply_to", policy.apply_to, machine::PolicyTarget::All)?;
     let given = policy.settings.unwrap_or_default();
     if policy.operator {
         under("settings", only_limits(&given))?;
@@ -55,10 +49,11 @@ fn settings(given: v1::PolicySettings) -> Checked<machine::PolicySettings> {
         idle_ttl_ms: duration("idle_ttl_ms", given.idle_ttl_ms, 1, HORIZON_MS)?,
         messages_max: given.messages_max,
         ready_bytes_max: given.ready_bytes_max,
-        overflow: known::<machine::AmqpOverflow>("overflow", given.overflow)?,
+        overflow: known::<v1::AmqpOverflow>("overflow", given.overflow)?.into(),
         dead_letter_exchange: given.dead_letter_exchange,
         dead_letter_routing_key: given.dead_letter_routing_key,
-        dead_letter_strategy: known::<machine::DeadLetterStrategy>("dead_letter_strategy", given.dead_letter_strategy)?,
+        dead_letter_strategy: known::<v1::DeadLetterStrategy>("dead_letter_strategy", given.dead_letter_strategy)?
+            .into(),
         delivery_limit: given.delivery_limit,
         default_delivery_limit: given.default_delivery_limit,
         work_timeout_ms: duration("work_timeout_ms", given.work_timeout_ms, TIMEOUT_MS_MIN, HORIZON_MS)?,
@@ -78,13 +73,5 @@ fn only_limits(given: &v1::PolicySettings) -> Checked<()> {
     match others.into_iter().find(|(_, is_set)| *is_set) {
         Some((field, _)) => invalid(field, "is not allowed in an operator policy; set it in a regular policy"),
         None => Ok(()),
-    }
-}
-
-/// Checks that `value` belongs to the enum `E`, which must use the same numbers as the API.
-fn known<E: TryFrom<i32>>(field: &str, value: i32) -> Checked<i32> {
-    match E::try_from(value) {
-        Ok(_) => Ok(value),
-        Err(_) => invalid(field, format!("must be a defined enum value (got {value})")),
     }
 }

@@ -8,6 +8,7 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 
+use super::enums::known;
 use super::publish::publish_message;
 use super::{Checked, Limits, count, invalid, name, optional_time, text, time, under, within};
 use crate::broker::error::Invalid;
@@ -169,13 +170,12 @@ pub fn cron_warnings(
 }
 
 fn translate(given: &v1::Cron) -> Checked<machine::CronTranslation> {
-    let dialect = match v1::CronDialect::try_from(given.dialect) {
-        Ok(v1::CronDialect::Unspecified | v1::CronDialect::Dwell) => machine::CronDialect::Dwell,
-        Ok(v1::CronDialect::Kubernetes) => machine::CronDialect::Kubernetes,
-        Ok(v1::CronDialect::Spring) => machine::CronDialect::Spring,
-        Ok(v1::CronDialect::Quartz) => machine::CronDialect::Quartz,
-        Ok(v1::CronDialect::Eventbridge) => machine::CronDialect::EventBridge,
-        Err(_) => return invalid("dialect", format!("must be a valid cron dialect, 0 to 5 (got {})", given.dialect)),
+    let dialect = match known("dialect", given.dialect)? {
+        v1::CronDialect::Unspecified | v1::CronDialect::Dwell => machine::CronDialect::Dwell,
+        v1::CronDialect::Kubernetes => machine::CronDialect::Kubernetes,
+        v1::CronDialect::Spring => machine::CronDialect::Spring,
+        v1::CronDialect::Quartz => machine::CronDialect::Quartz,
+        v1::CronDialect::Eventbridge => machine::CronDialect::EventBridge,
     };
     machine::translate_cron(&given.expression, dialect)
         .or_else(|error| invalid("expression", format!("is invalid: {error}")))
@@ -252,21 +252,17 @@ fn dates(given: &v1::Dates, now_ms: u64) -> Checked<machine::Dates> {
 }
 
 fn skips_overlapping(overlap: i32) -> Checked<bool> {
-    match v1::Overlap::try_from(overlap) {
-        Ok(overlap) => Ok(overlap == v1::Overlap::Skip),
-        Err(_) => invalid("overlap", format!("must be a valid overlap policy, 0 to 2 (got {overlap})")),
-    }
+    Ok(known::<v1::Overlap>("overlap", overlap)? == v1::Overlap::Skip)
 }
 
 fn misfires_max(misfire: i32, max: u32) -> Checked<u32> {
-    match v1::Misfire::try_from(misfire) {
-        Ok(v1::Misfire::Skip) => Ok(0),
-        Ok(v1::Misfire::Unspecified | v1::Misfire::Once) => Ok(1),
-        Ok(v1::Misfire::All) if (1..=MISFIRES_MAX).contains(&max) => Ok(max),
-        Ok(v1::Misfire::All) => {
+    match known("misfire", misfire)? {
+        v1::Misfire::Skip => Ok(0),
+        v1::Misfire::Unspecified | v1::Misfire::Once => Ok(1),
+        v1::Misfire::All if (1..=MISFIRES_MAX).contains(&max) => Ok(max),
+        v1::Misfire::All => {
             invalid("misfires_max", format!("must be between 1 and {MISFIRES_MAX} with MISFIRE_ALL (got {max})"))
         }
-        Err(_) => invalid("misfire", format!("must be a valid misfire policy, 0 to 3 (got {misfire})")),
     }
 }
 

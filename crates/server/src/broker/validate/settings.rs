@@ -9,6 +9,7 @@ use dwell_proto::settings::{FIELDS, copy};
 use dwell_proto::v1;
 
 use super::delivery_limits::{concurrency, group_concurrency, rate_limit};
+use super::enums::{known, specified_or};
 use super::failed::{failed_in, failed_settings};
 use super::history::history_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
@@ -58,7 +59,7 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         idle_ttl_ms: within("idle_ttl_ms", settings.idle_ttl_ms, 0, HORIZON_MS)?,
         messages_max: settings.messages_max,
         bytes_max: settings.bytes_max,
-        overflow: overflow(settings.overflow)?.into(),
+        overflow: specified_or("overflow", settings.overflow, machine::Overflow::Reject)?.into(),
         dead_letter: settings.dead_letter.map(|to| under("dead_letter", dead_letter(to, is_amqp))).transpose()?,
         priority_max: priority_max(settings.priority_max)?,
         dedupe_window_ms: dedupe_window(settings.dedupe_window_ms)?,
@@ -77,7 +78,8 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         idle_discards: settings.idle_discards,
         limits_ready: settings.limits_ready,
         ready_bytes_max: settings.ready_bytes_max,
-        dead_letter_strategy: dead_letter_strategy(settings.dead_letter_strategy)?.into(),
+        dead_letter_strategy: known::<v1::DeadLetterStrategy>("dead_letter_strategy", settings.dead_letter_strategy)?
+            .into(),
         amqp: settings.amqp.map(|given| under("amqp", amqp(given))).transpose()?,
         rate_limit: rate_limit("rate_limit", settings.rate_limit)?,
         concurrency_max: concurrency("concurrency_max", settings.concurrency_max)?,
@@ -93,15 +95,6 @@ fn attempts_max(max: u32) -> Checked<u32> {
     within("attempts_max", max.into(), 0, u64::from(DELIVERY_LIMIT_MAX) + 1).map(|_| max)
 }
 
-fn overflow(overflow: i32) -> Checked<machine::Overflow> {
-    match v1::Overflow::try_from(overflow) {
-        Ok(v1::Overflow::Unspecified | v1::Overflow::Reject) => Ok(machine::Overflow::Reject),
-        Ok(v1::Overflow::DropHead) => Ok(machine::Overflow::DropHead),
-        Ok(v1::Overflow::DeadLetterHead) => Ok(machine::Overflow::DeadLetterHead),
-        Err(_) => invalid("overflow", format!("must be a valid overflow policy, 0 to 3 (got {overflow})")),
-    }
-}
-
 /// Validates a dead-letter target. RabbitMQ accepts any routing key, even one that cannot be the name of a queue.
 fn dead_letter(to: v1::DeadLetter, is_amqp: bool) -> Checked<machine::DeadLetter> {
     optional_name("exchange", &to.exchange)?;
@@ -113,39 +106,12 @@ fn dead_letter(to: v1::DeadLetter, is_amqp: bool) -> Checked<machine::DeadLetter
     Ok(machine::DeadLetter { exchange: to.exchange, routing_key: to.routing_key })
 }
 
-fn dead_letter_strategy(strategy: i32) -> Checked<machine::DeadLetterStrategy> {
-    match v1::DeadLetterStrategy::try_from(strategy) {
-        Ok(v1::DeadLetterStrategy::Unspecified) => Ok(machine::DeadLetterStrategy::Unspecified),
-        Ok(v1::DeadLetterStrategy::AtLeastOnce) => Ok(machine::DeadLetterStrategy::AtLeastOnce),
-        Ok(v1::DeadLetterStrategy::AtMostOnce) => Ok(machine::DeadLetterStrategy::AtMostOnce),
-        Err(_) => invalid("dead_letter_strategy", format!("must be a valid strategy, 0 to 2 (got {strategy})")),
-    }
-}
-
 fn amqp(given: v1::AmqpSettings) -> Checked<machine::AmqpSettings> {
     let v1::AmqpSettings { queue_type, ignores_priority, zero_ttl, zero_length, overflow, unlimited_deliveries } =
         given;
-    let queue_type = match v1::QueueType::try_from(queue_type) {
-        Ok(v1::QueueType::Unspecified) => machine::QueueType::Unspecified,
-        Ok(v1::QueueType::Classic) => machine::QueueType::Classic,
-        Ok(v1::QueueType::Quorum) => machine::QueueType::Quorum,
-        Err(_) => return invalid("queue_type", format!("must be a valid queue type, 0 to 2 (got {queue_type})")),
-    };
-    let overflow = match v1::AmqpOverflow::try_from(overflow) {
-        Ok(v1::AmqpOverflow::Unspecified) => machine::AmqpOverflow::Unspecified,
-        Ok(v1::AmqpOverflow::DropHead) => machine::AmqpOverflow::DropHead,
-        Ok(v1::AmqpOverflow::RejectPublish) => machine::AmqpOverflow::RejectPublish,
-        Ok(v1::AmqpOverflow::RejectPublishDlx) => machine::AmqpOverflow::RejectPublishDlx,
-        Err(_) => return invalid("overflow", format!("must be a valid overflow policy, 0 to 3 (got {overflow})")),
-    };
-    Ok(machine::AmqpSettings {
-        queue_type: queue_type.into(),
-        ignores_priority,
-        zero_ttl,
-        zero_length,
-        unlimited_deliveries,
-        overflow: overflow.into(),
-    })
+    known::<v1::QueueType>("queue_type", queue_type)?;
+    known::<v1::AmqpOverflow>("overflow", overflow)?;
+    Ok(machine::AmqpSettings { queue_type, ignores_priority, zero_ttl, zero_length, unlimited_deliveries, overflow })
 }
 
 /// Validates `priority_max` and normalizes the default value of 255 to `None`. This lets a client specify 255 when
@@ -163,16 +129,9 @@ fn dedupe_window(window_ms: i64) -> Checked<u64> {
 }
 
 fn backoff(policy: v1::Backoff) -> Checked<machine::Backoff> {
-    let kind = match v1::BackoffKind::try_from(policy.kind) {
-        Ok(v1::BackoffKind::Unspecified | v1::BackoffKind::Fixed) => machine::BackoffKind::Fixed,
-        Ok(v1::BackoffKind::Linear) => machine::BackoffKind::Linear,
-        Ok(v1::BackoffKind::Exponential) => machine::BackoffKind::Exponential,
-        Err(_) => return invalid("kind", format!("must be a valid backoff kind, 0 to 3 (got {})", policy.kind)),
-    };
+    let kind = specified_or("kind", policy.kind, machine::BackoffKind::Fixed)?;
     let jitter_percent = policy.jitter_percent;
-    if jitter_percent > 100 {
-        return invalid("jitter_percent", format!("must be between 0 and 100 (got {jitter_percent})"));
-    }
+    within("jitter_percent", jitter_percent.into(), 0, 100)?;
     Ok(machine::Backoff {
         kind: kind.into(),
         base_ms: within("base_ms", policy.base_ms, 1, HORIZON_MS)?,
@@ -248,7 +207,7 @@ mod tests {
             ),
             (
                 v1::QueueSettings { overflow: 4, ..none() },
-                "`settings.overflow` must be a valid overflow policy, 0 to 3 (got 4)",
+                "`settings.overflow` must be one of reject, drop_head, dead_letter_head (got 4)",
             ),
             (
                 v1::QueueSettings { dedupe_window_ms: 604_800_001, ..none() },
@@ -256,11 +215,11 @@ mod tests {
             ),
             (
                 v1::QueueSettings { dead_letter_strategy: 3, ..none() },
-                "`settings.dead_letter_strategy` must be a valid strategy, 0 to 2 (got 3)",
+                "`settings.dead_letter_strategy` must be one of at_least_once, at_most_once (got 3)",
             ),
             (
                 v1::QueueSettings { amqp: Some(v1::AmqpSettings { queue_type: 3, ..Default::default() }), ..none() },
-                "`settings.amqp.queue_type` must be a valid queue type, 0 to 2 (got 3)",
+                "`settings.amqp.queue_type` must be one of classic, quorum (got 3)",
             ),
             (
                 v1::QueueSettings { aging_ms: 99, ..none() },
@@ -320,7 +279,7 @@ mod tests {
         );
         assert_eq!(
             with(v1::Backoff { kind: 4, base_ms: 5, ..Default::default() }).unwrap_err(),
-            "`settings.backoff.kind` must be a valid backoff kind, 0 to 3 (got 4)"
+            "`settings.backoff.kind` must be one of fixed, linear, exponential (got 4)"
         );
     }
 

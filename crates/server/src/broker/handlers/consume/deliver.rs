@@ -1,6 +1,6 @@
 //! Converts a stream's events to responses without exceeding the delivery memory limit.
 
-use dwell_machine::{Delivery, Lease, RevokeReason};
+use dwell_machine::{Delivery, Lease};
 use dwell_pools::{Admission, STALL_TIMEOUT, Transferred};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response;
@@ -11,6 +11,7 @@ use super::batch::{Batch, LARGE_BYTES, announcement};
 use super::consumer::Phase;
 use super::in_transit::InTransit;
 use super::{ConsumerStream, StreamEnd, closed};
+use crate::broker::convert::MachineEnum as _;
 use crate::broker::dispatcher::StreamEvent;
 use crate::broker::output::{Chunk, Content};
 use crate::status::failure_of;
@@ -120,7 +121,7 @@ impl ConsumerStream {
                 self.batch.deliver(number, delivery);
             }
             StreamEvent::Revoked(Lease { sequence, token }, reason) => {
-                self.batch.revoke(number, v1::Lease { sequence, token }, reason_to_proto(reason));
+                self.batch.revoke(number, v1::Lease { sequence, token }, reason.to_api());
             }
             StreamEvent::FlowChanged { on_demand } => {
                 consumer.on_demand = on_demand;
@@ -230,14 +231,5 @@ impl ConsumerStream {
             let sent = sending.await;
             self.take_sent(sent)?;
         }
-    }
-}
-
-fn reason_to_proto(reason: RevokeReason) -> v1::RevokeReason {
-    match reason {
-        RevokeReason::Recalled => v1::RevokeReason::Recalled,
-        RevokeReason::Rescheduled => v1::RevokeReason::Rescheduled,
-        RevokeReason::Expired => v1::RevokeReason::Expired,
-        RevokeReason::TimedOut => v1::RevokeReason::TimedOut,
     }
 }

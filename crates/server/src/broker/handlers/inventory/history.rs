@@ -2,11 +2,11 @@
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::limits::HISTORY_EVENTS_MAX;
-use dwell_machine::{Disposition, HistoryEvent, HistoryEventKind, HistoryPage, Refusal};
+use dwell_machine::{HistoryEvent, HistoryPage, Refusal};
 use dwell_proto::failure_limits::STACK_TRACES_BYTES_MAX;
 use dwell_proto::v1;
 
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, ReadPermit};
 use crate::broker::validate;
@@ -62,8 +62,8 @@ async fn read_page(
 
 fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
     v1::HistoryEvent {
-        kind: kind_to_proto(event.kind()).into(),
-        disposition: disposition_to_proto(event.disposition()).into(),
+        kind: event.kind().to_api().into(),
+        disposition: event.disposition,
         at_ms: signed(event.at_ms),
         sequence: event.sequence,
         attempt: event.attempt,
@@ -71,40 +71,5 @@ fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
         error: event.error,
         stack_trace: event.stack_trace,
         worker: event.worker,
-    }
-}
-
-fn disposition_to_proto(disposition: Disposition) -> v1::Disposition {
-    match disposition {
-        Disposition::None => v1::Disposition::Unspecified,
-        Disposition::DeadLettered => v1::Disposition::DeadLettered,
-        Disposition::Retained => v1::Disposition::Retained,
-        Disposition::Lost => v1::Disposition::Lost,
-        Disposition::Failed => v1::Disposition::Failed,
-    }
-}
-
-fn kind_to_proto(kind: HistoryEventKind) -> v1::HistoryEventKind {
-    match kind {
-        HistoryEventKind::Published => v1::HistoryEventKind::Published,
-        HistoryEventKind::Rescheduled => v1::HistoryEventKind::Rescheduled,
-        HistoryEventKind::Delivered => v1::HistoryEventKind::Delivered,
-        HistoryEventKind::Failed => v1::HistoryEventKind::Failed,
-        HistoryEventKind::TimedOut => v1::HistoryEventKind::TimedOut,
-        HistoryEventKind::ConsumerLost => v1::HistoryEventKind::ConsumerLost,
-        HistoryEventKind::Snoozed => v1::HistoryEventKind::Snoozed,
-        HistoryEventKind::Returned => v1::HistoryEventKind::Returned,
-        HistoryEventKind::Acknowledged => v1::HistoryEventKind::Acknowledged,
-        HistoryEventKind::Recalled => v1::HistoryEventKind::Recalled,
-        HistoryEventKind::Revoked => v1::HistoryEventKind::Revoked,
-        HistoryEventKind::Replaced => v1::HistoryEventKind::Replaced,
-        HistoryEventKind::Expired => v1::HistoryEventKind::Expired,
-        HistoryEventKind::Rejected => v1::HistoryEventKind::Rejected,
-        HistoryEventKind::Exhausted => v1::HistoryEventKind::Exhausted,
-        HistoryEventKind::Evicted => v1::HistoryEventKind::Evicted,
-        HistoryEventKind::Redriven => v1::HistoryEventKind::Redriven,
-        HistoryEventKind::Routed => v1::HistoryEventKind::Routed,
-        HistoryEventKind::Unroutable => v1::HistoryEventKind::Unroutable,
-        HistoryEventKind::Dropped => v1::HistoryEventKind::Dropped,
     }
 }

@@ -1,13 +1,10 @@
 //! Converts queue settings to their API form, with the defaults filled in.
 
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
-use dwell_machine::{
-    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, FailedSettings, HistorySettings, Overflow,
-    QueueSettings, QueueType, RateLimit,
-};
+use dwell_machine::{AmqpSettings, Backoff, DeadLetter, FailedSettings, HistorySettings, QueueSettings, RateLimit};
 use dwell_proto::v1;
 
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 
 /// A stored value that the API reports as a `P`.
 trait Reported<P> {
@@ -38,7 +35,7 @@ dwell_proto::settings_scalars!(scalars);
 
 pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
     v1::QueueSettings {
-        overflow: overflow_to_proto(settings.overflow()).into(),
+        overflow: settings.overflow().to_api().into(),
         priority_max: Some(settings.priority_max.unwrap_or(u8::MAX.into())),
         dedupe_window_ms: signed(or_default(settings.dedupe_window_ms, DEDUPE_WINDOW_MS_DEFAULT)),
         dead_letter: settings.dead_letter.clone().map(dead_letter_to_proto),
@@ -57,48 +54,24 @@ fn or_default(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }
 
-fn overflow_to_proto(overflow: Overflow) -> v1::Overflow {
-    match overflow {
-        Overflow::Reject => v1::Overflow::Reject,
-        Overflow::DropHead => v1::Overflow::DropHead,
-        Overflow::DeadLetterHead => v1::Overflow::DeadLetterHead,
-    }
-}
-
 fn dead_letter_to_proto(to: DeadLetter) -> v1::DeadLetter {
     v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key }
 }
 
 fn amqp_to_proto(amqp: &AmqpSettings) -> v1::AmqpSettings {
-    let queue_type = match amqp.queue_type() {
-        QueueType::Unspecified => v1::QueueType::Unspecified,
-        QueueType::Classic => v1::QueueType::Classic,
-        QueueType::Quorum => v1::QueueType::Quorum,
-    };
-    let overflow = match amqp.overflow() {
-        AmqpOverflow::Unspecified => v1::AmqpOverflow::Unspecified,
-        AmqpOverflow::DropHead => v1::AmqpOverflow::DropHead,
-        AmqpOverflow::RejectPublish => v1::AmqpOverflow::RejectPublish,
-        AmqpOverflow::RejectPublishDlx => v1::AmqpOverflow::RejectPublishDlx,
-    };
     v1::AmqpSettings {
-        queue_type: queue_type.into(),
+        queue_type: amqp.queue_type,
         ignores_priority: amqp.ignores_priority,
         zero_ttl: amqp.zero_ttl,
         zero_length: amqp.zero_length,
         unlimited_deliveries: amqp.unlimited_deliveries,
-        overflow: overflow.into(),
+        overflow: amqp.overflow,
     }
 }
 
 fn backoff_to_proto(backoff: &Backoff) -> v1::Backoff {
-    let kind = match backoff.kind() {
-        BackoffKind::Fixed => v1::BackoffKind::Fixed,
-        BackoffKind::Linear => v1::BackoffKind::Linear,
-        BackoffKind::Exponential => v1::BackoffKind::Exponential,
-    };
     v1::Backoff {
-        kind: kind.into(),
+        kind: backoff.kind().to_api().into(),
         base_ms: signed(backoff.base_ms),
         cap_ms: signed(or_default(backoff.cap_ms, HORIZON_MS)),
         jitter_percent: backoff.jitter_percent,

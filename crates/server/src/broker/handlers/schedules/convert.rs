@@ -1,11 +1,11 @@
 //! Converts schedules to their API form.
 
-use dwell_machine::{FiringOutcome, FiringRecord, Pattern, PublishMessage, ScheduleDefinition, ScheduleView};
+use dwell_machine::{FiringRecord, Pattern, PublishMessage, ScheduleDefinition, ScheduleView};
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 use dwell_proto::v1::timing::Visible;
 
-use crate::broker::convert::signed;
+use crate::broker::convert::{MachineEnum as _, signed};
 
 pub(super) fn schedule_to_proto((view, problems): (ScheduleView, Vec<String>)) -> v1::Schedule {
     v1::Schedule {
@@ -22,16 +22,8 @@ pub(super) fn schedule_to_proto((view, problems): (ScheduleView, Vec<String>)) -
 }
 
 pub(super) fn firing_to_proto(firing: FiringRecord) -> v1::Firing {
-    let outcome = match firing.outcome() {
-        FiringOutcome::Stored => v1::FiringOutcome::Stored,
-        FiringOutcome::Duplicate => v1::FiringOutcome::Duplicate,
-        FiringOutcome::Unroutable => v1::FiringOutcome::Unroutable,
-        FiringOutcome::Rejected => v1::FiringOutcome::Rejected,
-        FiringOutcome::Skipped => v1::FiringOutcome::Skipped,
-        FiringOutcome::Overlapped => v1::FiringOutcome::Overlapped,
-    };
     v1::Firing {
-        outcome: outcome.into(),
+        outcome: firing.outcome().to_api().into(),
         due_ms: signed(firing.due_ms),
         fired_ms: signed(firing.fired_ms),
         problem: firing.explanation(),
