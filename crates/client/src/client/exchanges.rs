@@ -11,31 +11,12 @@ use crate::types::error::Error;
 
 /// Settings of an exchange.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ExchangeSettings {
-    kind: v1::ExchangeKind,
-    alternate: String,
-    auto_delete: bool,
-    internal: bool,
-    routes_when_due: bool,
-    declared_with: String,
-    hash_header: String,
-    hash_property: v1::HashProperty,
-}
+pub struct ExchangeSettings(v1::DeclareExchangeRequest);
 
 impl ExchangeSettings {
     /// Creates settings for an exchange of the given kind.
     pub fn new(kind: v1::ExchangeKind) -> ExchangeSettings {
-        let (alternate, declared_with, hash_header, hash_property) = Default::default();
-        ExchangeSettings {
-            kind,
-            alternate,
-            auto_delete: false,
-            internal: false,
-            routes_when_due: false,
-            declared_with,
-            hash_header,
-            hash_property,
-        }
+        ExchangeSettings(v1::DeclareExchangeRequest { kind: kind.into(), ..Default::default() })
     }
 
     /// Creates settings for a direct exchange, which matches routing keys exactly.
@@ -68,32 +49,32 @@ impl ExchangeSettings {
 
     /// Makes a consistent-hash exchange hash this header instead of the routing key.
     pub fn hash_header(mut self, header: impl Into<String>) -> ExchangeSettings {
-        self.hash_header = header.into();
+        self.0.hash_header = header.into();
         self
     }
 
     /// Makes a consistent-hash exchange hash this property instead of the routing key.
     pub fn hash_property(mut self, property: v1::HashProperty) -> ExchangeSettings {
-        self.hash_property = property;
+        self.0.hash_property = property.into();
         self
     }
 
     /// Sets the alternate exchange, which receives unroutable messages. The alternate exchange does not have to exist.
     pub fn alternate(mut self, exchange: impl Into<String>) -> ExchangeSettings {
-        self.alternate = exchange.into();
+        self.0.alternate = exchange.into();
         self
     }
 
     /// Sets whether the exchange is deleted when its last outgoing binding is removed.
     pub fn auto_delete(mut self, auto_delete: bool) -> ExchangeSettings {
-        self.auto_delete = auto_delete;
+        self.0.auto_delete = auto_delete;
         self
     }
 
     /// Sets whether the exchange is internal. Clients cannot publish to an internal exchange. It receives only dead
     /// letters and messages routed from other exchanges.
     pub fn internal(mut self, internal: bool) -> ExchangeSettings {
-        self.internal = internal;
+        self.0.internal = internal;
         self
     }
 
@@ -101,34 +82,24 @@ impl ExchangeSettings {
     ///
     /// Until then, the messages wait in the queue `EXCHANGE@delayed`, which is created along with the exchange.
     pub fn routes_when_due(mut self, when_due: bool) -> ExchangeSettings {
-        self.routes_when_due = when_due;
+        self.0.routes_when_due = when_due;
         self
     }
 
     /// Sets opaque declaration data; see [`QueueSettings::declared_with`](crate::QueueSettings::declared_with).
     pub fn declared_with(mut self, declared_with: impl Into<String>) -> ExchangeSettings {
-        self.declared_with = declared_with.into();
+        self.0.declared_with = declared_with.into();
         self
     }
 
     /// Returns the routing algorithm.
     pub fn kind(&self) -> v1::ExchangeKind {
-        self.kind
+        self.0.kind()
     }
 
     /// Converts the settings to the request that declares `exchange`, without a namespace.
     pub fn into_request(self, exchange: impl Into<String>) -> v1::DeclareExchangeRequest {
-        v1::DeclareExchangeRequest {
-            exchange: exchange.into(),
-            kind: self.kind.into(),
-            alternate: self.alternate,
-            auto_delete: self.auto_delete,
-            internal: self.internal,
-            routes_when_due: self.routes_when_due,
-            declared_with: self.declared_with,
-            hash_header: self.hash_header,
-            hash_property: self.hash_property.into(),
-        }
+        v1::DeclareExchangeRequest { exchange: exchange.into(), ..self.0 }
     }
 }
 
