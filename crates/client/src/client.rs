@@ -201,16 +201,14 @@ impl Client {
 
     /// Returns all queues whose names start with `prefix`, sorted by name.
     pub async fn list_queues(&self, prefix: impl Into<String>) -> Result<Vec<v1::Queue>, Error> {
-        let mut message = v1::ListQueuesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
-        let mut found = Vec::new();
-        loop {
-            let page = self.read(message.clone()).await?;
-            found.extend(page.queues);
-            if page.next_page_token.is_empty() {
-                return Ok(found);
-            }
-            message.page_token = page.next_page_token;
-        }
+        let prefix: String = prefix.into();
+        let request = |page_token| v1::ListQueuesRequest {
+            prefix: prefix.clone(),
+            page_size: PAGE,
+            page_token,
+            ..Default::default()
+        };
+        self.read_pages(request, |page| (page.queues, page.next_page_token)).await
     }
 
     /// Returns a queue's settings and message counts.
@@ -368,6 +366,24 @@ impl Client {
                 }
                 (result, _) => return result,
             }
+        }
+    }
+
+    /// Reads all pages of a list. `request` asks for the page with a token, and `split` returns a page's items and the
+    /// next token. The default token selects the first page, and ends the list.
+    async fn read_pages<O: Operation + Clone, Item, Token: Default + PartialEq>(
+        &self,
+        request: impl Fn(Token) -> O,
+        split: impl Fn(O::Response) -> (Vec<Item>, Token),
+    ) -> Result<Vec<Item>, Error> {
+        let (mut found, mut token) = (Vec::new(), Token::default());
+        loop {
+            let (items, next) = split(self.read(request(token)).await?);
+            found.extend(items);
+            if next == Token::default() {
+                return Ok(found);
+            }
+            token = next;
         }
     }
 

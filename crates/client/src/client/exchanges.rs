@@ -260,16 +260,10 @@ impl Client {
 
     /// Returns all exchanges whose names start with `prefix`, sorted by name.
     pub async fn list_exchanges(&self, prefix: impl Into<String>) -> Result<Vec<v1::Exchange>, Error> {
-        let mut message = v1::ListExchangesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
-        let mut found = Vec::new();
-        loop {
-            let page = self.read(message.clone()).await?;
-            found.extend(page.exchanges);
-            if page.next_page_token.is_empty() {
-                return Ok(found);
-            }
-            message.page_token = page.next_page_token;
-        }
+        let prefix: String = prefix.into();
+        let request =
+            |page_token| v1::ListExchangesRequest { prefix: prefix.clone(), page_size: PAGE, page_token, exact: false };
+        self.read_pages(request, |page| (page.exchanges, page.next_page_token)).await
     }
 
     /// Creates a binding, or does nothing if it already exists.
@@ -291,16 +285,10 @@ impl Client {
 
     /// Returns the bindings of an exchange in creation order. An empty name selects all exchanges.
     pub async fn list_bindings(&self, exchange: impl Into<String>) -> Result<Vec<Binding>, Error> {
-        let mut message = v1::ListBindingsRequest { exchange: exchange.into(), page_size: PAGE, ..Default::default() };
-        let mut found = Vec::new();
-        loop {
-            let page = self.read(message.clone()).await?;
-            found.extend(page.bindings.into_iter().map(Binding::from));
-            if page.next_page_token == 0 {
-                return Ok(found);
-            }
-            message.page_token = page.next_page_token;
-        }
+        let exchange: String = exchange.into();
+        let request = |page_token| v1::ListBindingsRequest { exchange: exchange.clone(), page_size: PAGE, page_token };
+        let bindings = self.read_pages(request, |page| (page.bindings, page.next_page_token)).await?;
+        Ok(bindings.into_iter().map(Binding::from).collect())
     }
 }
 

@@ -193,16 +193,8 @@ impl Client {
 
     /// Returns all namespaces, including `default`, sorted by name.
     pub async fn list_namespaces(&self) -> Result<Vec<v1::Namespace>, Error> {
-        let mut message = v1::ListNamespacesRequest { page_size: PAGE, ..Default::default() };
-        let mut found = Vec::new();
-        loop {
-            let page = self.read(message.clone()).await?;
-            found.extend(page.namespaces);
-            if page.next_page_token.is_empty() {
-                return Ok(found);
-            }
-            message.page_token = page.next_page_token;
-        }
+        let request = |page_token| v1::ListNamespacesRequest { page_size: PAGE, page_token };
+        self.read_pages(request, |page| (page.namespaces, page.next_page_token)).await
     }
 
     /// Starts moving all replicas off a node and stops placing new ones on it.

@@ -296,16 +296,9 @@ impl Client {
 
     /// Returns all schedules whose names start with `prefix`, sorted by name.
     pub async fn list_schedules(&self, prefix: impl Into<String>) -> Result<Vec<v1::Schedule>, Error> {
-        let mut message = v1::ListSchedulesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
-        let mut found = Vec::new();
-        loop {
-            let page = self.read(message.clone()).await?;
-            found.extend(page.schedules);
-            if page.next_page_token.is_empty() {
-                return Ok(found);
-            }
-            message.page_token = page.next_page_token;
-        }
+        let prefix: String = prefix.into();
+        let request = |page_token| v1::ListSchedulesRequest { prefix: prefix.clone(), page_size: PAGE, page_token };
+        self.read_pages(request, |page| (page.schedules, page.next_page_token)).await
     }
 
     /// Previews a schedule without creating it. Returns up to `next_max` (1 to 1000) upcoming due times.

@@ -128,15 +128,7 @@ impl Client {
 
     /// Returns all users and their permissions, sorted by name.
     pub async fn list_users(&self) -> Result<Vec<v1::User>, Error> {
-        let mut message = v1::ListUsersRequest { page_size: PAGE, ..Default::default() };
-        let mut found = Vec::new();
-        loop {
-            let page = self.read(message.clone()).await?;
-            found.extend(page.users);
-            if page.next_page_token.is_empty() {
-                return Ok(found);
-            }
-            message.page_token = page.next_page_token;
-        }
+        let request = |page_token| v1::ListUsersRequest { page_size: PAGE, page_token };
+        self.read_pages(request, |page| (page.users, page.next_page_token)).await
     }
 }
