@@ -21,7 +21,6 @@ use tonic::{Code, Status};
 
 use crate::admission::watermarks::Exhausted;
 use crate::auth::PasswordError;
-use crate::namespaces::completeness::Incomplete;
 use crate::namespaces::namespace::{Quota, QuotaReached};
 use crate::namespaces::restore::NamespaceRestoreError;
 use crate::status::{overloaded, retryable, truncate, with_retry_hint};
@@ -115,14 +114,6 @@ pub enum RequestError {
     /// This node has no usable copy of the namespaces and users.
     #[error(transparent)]
     NotServing(#[from] NotServing),
-    /// The replica will not reach the requested log index, because it cannot replicate from its leader.
-    #[error("node {node_id} cannot replicate from its leader: {reason}")]
-    NotFollowing {
-        /// The ID of this node.
-        node_id: u64,
-        /// The reason why the replica cannot replicate from its leader.
-        reason: String,
-    },
     /// The state store returned an error.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -144,18 +135,6 @@ pub enum RequestError {
     /// The namespace has reached a quota.
     #[error(transparent)]
     Quota(#[from] QuotaReached),
-    /// The namespace is not in this node's copy of the catalog.
-    #[error("there is no namespace `{namespace}`")]
-    NoNamespace {
-        /// The name of the namespace.
-        namespace: String,
-    },
-    /// The request cannot be forwarded, and this node has no replica of the namespace.
-    #[error("this node has no replica of namespace `{namespace}`; send the request to a node that has one")]
-    NoReplica {
-        /// The name of the namespace.
-        namespace: String,
-    },
     /// The snapshot could not be created.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -165,41 +144,9 @@ pub enum RequestError {
         /// The condition that the node is waiting for.
         reason: String,
     },
-    /// A stale read reached a replica that is known to lack data.
-    #[error("the replica on node {node_id} is incomplete: {reason}")]
-    Incomplete {
-        /// The ID of this node.
-        node_id: u64,
-        /// The reason why the replica lacks data.
-        reason: Incomplete,
-    },
-    /// An autoscaler is already watching the maximum number of queues allowed for it on this node.
-    #[error(
-        "too many watched queues for this scaler (all scalers on this node share a limit of {max}); use polling instead"
-    )]
-    TooManyWatched {
-        /// The maximum number of watched queues per node.
-        max: usize,
-    },
     /// The backup failed.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// The queue contains no message with the requested sequence number.
-    #[error("queue `{queue}` holds no message with sequence number {sequence}")]
-    MessageNotFound {
-        /// The name of the queue.
-        queue: String,
-        /// The requested sequence number.
-        sequence: u64,
-    },
-    /// The queue contains no message with the requested message ID.
-    #[error("queue `{queue}` holds no message with ID `{message_id}`")]
-    MessageIdNotFound {
-        /// The name of the queue.
-        queue: String,
-        /// The application-assigned message ID.
-        message_id: String,
-    },
     /// The nodes' clocks cannot be used to set cluster time, because too few of them agree to form a majority.
     #[error(
         "cannot determine the time: a majority of the node clocks must agree; fix the clocks or specify a time \
@@ -223,7 +170,7 @@ pub enum RequestError {
 impl RequestError {
     /// Creates the error for an unknown namespace. Truncates `name`, which may be unvalidated client input.
     pub fn no_namespace(name: &str) -> RequestError {
-        RequestError::NoNamespace { namespace: truncate(name, NAME_BYTES_MAX).to_owned() }
+        Refusal::NamespaceNotFound { namespace: truncate(name, NAME_BYTES_MAX).to_owned() }.into()
     }
 }
 
@@ -234,10 +181,6 @@ impl From<RequestError> for Status {
             RequestError::Status(status) => return status.clone(),
             RequestError::Invalid(Invalid { field, problem }) => Failure::invalid_field(field, problem),
             RequestError::Refused(refusal) => reasons::of_refusal(refusal),
-            RequestError::MessageNotFound { queue, .. } | RequestError::MessageIdNotFound { queue, .. } => {
-                new(Reason::MessageNotFound).with("queue", queue)
-            }
-            RequestError::NoNamespace { namespace } => new(Reason::NamespaceNotFound).with("namespace", namespace),
             RequestError::Exhausted(reached) if reached.is_transient() => return overloaded(reached.to_string()),
             RequestError::Exhausted(_) => {
                 return with_retry_hint(Reason::OutOfSpace.status(&error), RETRY_EXHAUSTED_MS);
@@ -252,9 +195,7 @@ impl From<RequestError> for Status {
             RequestError::Propose(_)
             | RequestError::Read(_)
             | RequestError::NotServing(_)
-            | RequestError::NotFollowing { .. }
             | RequestError::CatchingUp { .. }
-            | RequestError::NoReplica { .. }
             | RequestError::Namespace(NamespaceError::Leaderless { .. } | NamespaceError::StillDeleting { .. }) => {
                 new(Reason::Unavailable)
             }
@@ -262,8 +203,6 @@ impl From<RequestError> for Status {
             RequestError::Namespace(_) => new(Reason::PlacementRefused),
             RequestError::ClocksDisagree => new(Reason::TimeChangeRefused),
             RequestError::NoManualClock | RequestError::ManualClock(_) => new(Reason::WrongClockMode),
-            RequestError::Incomplete { .. } => new(Reason::ReplicaIncomplete),
-            RequestError::TooManyWatched { .. } => new(Reason::LimitReached),
             RequestError::Password(cause) => new(cause.reason()),
             RequestError::Membership(cause) => new(reasons::of_membership(cause)),
             RequestError::Digest(cause) => new(reasons::of_digest(cause)),

@@ -7,6 +7,7 @@ use dwell_consensus::proposer::{Batching, FairnessKey, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::{Command, Inspector, Machine, Problem, Refusal, Reply};
 use dwell_pools::Share;
+use dwell_proto::v1::ErrorReason;
 use dwell_storage::state::StateStore;
 
 use crate::admission::per_user_limits::PerUserLimits;
@@ -15,6 +16,7 @@ use crate::broker::error::RequestError;
 use crate::broker::resources::Resources;
 use crate::namespaces::completeness::{self, Incomplete};
 use crate::namespaces::replica_health::ReplicaHealth;
+use crate::status::unavailable;
 
 /// The maximum time to wait for a command to be applied.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +69,7 @@ impl Executor {
     /// for the replica to catch up.
     pub fn check_following(&self) -> Result<(), RequestError> {
         let Some(fault) = self.replica_health.fault(&self.group) else { return Ok(()) };
-        Err(RequestError::NotFollowing { node_id: self.group.node_id, reason: fault.to_string() })
+        Err(unavailable(format!("node {} cannot replicate from its leader: {fault}", self.group.node_id)).into())
     }
 
     /// Fails if this replica is known to lack data, other than the last `lag_max` committed log entries.
@@ -79,7 +81,10 @@ impl Executor {
     /// Fails if this replica is known to lack data, and does not catch up promptly.
     pub async fn await_complete(&self) -> Result<(), RequestError> {
         let complete = completeness::await_complete(&self.group, &self.replica_health).await;
-        complete.map_err(|reason| RequestError::Incomplete { node_id: self.group.node_id, reason })
+        complete.map_err(|reason| {
+            let message = format!("the replica on node {} is incomplete: {reason}", self.group.node_id);
+            ErrorReason::ReplicaIncomplete.status(message).into()
+        })
     }
 
     /// Commits a command. Fails on a timeout or a loss of leadership, as described in [`Self::in_tenure`].

@@ -41,6 +41,7 @@ use crate::broker::validate::{self, Scaling};
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::replica_health::LAG_MAX;
 use crate::router::call::Call;
+use crate::status::unavailable;
 use crate::telemetry::metrics::ScalerMetrics;
 
 /// The name of the scaling metric. Kubernetes uses it in URL paths, so it must not include queue names, which can
@@ -162,17 +163,18 @@ impl Scaler {
         if let Some(replica) = self.replicas.named(namespace) {
             return Ok(Replica::new(&replica.resources));
         }
-        let (name, namespace) = (namespace.to_owned(), namespace.to_owned());
+        let name = namespace.to_owned();
         let is_known = self
             .system
             .executor
             .group()
             .read(Consistency::Stale, move |machine| machine.catalog().get(&name).is_some());
-        Err(if is_known.await? {
-            RequestError::NoReplica { namespace }
-        } else {
-            RequestError::NoNamespace { namespace }
-        })
+        if !is_known.await? {
+            return Err(RequestError::no_namespace(namespace));
+        }
+        let message =
+            format!("this node has no replica of namespace `{namespace}`; send the request to a node that has one");
+        Err(unavailable(message).into())
     }
 
     async fn answer_is_active(
@@ -207,7 +209,11 @@ impl Scaler {
         let fairness_key = fairness_key();
         let Some(watched) = self.watched.take(fairness_key, scaling.queues.len()) else {
             self.in_flight.count_refusal("watches");
-            return Err(RequestError::TooManyWatched { max: WATCHED_QUEUES_MAX });
+            let message = format!(
+                "too many watched queues for this scaler (all scalers on this node share a limit of \
+                 {WATCHED_QUEUES_MAX}); use polling instead"
+            );
+            return Err(ErrorReason::LimitReached.status(message).into());
         };
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -234,7 +234,7 @@ impl InventoryHandler {
                 message: Some(stored_message_to_proto(&self.namespace, &queue, view)),
                 ..Default::default()
             }),
-            None => Err(RequestError::MessageNotFound { queue, sequence }),
+            None => Err(message_not_found(&queue, &format!("sequence number {sequence}"))),
         }
     }
 
@@ -251,7 +251,7 @@ impl InventoryHandler {
         let mut messages =
             found.messages.into_iter().map(|view| stored_message_to_proto(&self.namespace, &queue, view));
         match messages.next() {
-            None => Err(RequestError::MessageIdNotFound { queue, message_id }),
+            None => Err(message_not_found(&queue, &format!("ID `{message_id}`"))),
             first => {
                 let additional = messages.collect();
                 Ok(v1::GetMessageResponse { message: first, additional, has_more: found.has_more })
@@ -262,6 +262,11 @@ impl InventoryHandler {
     fn reschedule_mutation(&self, time: Option<v1::NewTime>) -> Result<Mutation, RequestError> {
         Ok(Mutation::Reschedule(validate::new_time(time, self.clock.now_ms())?))
     }
+}
+
+fn message_not_found(queue: &str, wanted: &str) -> RequestError {
+    let message = format!("queue `{queue}` holds no message with {wanted}");
+    RequestError::Status(v1::Failure::new(v1::ErrorReason::MessageNotFound, message).with("queue", queue).into())
 }
 
 fn queue_of(target: &Option<v1::Target>) -> &str {
