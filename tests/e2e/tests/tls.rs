@@ -115,7 +115,7 @@ async fn untrusted_certificates_are_refused_and_clients_cannot_act_as_peers() {
 
     let options = || ClientOptions::default().retry_deadline(Duration::from_secs(2));
     let plain = Client::connect_with(cluster.client_addresses(), options()).unwrap();
-    let is_reported = async || plain.list_queues("").await.unwrap_err().to_string().contains("security");
+    let is_reported = async || plain.list_queues("").await.unwrap_err().to_string().contains("requires TLS");
     until("a plaintext client gets a security error", is_reported).await;
 
     let stranger = others.sign(&[&ours], 2090, &directory.path().join("stranger")).unwrap();

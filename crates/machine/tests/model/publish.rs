@@ -318,7 +318,7 @@ impl Reference {
             error: String::new(),
         };
         self.messages.insert(sequence, message);
-        self.record_event(sequence, HistoryEvent { due_at_ms: due_at_ms, ..HistoryEventKind::Published.into() });
+        self.record_event(sequence, HistoryEvent { due_at_ms, ..HistoryEventKind::Published.into() });
         if self.is_expired(sequence) {
             self.expire(sequence);
         } else if due_at_ms <= self.now_ms && self.is_holding(queue) {

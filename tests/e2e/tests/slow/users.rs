@@ -102,7 +102,7 @@ async fn enabling_tls_and_authentication_with_a_full_restart_keeps_messages() {
 
     let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2));
     let plain = Client::connect_with(cluster.client_addresses(), hasty).unwrap();
-    let is_reported = async || plain.list_queues("").await.unwrap_err().to_string().contains("security");
+    let is_reported = async || plain.list_queues("").await.unwrap_err().to_string().contains("requires TLS");
     until("a plaintext client gets a security error", is_reported).await;
     let options = ClientOptions::default().retry_deadline(DEADLINE).tls(files).unwrap();
     let nobody = Client::connect_with(cluster.client_addresses(), options.clone()).unwrap().list_queues("").await;
