@@ -42,9 +42,7 @@ export function Retained({ queue }: { queue: string }) {
 function GroupTable({ queue, result }: { queue: string; result: DeadLetterGroups }) {
   const errorLink = ({ error }: DeadLetterGroup) => {
     if (!error) return <span class="muted">No error reported</span>;
-    return (
-      <a href={href("/messages", { queue, state: "ready", header: `x-last-death-error=${error}` })}>{error}</a>
-    );
+    return <a href={href("/messages", { queue, state: "ready", header: `x-last-death-error=${error}` })}>{error}</a>;
   };
   const redrive = (group: DeadLetterGroup) => (
     <RedriveButton label="Redrive" queue={queue} filter={group.filter}>
