@@ -4,8 +4,8 @@
 //! allocate gigabytes before it is validated. To prevent this, the elements of repeated fields are counted in the
 //! encoded request first, using the schema in [`FILE_DESCRIPTOR_SET`].
 //!
-//! The same pass rejects unknown fields in `dwell.v1`, so that a server never ignores part of what a newer client asks
-//! for. The other protocols allow them, because nodes and KEDA are upgraded independently.
+//! The same pass rejects unknown fields in `dwell.v1`, so that a server never ignores part of a newer client's
+//! request. The other protocols allow them, because nodes and KEDA are upgraded independently.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

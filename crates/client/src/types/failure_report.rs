@@ -1,4 +1,4 @@
-//! What a worker reports about a failed attempt.
+//! The error, stack trace and worker name of a failed attempt.
 
 use std::error::Error;
 use std::fmt::Display;

@@ -42,7 +42,7 @@ pub enum Scope {
     Replica,
 }
 
-/// What a request carries, which determines its size limit.
+/// The kind of request payload, which determines its size limit.
 #[derive(Clone, Copy)]
 pub enum Size {
     /// Names, settings and headers.
