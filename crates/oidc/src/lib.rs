@@ -1,0 +1,1 @@
+//! The OpenID Connect client for single sign-on.
