@@ -7,6 +7,8 @@ mod consumer;
 mod deliver;
 mod flow_control;
 mod in_transit;
+mod requests;
+mod roster;
 mod settle;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,19 +21,18 @@ use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;
 use dwell_machine::{CloseReason, Reply};
 use dwell_pools::transit::Transit;
+use dwell_proto::v1;
 use dwell_proto::v1::ErrorReason;
-use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
-use dwell_proto::{metadata, v1};
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustc_hash::FxHashMap;
 use tokio::time::MissedTickBehavior;
 use tonic::Status;
 
-use self::attachment::{Attached, DetachReason};
+use self::attachment::Attached;
 use self::batch::Batch;
-use self::consumer::{HeldLeases, Phase, StreamConsumer};
+use self::consumer::StreamConsumer;
 use self::deliver::{Sent, Throttled, admitted, sent};
 use self::in_transit::InTransit;
 use crate::admission::per_user_limits::PerUserLimits;
@@ -39,13 +40,12 @@ use crate::broker::context::CallContext;
 use crate::broker::dispatcher::{Dispatcher, STREAM_CONSUMERS_MAX, Subscription};
 use crate::broker::error::{Invalid, RequestError, redirected};
 use crate::broker::executor::Executor;
-use crate::broker::handlers::deliveries::{DeliveryLoader, leases_of};
+use crate::broker::handlers::deliveries::DeliveryLoader;
 use crate::broker::output::{HandlerOutput, MessageLimit, Output, not_leader};
 use crate::broker::resources::Resources;
-use crate::broker::validate;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::Namespace;
-use crate::status::{failure_of, unavailable};
+use crate::status::unavailable;
 use crate::telemetry::traces::Traces;
 
 /// The maximum number of in-flight acks, nacks and lease extensions per stream. At this limit, the server stops reading
@@ -224,13 +224,6 @@ impl ConsumerStream {
         }
     }
 
-    /// Detaches all consumers gracefully, so that they are not counted as having failed.
-    fn detach_all(&mut self) {
-        for (_, consumer) in self.consumers.drain() {
-            drop(consumer.attachment.leave(DetachReason::Graceful));
-        }
-    }
-
     async fn serve(&mut self, requests: MessageStream<v1::ConsumeRequest>) -> StreamEnd {
         let end = self.serve_requests(requests).await;
         if matches!(end, StreamEnd::Gone) {
@@ -320,257 +313,6 @@ impl ConsumerStream {
         if std::mem::replace(&mut self.is_silent, true) && self.sending.is_none() {
             self.batch.push(NO_CONSUMER, ConsumerResponse::Heartbeat(v1::Heartbeat::default()));
         }
-    }
-
-    async fn take_done(&mut self, first: Done) -> Result<(), StreamEnd> {
-        self.done(first).await?;
-        for _ in 1..YIELD_AFTER {
-            let Some(Some(done)) = self.pending.next().now_or_never() else { break };
-            self.done(done).await?;
-        }
-        Ok(())
-    }
-
-    async fn done(&mut self, done: Done) -> Result<(), StreamEnd> {
-        match done {
-            Done::Attached { number, attachment, outcome } => {
-                Box::pin(self.attached(number, attachment, outcome)).await
-            }
-            Done::Settled { number, leases, outcome } => {
-                self.settling_leases -= leases;
-                let settled = outcome.map_err(StreamEnd::Failed)?;
-                self.batch.push(number, ConsumerResponse::Settled(settled));
-                Ok(())
-            }
-            Done::CreditSet { number, attachment, credit, outcome } => {
-                self.credit_set(number, attachment, credit, outcome);
-                Ok(())
-            }
-            Done::Demanded { number, attachment, outcome } => {
-                self.demanded(number, attachment, outcome);
-                Ok(())
-            }
-            Done::Extended => Ok(()),
-            Done::Detached { is_applied: false, .. } => {
-                Err(StreamEnd::Failed(unavailable("the leader changed before the consumer was closed")))
-            }
-            Done::Detached { number, is_applied: true } => {
-                let ended = v1::ConsumerEnded { failure: None };
-                self.batch.push(number, ConsumerResponse::Ended(ended));
-                Ok(())
-            }
-        }
-    }
-
-    fn consumer_of(&mut self, number: u32, attachment: u64) -> Option<&mut StreamConsumer> {
-        self.consumers.get_mut(&number).filter(|consumer| consumer.attachment_id == attachment)
-    }
-
-    async fn take_requests(
-        &mut self,
-        first: Result<Option<v1::ConsumeRequest>, Status>,
-        requests: &mut MessageStream<v1::ConsumeRequest>,
-    ) -> Result<(), StreamEnd> {
-        let mut next = first;
-        for _ in 0..YIELD_AFTER {
-            match next {
-                Ok(Some(request)) => self.request(request).await?,
-                Ok(None) => {
-                    self.close_all();
-                    break;
-                }
-                Err(status) if status.metadata().contains_key(metadata::STOPPING) => {
-                    self.is_forwarder_stopping = true;
-                    break;
-                }
-                Err(status) if status.code() == tonic::Code::InvalidArgument => return Err(StreamEnd::Refused(status)),
-                Err(_) => return Err(StreamEnd::Gone),
-            }
-            if !self.may_read() {
-                break;
-            }
-            match requests.message().now_or_never() {
-                Some(message) => next = message,
-                None => break,
-            }
-        }
-        Ok(())
-    }
-
-    async fn request(&mut self, request: v1::ConsumeRequest) -> Result<(), StreamEnd> {
-        let number = request.consumer;
-        if request.started.is_some()
-            && let Some(consumer) = self.consumers.get_mut(&number)
-        {
-            consumer.started = consumer.started.max(request.started);
-        }
-        let settles = matches!(
-            request.request,
-            Some(ConsumerRequest::Ack(_) | ConsumerRequest::Nack(_) | ConsumerRequest::Extend(_))
-        );
-        // A consumer attached as the queue's exclusive owner must not ack, nack or extend leases, because it may lack
-        // read permission on the queue.
-        if settles && self.consumers.get(&number).is_some_and(|consumer| consumer.exclusive_owner) {
-            return Err(refused("consumer", format!("{number} is an exclusive owner and cannot settle leases")));
-        }
-        match request.request {
-            Some(ConsumerRequest::Attach(attach)) => return self.attach(number, attach, request.started),
-            Some(ConsumerRequest::Ack(ack)) => self.ack(number, ack).await,
-            Some(ConsumerRequest::Nack(nack)) => self.nack(number, nack).await,
-            Some(ConsumerRequest::Extend(extend)) => self.extend(number, extend).await,
-            Some(ConsumerRequest::Credit(credit)) => self.set_credit(number, credit).await,
-            Some(ConsumerRequest::Demand(demand)) => self.demand(number, demand),
-            Some(ConsumerRequest::Close(_)) => self.leave(number, DetachReason::Closed),
-            Some(ConsumerRequest::Detach(_)) => self.leave(number, DetachReason::Graceful),
-            None => return Err(refused("request", "must not be empty")),
-        }
-        Ok(())
-    }
-
-    fn attach(&mut self, number: u32, attach: v1::Attach, started: Option<u64>) -> Result<(), StreamEnd> {
-        if self.consumers.contains_key(&number) {
-            let problem = format!("{number} is already attached to this stream");
-            return Err(refused("consumer", problem));
-        }
-        // Only the attach request needs authorization. A consumer's later requests can affect only the queue that it
-        // attached to, and the stream is closed if the user's permissions change.
-        if let Err(status) = self.call.caller.authorize(&attach) {
-            self.end(number, failure_of(status));
-            return Ok(());
-        }
-        let (exclusive_owner_id, reconnecting) = (attach.exclusive_owner_id.clone(), attach.reconnecting);
-        let mut attach = match self.admit(attach) {
-            Ok(attach) => attach,
-            Err(error) => {
-                self.end(number, failure_of(RequestError::from(error)));
-                return Ok(());
-            }
-        };
-        attach.attachment = rand::random();
-        attach.is_new_client = !reconnecting && attach.holding.is_empty() && started.unwrap_or(0) == 0;
-        if attach.consumer_id.is_empty() {
-            attach.consumer_id = format!("{:032x}", rand::random::<u128>());
-        }
-        let attachment_id = attach.attachment;
-        self.subscription.add(attachment_id);
-        self.numbers.insert(attachment_id, number);
-        let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
-        let (holding, phase, exclusive_owner) =
-            (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
-        let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, exclusive_owner_id);
-        let consumer = StreamConsumer {
-            queue,
-            consumer_id,
-            attachment_id,
-            attachment,
-            exclusive,
-            exclusive_owner,
-            holding,
-            requested_credit: v1::SetCredit::default(),
-            is_credit_deferred: false,
-            deferred_ticks: 0,
-            on_demand: false,
-            started,
-            phase,
-        };
-        self.consumers.insert(number, consumer);
-        self.last_failure = None;
-        let attaching = outcome.map(move |outcome| {
-            let outcome = outcome.unwrap_or(Err(RequestError::UnexpectedReply));
-            Done::Attached { number, attachment: attachment_id, outcome }
-        });
-        self.pending.push(attaching.boxed());
-        Ok(())
-    }
-
-    /// Validates an attach request and checks the stream's limits on consumers and credit.
-    fn admit(&self, attach: v1::Attach) -> Result<dwell_machine::Attach, Invalid> {
-        let attach = validate::attach(attach)?;
-        if self.consumers.len() >= STREAM_CONSUMERS_MAX {
-            return Err(invalid_field(
-                "consumer",
-                format!("exceeds the limit of {STREAM_CONSUMERS_MAX} consumers per stream; open another stream"),
-            ));
-        }
-        self.admit_credit("attach.credit", attach.credit)?;
-        Ok(attach)
-    }
-
-    async fn attached(
-        &mut self,
-        number: u32,
-        attachment: u64,
-        outcome: Result<Attached, RequestError>,
-    ) -> Result<(), StreamEnd> {
-        // The client may have detached the consumer in the meantime.
-        let Some(consumer) = self.consumer_of(number, attachment) else { return Ok(()) };
-        let Attached { consumer: machine_consumer, resumed, lost, on_demand } = match outcome {
-            Ok(attached) => attached,
-            Err(error) => {
-                self.end(number, failure_of(error));
-                return Ok(());
-            }
-        };
-        let consumer_id = consumer.consumer_id.clone();
-        let queue = consumer.queue.clone();
-        let (early, credit) = consumer.attached(machine_consumer);
-        consumer.on_demand = on_demand;
-        let exclusive = consumer.exclusive;
-        tracing::debug!(namespace = self.handler.namespace.name(), queue, consumer_id, resumed, "consumer attached");
-        let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive, on_demand };
-        self.batch.push(number, ConsumerResponse::Attached(response));
-        if self.is_half_closed {
-            // Close the consumer, because the client has closed its side of the stream and can no longer send acks.
-            self.leave(number, DetachReason::Closed);
-            return Ok(());
-        }
-        early.into_iter().rev().for_each(|event| self.subscription.push_front(attachment, event));
-        if let Some(credit) = credit {
-            self.set_credit(number, credit).await;
-        }
-        self.take_events()
-    }
-
-    /// Detaches a consumer at the client's request, and notifies the client once the consumer is detached.
-    fn leave(&mut self, number: u32, reason: DetachReason) {
-        match self.remove(number) {
-            Some(consumer) => {
-                let leaving = consumer.attachment.leave(reason);
-                self.pending
-                    .push(leaving.map(move |result| Done::Detached { number, is_applied: result.is_ok() }).boxed());
-            }
-            None => self.end(number, failure_of(RequestError::from(not_attached(number)))),
-        }
-    }
-
-    /// Closes all attached consumers gracefully after the client has closed its side of the stream. Consumers that are
-    /// still attaching are closed after their attach result is reported.
-    fn close_all(&mut self) {
-        self.is_half_closed = true;
-        let is_attached = |consumer: &StreamConsumer| matches!(consumer.phase, Phase::Attached { .. });
-        let attached = self.consumers.iter().filter(|(_, consumer)| is_attached(consumer)).map(|(number, _)| *number);
-        let mut attached: Vec<u32> = attached.collect();
-        attached.sort_unstable();
-        attached.into_iter().for_each(|number| self.leave(number, DetachReason::Closed));
-    }
-
-    /// Removes a failed consumer and reports the failure to the client.
-    fn end(&mut self, number: u32, failure: v1::Failure) {
-        if let Some(consumer) = self.remove(number) {
-            consumer.abort(0);
-        }
-        if self.consumers.is_empty() {
-            self.last_failure = Some(failure.clone());
-        }
-        self.batch.push(number, ConsumerResponse::Ended(v1::ConsumerEnded { failure: Some(failure) }));
-    }
-
-    fn remove(&mut self, number: u32) -> Option<StreamConsumer> {
-        let consumer = self.consumers.remove(&number)?;
-        self.unsubmitted_demand.remove(&number);
-        self.numbers.remove(&consumer.attachment_id);
-        self.subscription.remove(consumer.attachment_id);
-        Some(consumer)
     }
 }
 
