@@ -132,12 +132,13 @@ fn backoff(policy: v1::Backoff) -> Checked<machine::Backoff> {
     let kind = specified_or("kind", policy.kind, machine::BackoffKind::Fixed)?;
     let jitter_percent = policy.jitter_percent;
     within("jitter_percent", jitter_percent.into(), 0, 100)?;
+    let base_ms = within("base_ms", policy.base_ms, 1, HORIZON_MS)?;
     Ok(machine::Backoff {
         kind: kind.into(),
-        base_ms: within("base_ms", policy.base_ms, 1, HORIZON_MS)?,
+        base_ms,
         cap_ms: match policy.cap_ms {
             0 => HORIZON_MS,
-            cap_ms => within("cap_ms", cap_ms, 1, HORIZON_MS)?,
+            cap_ms => within("cap_ms", cap_ms, base_ms, HORIZON_MS)?,
         },
         jitter_percent,
     })
@@ -281,6 +282,17 @@ mod tests {
             with(v1::Backoff { kind: 4, base_ms: 5, ..Default::default() }).unwrap_err(),
             "`settings.backoff.kind` must be one of fixed, linear, exponential (got 4)"
         );
+    }
+
+    #[test]
+    fn a_backoff_cap_below_its_base_is_rejected() {
+        let with = |cap_ms| v1::QueueSettings {
+            backoff: Some(v1::Backoff { base_ms: 500, cap_ms, ..Default::default() }),
+            ..Default::default()
+        };
+        assert!(declared(with(500)).is_ok());
+        assert_eq!(problem(with(499)), "`settings.backoff.cap_ms` must be between 500 ms and 10 years (got 499 ms)");
+        assert_eq!(updated(with(499), &["backoff"]).unwrap_err(), problem(with(499)));
     }
 
     #[test]
