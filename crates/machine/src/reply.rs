@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::command::{DeclareAction, Lease};
+use crate::command::{DeclareAction, InvalidCombination, Lease};
 use crate::record::{
     ConflictResult, FiringOutcome, FiringRecord, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord,
 };
@@ -299,6 +299,8 @@ pub enum Refusal {
     SettingFixed { field: String },
     #[error("unknown setting `{field}`")]
     SettingUnknown { field: String },
+    #[error(transparent)]
+    InvalidCombination(InvalidCombination),
     #[error(
         "queue `{queue}` does not allow `Receive` calls because `single_active_consumer` is set; use a consumer instead"
     )]

@@ -16,6 +16,10 @@ fn forwarding(attempts_max: u32) -> QueueSettings {
     QueueSettings { dead_letter, ..attempts(attempts_max) }
 }
 
+fn discarding(attempts_max: u32) -> QueueSettings {
+    QueueSettings { failed: Some(FailedSettings { discard: true, ..Default::default() }), ..attempts(attempts_max) }
+}
+
 fn declare(version: u32, settings: QueueSettings) -> Command {
     declare_without(&[], version, settings)
 }
@@ -99,15 +103,40 @@ fn a_new_version_keeps_the_policy_and_the_owner() {
 }
 
 #[test]
-fn an_updated_dead_letter_target_takes_precedence_over_a_declared_failed_setting() {
-    let mut node = Replicas::new();
-    node.run_all(vec![declare(0, attempts(3)), update("dead_letter", forwarding(0))]);
-    let failed = Some(FailedSettings { retention_ms: 5000, ..Default::default() });
-    let kept = difference("dead_letter", r#"queue "dead""#, "none");
-    assert_eq!(node.run(declare(1, QueueSettings { failed, ..attempts(3) })), Reply::QueueUpdated { kept });
-    assert!(!node.queue("q").settings.keeps_failed());
+fn declaring_failed_or_dead_letter_undoes_an_update_of_the_other() {
+    for (field, updated, declared) in
+        [("dead_letter", forwarding(3), discarding(3)), ("failed", discarding(3), forwarding(3))]
+    {
+        let mut node = Replicas::new();
+        node.run_all(vec![declare(0, attempts(3)), update(field, updated)]);
+        let reply = node.run(declare_without(&[DeclareAction::Divert], 1, declared.clone()));
+        assert_eq!(reply, Reply::DeclarationForbidden(DeclareAction::Divert));
+        assert_eq!(node.run(declare(1, declared.clone())), UPDATED);
+        assert_eq!(node.queue("q").settings, declared);
+    }
+}
+
+#[test]
+fn an_update_cannot_combine_failed_with_a_dead_letter_target() {
+    for (field, new, own) in [("dead_letter", forwarding(3), discarding(3)), ("failed", discarding(3), forwarding(3))] {
+        let mut node = Replicas::new();
+        let reply = node.run_all(vec![declare(0, own.clone()), update(field, new.clone())]);
+        assert!(matches!(reply, Reply::Refused(Refusal::InvalidCombination(_))), "{reply:?}");
+        assert_eq!(node.queue("q").settings, own);
+        let fields = vec!["failed".into(), "dead_letter".into()];
+        node.run(Command::UpdateQueue(UpdateQueue { queue: "q".into(), settings: new.clone(), fields }));
+        assert_eq!(node.queue("q").settings, new);
+    }
+}
+
+#[test]
+fn the_default_of_a_versioned_amqp_queue_applies_once_its_updated_target_is_removed() {
+    let (mut node, amqp) = (Replicas::new(), Some(AmqpSettings::default()));
+    node.run_all(vec![declare(0, QueueSettings { amqp, ..attempts(3) }), update("dead_letter", forwarding(0))]);
+    node.run(declare(1, attempts(5)));
+    assert_eq!(node.queue("q").settings, QueueSettings { amqp, ..forwarding(5) });
     node.run(update("dead_letter", attempts(0)));
-    assert_eq!(node.queue("q").settings, QueueSettings { failed, ..attempts(3) });
+    assert!(node.queue("q").settings.keeps_failed());
 }
 
 #[test]

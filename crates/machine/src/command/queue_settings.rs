@@ -109,6 +109,25 @@ impl QueueSettings {
     /// The settings that cannot change, because existing leases or the order of stored messages depend on them.
     pub(crate) const IMMUTABLE: [&str; 2] = ["priority_max", "single_active_consumer"];
 
+    /// Checks the rules that involve several settings. They apply to a declaration and to the result of every update.
+    ///
+    /// # Errors
+    /// Returns the first rule that the settings break.
+    pub fn check_combination(&self) -> Result<(), InvalidCombination> {
+        if self.failed.is_some() && self.dead_letter.is_some() {
+            let problem =
+                "cannot be combined with `dead_letter`, which receives the failed messages; remove one of them";
+            return Err(InvalidCombination { field: "settings.failed", problem });
+        }
+        Ok(())
+    }
+
+    /// Unsets `failed` if it equals the queue's default, so that the queue can be redeclared with either form.
+    pub fn normalize_failed(&mut self) {
+        let default = FailedSettings { discard: self.amqp.is_some(), ..FailedSettings::default() };
+        self.failed = self.failed.filter(|failed| *failed != default);
+    }
+
     /// Returns whether the queue has a length or size limit.
     pub(crate) fn has_limit(&self) -> bool {
         self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
@@ -209,6 +228,16 @@ impl QueueSettings {
     pub(crate) fn returns_max(&self) -> Option<u32> {
         self.attempts_max.checked_sub(1)
     }
+}
+
+/// A setting that is valid alone, but not together with the queue's other settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("`{field}` {problem}")]
+pub struct InvalidCombination {
+    /// The path of the setting in a request.
+    pub field: &'static str,
+    /// The rule that the setting breaks, and the remedy.
+    pub problem: &'static str,
 }
 
 /// A limit on the delivery rate. No window of `interval_ms` contains more than `count + burst - 1` deliveries.

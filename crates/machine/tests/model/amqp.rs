@@ -35,7 +35,7 @@ fn convert(mut command: Command, options: &[AmqpSettings]) -> Command {
             convert_settings(&mut declare.settings, options[index]);
         }
         // `check_queue` needs to know whether a queue had a dead-letter target when its messages died.
-        Command::UpdateQueue(update) => update.fields.retain(|field| field != "dead_letter"),
+        Command::UpdateQueue(update) => update.fields.retain(|field| field != "dead_letter" && field != "failed"),
         Command::DeclareExchange(declare) => declare.routes_when_due |= declare.exchange == EXCHANGES[1],
         Command::Publish(publish) | Command::Transact(Transact { publish, .. }) => {
             publish.messages.iter_mut().for_each(convert_message);

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dwell_machine::{
     Ack, Applied, Command, DeleteExchange, DeleteQueue, DeleteSchedule, DetachAll, Effect, Filter, Lease, Machine,
-    MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, QueueSettings, Recall, Receive, RedriveMatching,
-    Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
+    MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, Recall, Receive, RedriveMatching, Release,
+    Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
 use crate::model::reference::{Outcome, Place, Reference};
 use crate::model::store::StrictStore;
-use crate::model::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step};
+use crate::model::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step, modeled_defaults};
 
 pub type Checked = Result<(), TestCaseError>;
 
@@ -195,10 +195,10 @@ impl Pair {
     pub fn drain(&mut self) -> Checked {
         // Disable consumers, schedules, dead-lettering and backoff, so that they do not interfere with the receive
         // requests below.
-        let fields = ["paused", "dead_letter", "backoff", "default_delay_ms", "concurrency_max"];
+        let fields = ["paused", "dead_letter", "failed", "backoff", "default_delay_ms", "concurrency_max"];
         let calm = |queue: &str| UpdateQueue {
             queue: queue.into(),
-            settings: QueueSettings::default(),
+            settings: modeled_defaults(),
             fields: fields.map(str::to_owned).into(),
         };
         let mut commands = vec![Command::DetachAll(DetachAll {})];

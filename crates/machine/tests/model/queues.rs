@@ -12,7 +12,7 @@ use crate::model::reference::{Message, Place, Queue, Reference};
 use crate::model::retention::retains;
 
 /// Returns each setting's name and value, in protobuf tag order.
-fn listed(settings: &QueueSettings) -> [(&'static str, String); 21] {
+fn listed(settings: &QueueSettings) -> [(&'static str, String); 22] {
     [
         ("lease_timeout_ms", settings.lease_timeout_ms.to_string()),
         ("attempts_max", settings.attempts_max.to_string()),
@@ -35,6 +35,7 @@ fn listed(settings: &QueueSettings) -> [(&'static str, String); 21] {
         ("limits_ready", settings.limits_ready.to_string()),
         ("ready_bytes_max", settings.ready_bytes_max.to_string()),
         ("concurrency_max", settings.concurrency_max.to_string()),
+        ("failed", format!("{:?}", settings.failed)),
     ]
 }
 
@@ -126,6 +127,7 @@ impl Reference {
                 "dead_letter" => settings.dead_letter = new.dead_letter.clone(),
                 "dedupe_window_ms" => settings.dedupe_window_ms = new.dedupe_window_ms,
                 "dead_letter_strategy" => settings.dead_letter_strategy = new.dead_letter_strategy,
+                "failed" => settings.failed = new.failed,
                 "paused" => settings.paused = new.paused,
                 "backoff" => settings.backoff = new.backoff.clone(),
                 "aging_ms" => settings.aging_ms = new.aging_ms,

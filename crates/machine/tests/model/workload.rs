@@ -18,6 +18,7 @@ use proptest::prelude::*;
 pub use client::Client;
 pub use flood::floods;
 pub use jobs::{Limits, jobs};
+pub use strategies::modeled_defaults;
 
 /// Queue names. The last queue is not declared initially, to test commands that refer to a nonexistent queue.
 pub const QUEUES: [&str; 3] = ["alpha", "beta", "gamma"];

@@ -29,7 +29,6 @@ mod time_zones;
 
 pub use consume::{attach, demand, receive, set_credit};
 pub use exchanges::{binding, declare_exchange};
-pub use failed::failed_after;
 pub use history::history_subject;
 pub use inventory::{
     Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, timeline, wanted,

@@ -83,7 +83,17 @@ fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue
     let settings = with_explicit_failed(queue, command.settings.clone());
     let has_amqp_default = queue.version() == 0 && queue.own_settings().failed.is_none();
     let previous = if has_amqp_default { declared.clone() } else { with_explicit_failed(queue, declared.clone()) };
-    let changed = previous.differences(&settings);
+    let (own, mut changed) = (queue.own_settings(), previous.differences(&settings));
+    // `failed` and `dead_letter` are alternatives, so declaring one of them undoes an update of the other.
+    if changed.contains(&"dead_letter") && settings.dead_letter.is_some() {
+        changed.push("failed");
+    } else if changed.contains(&"failed") && !changed.contains(&"dead_letter") && own.dead_letter.is_some() {
+        match command.settings.failed {
+            Some(_) => changed.push("dead_letter"),
+            // A default does not override an update.
+            None => changed.retain(|field| *field != "failed"),
+        }
+    }
     let diverts = changed.iter().any(|field| matches!(*field, "dead_letter" | "dead_letter_strategy"));
     let is_needed =
         |action: &DeclareAction| *action == DeclareAction::Update || *action == DeclareAction::Divert && diverts;
@@ -94,8 +104,8 @@ fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue
     for field in declared.differences(&command.settings) {
         declared.copy_field(&command.settings, field);
     }
-    let fields = changed.into_iter().map(str::to_owned).collect();
-    update(step, &UpdateQueue { queue: command.queue, settings: settings.clone(), fields })?;
+    let merged = merge(own, &settings, changed)?;
+    replace_settings(step, id, merged)?;
     let kept = compare(step.queues[id].own_settings(), &settings);
     step.queues.modify(id).set_declaration(command.version, declared);
     Ok(Reply::QueueUpdated { kept })
@@ -127,15 +137,38 @@ fn conflict(queue: &Queue, field: &'static str, current: String, requested: Stri
 /// Changes the queue settings that are listed in `command.fields`.
 pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyResult {
     let id = step.queues.resolve(&command.queue)?;
-    let mut settings = step.queues[id].own_settings().clone();
-    for field in &command.fields {
-        if QueueSettings::IMMUTABLE.contains(&field.as_str()) {
-            return Err(Refusal::SettingFixed { field: field.clone() }.into());
+    let queue = &step.queues[id];
+    let mut settings = merge(queue.own_settings(), &command.settings, command.fields.iter().map(String::as_str))?;
+    if command.fields.iter().any(|field| field == "failed") {
+        settings.normalize_failed();
+    } else if queue.version() > 0 && queue.own_settings().dead_letter.is_some() {
+        // Removing the target must not bring back the AMQP default, which discards failed messages.
+        settings = with_explicit_failed(queue, settings);
+    }
+    replace_settings(step, id, settings)
+}
+
+/// Returns `current` with the listed settings taken from `new`.
+fn merge<'a>(
+    current: &QueueSettings,
+    new: &QueueSettings,
+    fields: impl IntoIterator<Item = &'a str>,
+) -> Result<QueueSettings, Refusal> {
+    let mut settings = current.clone();
+    for field in fields {
+        if QueueSettings::IMMUTABLE.contains(&field) {
+            return Err(Refusal::SettingFixed { field: field.to_owned() });
         }
-        if !settings.copy_field(&command.settings, field) {
-            return Err(Refusal::SettingUnknown { field: field.clone() }.into());
+        if !settings.copy_field(new, field) {
+            return Err(Refusal::SettingUnknown { field: field.to_owned() });
         }
     }
+    Ok(settings)
+}
+
+/// Replaces a queue's own settings. Only the state machine can check them as a whole, because updates may race.
+fn replace_settings(step: &mut Step<'_, impl Store>, id: u64, settings: QueueSettings) -> ApplyResult {
+    settings.check_combination().map_err(Refusal::InvalidCombination)?;
     if settings.idle_ttl_ms != step.queues[id].own_settings().idle_ttl_ms {
         step.emit(Effect::QueueChanged { queue: id });
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dwell_machine::{
     Ack, Applied, Attach, Command, ControlSchedule, DeclareQueue, DeclareSchedule, DeleteExchange, DeleteQueue,
     DeleteSchedule, Demand, Detach, DetachAll, Effect, Extend, Lease, Mutate, MutateById, MutateMatching, Nack,
-    ProducerSequence, Publish, PublishResult, Receive, RedriveMatching, Release, Reply, SetCredit, SetWriteGrants,
-    Transact, Unbind, UpdateQueue,
+    ProducerSequence, Publish, PublishResult, QueueSettings, Receive, RedriveMatching, Release, Reply, SetCredit,
+    SetWriteGrants, Transact, Unbind, UpdateQueue,
 };
 
 use super::message::{definition, filter, flood_message, mutation, publish_message};
@@ -41,7 +41,7 @@ impl Client {
             Op::Declare { queue, settings, declared_with } => Command::DeclareQueue(DeclareQueue {
                 declared_with: (*declared_with).into(),
                 queue: QUEUES[*queue].into(),
-                settings: settings.clone(),
+                settings: valid(settings),
                 owner: if *queue == 0 { String::new() } else { DECLARER.into() },
                 ..Default::default()
             }),
@@ -53,8 +53,14 @@ impl Client {
             }),
             Op::Update { queue, settings, fields } => Command::UpdateQueue(UpdateQueue {
                 queue: QUEUES[*queue].into(),
-                settings: settings.clone(),
-                fields: fields.iter().map(|field| (*field).to_owned()).collect(),
+                settings: valid(settings),
+                // These two settings exclude each other, so they change together.
+                fields: fields
+                    .iter()
+                    .copied()
+                    .chain(fields.contains(&"dead_letter").then_some("failed"))
+                    .map(str::to_owned)
+                    .collect(),
             }),
             Op::Publish { messages, producer } => {
                 let publish = self.publish(messages, *producer, clock_ms);
@@ -358,4 +364,9 @@ impl Client {
         self.open = open;
         self.settled.extend::<Vec<_>>(settled);
     }
+}
+
+/// Unsets `failed` if the settings have a dead-letter target.
+fn valid(settings: &QueueSettings) -> QueueSettings {
+    QueueSettings { failed: settings.failed.filter(|_| settings.dead_letter.is_none()), ..settings.clone() }
 }

@@ -14,6 +14,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
     let new = |reason| Failure::new(reason, refusal);
     match refusal {
         Refusal::BadNamespace { field, problem } => Failure::invalid_field(field, problem),
+        Refusal::InvalidCombination(invalid) => Failure::invalid_field(invalid.field, invalid.problem),
         Refusal::QueueNotFound { queue } => new(Reason::QueueNotFound).with("queue", queue),
         Refusal::ExchangeNotFound { exchange } => new(Reason::ExchangeNotFound).with("exchange", exchange),
         Refusal::PolicyNotFound { policy } => new(Reason::PolicyNotFound).with("policy", policy),

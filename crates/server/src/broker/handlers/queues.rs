@@ -89,14 +89,8 @@ impl QueuesHandler {
         _: &CallContext,
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
-        let mut command = validate::update_queue(request)?;
+        let command = validate::update_queue(request)?;
         let queue = command.queue.clone();
-        if command.settings.failed.is_some() || command.settings.dead_letter.is_some() {
-            // If a concurrent update or a policy combines the two, the dead-letter target takes precedence.
-            let view = self.describe(Consistency::Linearizable, queue.clone()).await?;
-            let own = view.policies.map_or(view.settings, |policies| policies.own_settings);
-            command.settings.failed = validate::failed_after(&command, own)?;
-        }
         self.executor.execute(Command::UpdateQueue(command)).await?;
         Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
     }

@@ -10,14 +10,16 @@ use dwell_proto::v1;
 
 use super::delivery_limits::{concurrency, group_concurrency, rate_limit};
 use super::enums::{known, specified_or};
-use super::failed::{failed_in, failed_settings};
+use super::failed::failed_settings;
 use super::history::history_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
 
 /// Validates queue settings and fills in the defaults.
 pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::QueueSettings> {
-    let settings = under("settings", all(settings.unwrap_or_default()))?;
-    Ok(machine::QueueSettings { failed: failed_in(&settings)?, ..settings })
+    let mut settings = under("settings", all(settings.unwrap_or_default()))?;
+    settings.normalize_failed();
+    settings.check_combination().or_else(|broken| invalid(broken.field, broken.problem))?;
+    Ok(settings)
 }
 
 /// Validates a queue declaration and converts it to a command.
