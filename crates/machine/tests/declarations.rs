@@ -1,5 +1,7 @@
 //! Tests versioned queue declarations.
 
+mod properties;
+
 use dwell_machine::*;
 
 use crate::replicas::Replicas;
