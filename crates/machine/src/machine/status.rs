@@ -18,7 +18,7 @@ pub struct Usage {
     pub queues: u64,
     /// The total number of messages in all states.
     pub messages: u64,
-    /// The total size of message bodies and headers, in bytes. A message counts once for each queue that holds it.
+    /// The total size of message bodies, headers and failure details, in bytes. A message counts once per queue.
     pub bytes: u64,
 }
 

@@ -197,10 +197,9 @@ pub(crate) struct Ticket {
     /// are recorded as 0.
     #[prost(uint64, tag = "23")]
     pub metadata_bytes: u64,
-    /// The size of the headers, or 0 if the message was stored before this field was added. Both this value and
-    /// [`Self::bytes`] count toward the queue's size.
+    /// See [`MessageRecord::extra_bytes`]. Both this value and [`Self::bytes`] count toward the queue's size.
     #[prost(uint64, tag = "24")]
-    pub headers_bytes: u64,
+    pub extra_bytes: u64,
     /// Whether routing is deferred until the message is due. If `true`, the message is routed through its exchange at
     /// that time, instead of becoming ready in this queue. See [`crate::apply::message::delayed_routing`].
     #[prost(bool, tag = "25")]
@@ -285,7 +284,7 @@ impl Ticket {
     /// Returns the number of bytes that the message adds to its queue's size.
     #[inline]
     pub fn size(&self) -> u64 {
-        self.bytes.saturating_add(self.headers_bytes)
+        self.bytes.saturating_add(self.extra_bytes)
     }
 }
 
@@ -401,6 +400,16 @@ pub(crate) struct DeathRecord {
 }
 
 impl DeathRecord {
+    /// Returns the size of the error, stack trace and worker name, in bytes.
+    pub fn failure_bytes(&self) -> u64 {
+        (self.error.len() + self.stack_trace.len() + self.worker.len()) as u64
+    }
+
+    /// Returns the number of bytes that the message adds to its queue's size while it is retained or failed.
+    pub fn size(&self) -> u64 {
+        self.ticket.size().saturating_add(self.failure_bytes())
+    }
+
     /// Builds the history entry for a message that leaves `queue`. A retained message left it when it was retained.
     pub fn history_entry(&self, queue: &str, message: &MessageRecord, now_ms: u64) -> Death {
         let at_ms = if self.retained_at_ms == 0 { now_ms } else { self.retained_at_ms };
@@ -523,6 +532,14 @@ impl MessageRecord {
     #[inline]
     pub fn size(&self) -> usize {
         self.content.size() + self.deaths.iter().map(encoded_len).sum::<usize>()
+    }
+
+    /// Returns the bytes that count toward a queue's size besides the body: the headers, and the errors, stack trace
+    /// and worker names in the dead-letter history.
+    #[inline]
+    pub(crate) fn extra_bytes(&self) -> u64 {
+        let failures = self.deaths.iter().map(|death| death.error.len() + death.stack_trace.len() + death.worker.len());
+        (self.content.headers_bytes() + failures.sum::<usize>()) as u64
     }
 
     /// Adds the newest death. A message keeps one stack trace, so that repeated failures add little to its size.

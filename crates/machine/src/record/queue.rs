@@ -260,7 +260,7 @@ pub(crate) struct DueRecord {
 pub(crate) struct FailedRecord {
     #[prost(uint64, tag = "1")]
     pub count: u64,
-    /// The size of their bodies and headers, which is part of the queue's size.
+    /// The size of their bodies, headers and failure details, which is part of the queue's size.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
     /// The size that counts toward [`crate::FailedSettings::bytes_max`].
@@ -338,7 +338,7 @@ pub struct Counts {
     /// Messages that were rejected or ran out of attempts, and are kept.
     #[prost(uint64, tag = "6")]
     pub failed: u64,
-    /// The total size of all message bodies and headers.
+    /// The total size of all message bodies, headers and failure details.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
 }

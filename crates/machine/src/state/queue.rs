@@ -21,7 +21,7 @@ use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
 use crate::record::{
     AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals,
 };
-use crate::store::{Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, key};
+use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
 use dedupe::DedupeIndex;
 use due_rows::DueRows;
 use failed::FailedIndex;
@@ -49,7 +49,7 @@ pub(crate) struct Queue {
     /// The number of scheduled messages.
     scheduled: u64,
     conditional: u64,
-    /// The size of the bodies and headers of all messages.
+    /// The size of the bodies, headers and failure details of all messages.
     bytes: u64,
     /// The number of retained dead letters.
     retained: u64,
@@ -109,8 +109,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub fn single(body_bytes: u64, headers_bytes: u64) -> Load {
-        Load { messages: 1, bytes: body_bytes.saturating_add(headers_bytes), body_bytes }
+    pub fn single(body_bytes: u64, extra_bytes: u64) -> Load {
+        Load { messages: 1, bytes: body_bytes.saturating_add(extra_bytes), body_bytes }
     }
 
     pub fn add(&mut self, other: Load) {
@@ -127,7 +127,7 @@ impl Load {
 
 impl From<&Ticket> for Load {
     fn from(ticket: &Ticket) -> Load {
-        Load::single(ticket.bytes, ticket.headers_bytes)
+        Load::single(ticket.bytes, ticket.extra_bytes)
     }
 }
 
@@ -325,19 +325,32 @@ impl Queue {
         self.bytes -= ticket.size();
     }
 
-    /// Stores a retained dead letter, and adds it to the queue's size.
-    pub fn insert_retained(&mut self, store: &mut impl Store, sequence: u64, row: &DeathRecord) {
-        store.put_record(Table::Retained, &key::message(self.id, sequence), row);
-        self.retained += 1;
-        self.retained_bytes += row.ticket.size();
-        self.charge(&row.ticket);
+    /// Stores a message as retained or failed, and adds it and its failure details to the queue's size.
+    pub fn park(&mut self, store: &mut impl Store, clock: &Clock, sequence: u64, row: &DeathRecord) {
+        self.bytes += row.size();
+        if row.failed_at_ms.is_some() {
+            self.failed.insert(store, clock, sequence, row);
+        } else {
+            store.put_record(Table::Retained, &key::message(self.id, sequence), row);
+            self.retained += 1;
+            self.retained_bytes += row.size();
+        }
     }
 
-    /// Takes a message out of the retained state. It still counts toward the queue's size.
-    pub fn remove_retained(&mut self, store: &mut impl Store, sequence: u64, ticket: &Ticket) {
-        store.delete(Table::Retained, &key::message(self.id, sequence));
-        self.retained -= 1;
-        self.retained_bytes -= ticket.size();
+    /// Takes a message out of [`Table::Retained`] or [`Table::Failed`], and returns its ticket. The message still counts
+    /// toward the queue's size, but its failure details are deleted.
+    pub fn unpark(&mut self, store: &mut impl Store, table: Table, sequence: u64) -> StoreResult<Ticket> {
+        let missing = || corrupt(table, format!("message {sequence} of queue {} is missing", self.id));
+        let row: DeathRecord = store.get_record(table, &key::message(self.id, sequence))?.ok_or_else(missing)?;
+        self.bytes -= row.failure_bytes();
+        if row.failed_at_ms.is_some() {
+            self.failed.remove(store, sequence, &row)?;
+        } else {
+            store.delete(Table::Retained, &key::message(self.id, sequence));
+            self.retained -= 1;
+            self.retained_bytes -= row.size();
+        }
+        Ok(row.ticket)
     }
 
     /// Counts a message that enters (1) or leaves (-1) the scheduled state.

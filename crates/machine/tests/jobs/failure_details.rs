@@ -79,3 +79,22 @@ fn stack_traces_count_toward_the_work_of_a_log_entry() {
     node.apply(Command::RedriveMatching(RedriveMatching { queue: "dead".into(), ..Default::default() }));
     assert!((1..=limits::MUTATE_BYTES_MAX).contains(&(node.view().counts.ready * failure_bytes)));
 }
+
+#[test]
+fn failure_details_count_toward_the_size_of_their_queue_and_namespace() {
+    // The message fails, is retained for lack of a target, or returns as a dead letter.
+    for target in [None, Some("missing"), Some(QUEUE)] {
+        let dead_letter = target.map(|to| DeadLetter { exchange: String::new(), routing_key: Some(to.into()) });
+        let mut node = Node::new(QueueSettings { dead_letter, ..Default::default() });
+        node.publish([named("a")]);
+        node.receive(1);
+        node.nack(0, Nack { reject: true, ..largest_failure() });
+        node.reopen();
+        let sequence = node.runs[0].lease.sequence + u64::from(target == Some(QUEUE));
+        let content = node.machine.message(&node.store, QUEUE, sequence).unwrap().unwrap().record.content;
+        let sizes = |node: &Node| [node.view().counts.bytes, node.machine.usage().bytes];
+        assert_eq!(sizes(&node), [(content.size() + largest_failure().failure_bytes()) as u64; 2], "{target:?}");
+        node.recall("a");
+        assert_eq!(sizes(&node), [0; 2], "{target:?}");
+    }
+}

@@ -43,7 +43,7 @@ impl Reference {
         if is_kept && old.expires_at_ms == 0 || self.size_of(&message.content) <= old.size {
             return Some(Room::default());
         }
-        let (old, new) = (self.room_for(&old.record.content), self.room_for(&message.content));
+        let (old, new) = (self.room_for_record(&old.record), self.room_for(&message.content));
         Some(Room {
             messages: 0,
             bytes: new.bytes.saturating_sub(old.bytes),
@@ -150,7 +150,7 @@ impl Reference {
         }
         let on_conflict = action_in(&copy, queue);
         if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
-            self.evict_for(queue, &copy.content, copy.priority);
+            self.evict_for(queue, self.room_for_record(&copy), copy.priority);
         }
         self.inherits_lost_lease = lease_lost;
         self.admit_or_replace(queue, copy, on_conflict, first_death);

@@ -173,7 +173,7 @@ impl Reference {
             not_redriven.superseded += 1;
             return false;
         }
-        let has_room = target == queue || self.fits(target, &record.content);
+        let has_room = target == queue || self.fits(target, self.room_for_record(&record));
         if !has_room {
             not_redriven.queue_full += 1;
             return false;

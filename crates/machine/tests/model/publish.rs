@@ -172,7 +172,7 @@ impl Reference {
                 None if admission == Admission::IfItFits => {
                     let is_accepted = !self.rejects_without_evicting(queue, message);
                     if is_accepted {
-                        self.evict_for(queue, &message.content, message.priority);
+                        self.evict_for(queue, self.room_for(&message.content), message.priority);
                     }
                     is_accepted
                 }
@@ -298,7 +298,7 @@ impl Reference {
         let (due_at_ms, expires_at_ms) = (record.due_at_ms, record.expires_at_ms);
         let place = Place::Scheduled;
         let (delivery_count, requeued, alone) = (0, 0, false);
-        let size = self.size_of(&record.content);
+        let size = self.room_for_record(&record).bytes;
         let message = Message {
             queue,
             size,
@@ -334,12 +334,18 @@ impl Reference {
         self.queue(queue).name.ends_with("@delayed")
     }
 
-    pub fn fits(&self, queue: u64, content: &Content) -> bool {
-        self.has_room(queue, self.room_for(content), (0, 0))
+    pub fn fits(&self, queue: u64, needed: Room) -> bool {
+        self.has_room(queue, needed, (0, 0))
     }
 
     pub fn room_for(&self, content: &Content) -> Room {
         Room { messages: 1, bytes: self.size_of(content), body_bytes: content.body.len() }
+    }
+
+    /// Returns the room that a stored message needs, including the errors in its dead-letter history.
+    pub fn room_for_record(&self, record: &MessageRecord) -> Room {
+        let room = self.room_for(&record.content);
+        Room { bytes: room.bytes + record.deaths.iter().map(|death| death.error.len() as u64).sum::<u64>(), ..room }
     }
 
     /// Returns whether a queue has the needed room after the given leased messages and bytes have been removed.
@@ -356,7 +362,7 @@ impl Reference {
     /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Evicts
     /// nothing if the message is too large even for an empty queue.
     pub fn reserve_capacity(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
-        !self.can_never_fit(queue, content) && self.evict_for(queue, content, priority)
+        !self.can_never_fit(queue, content) && self.evict_for(queue, self.room_for(content), priority)
     }
 
     fn can_never_fit(&self, queue: u64, content: &Content) -> bool {
@@ -372,12 +378,12 @@ impl Reference {
         if self.can_never_fit(queue, &message.content) {
             return true;
         }
-        if self.fits(queue, &message.content) {
+        if self.fits(queue, self.room_for(&message.content)) {
             return false;
         }
         // Evict from a copy. The queue accepts the message if that leaves it within each limit, or no fuller than it was.
         let mut trial = self.clone();
-        trial.evict_for(queue, &message.content, message.priority);
+        trial.evict_for(queue, self.room_for(&message.content), message.priority);
         let (settings, added) = (&self.queue(queue).settings, self.room_for(&message.content));
         let exceeds = |before: u64, after: u64, limit: u64| limit != 0 && after > before.max(limit);
         trial.load(queue).0 == self.load(queue).0
@@ -391,14 +397,14 @@ impl Reference {
 
     /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Unlike
     /// `reserve_capacity`, this evicts messages even if the new message can never fit.
-    pub fn evict_for(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
+    pub fn evict_for(&mut self, queue: u64, needed: Room, priority: u32) -> bool {
         let settings = self.queue(queue).settings.clone();
         let priority = priority.min(settings.priority_max.unwrap_or(255));
         if settings.overflow() == Overflow::Reject {
-            return self.fits(queue, content);
+            return self.fits(queue, needed);
         }
         for _ in 0..OVERFLOW_STEP_MAX {
-            if self.fits(queue, content) {
+            if self.fits(queue, needed) {
                 return true;
             }
             let ready = self.messages.iter().filter(|(_, it)| it.queue == queue && it.place == Place::Ready);
@@ -413,7 +419,7 @@ impl Reference {
                 self.remove_message(victim, HistoryEventKind::Evicted.into());
             }
         }
-        self.fits(queue, content)
+        self.fits(queue, needed)
     }
 
     /// Checks that all leases acknowledged by a transaction are still valid. Returns the number of messages and bytes

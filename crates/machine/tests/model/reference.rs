@@ -86,6 +86,11 @@ pub struct Message {
 }
 
 impl Message {
+    /// Returns `size` plus the error that is stored with a retained dead letter.
+    fn stored_bytes(&self) -> u64 {
+        self.size + if self.is_retained() { self.error.len() as u64 } else { 0 }
+    }
+
     pub fn is_retained(&self) -> bool {
         matches!(self.place, Place::Retained(_))
     }
@@ -402,7 +407,7 @@ impl Reference {
     pub fn counts(&self, queue: u64) -> Counts {
         let mut counts = Counts::default();
         for message in self.messages.values().filter(|message| message.queue == queue) {
-            counts.bytes += message.size;
+            counts.bytes += message.stored_bytes();
             match message.place {
                 Place::Scheduled => counts.scheduled += 1,
                 Place::Ready => counts.ready += 1,
@@ -460,7 +465,7 @@ impl Reference {
     pub fn load(&self, queue: u64) -> (u64, u64) {
         let limits_ready = self.queue(queue).settings.limits_ready;
         let counts = |message: &&Message| !limits_ready || message.place == Place::Ready;
-        (self.limited(queue).filter(counts).count() as u64, self.limited(queue).map(|message| message.size).sum())
+        (self.limited(queue).filter(counts).count() as u64, self.limited(queue).map(Message::stored_bytes).sum())
     }
 
     /// Returns the messages that a queue's limits apply to. A queue that evicts ignores its retained dead letters.

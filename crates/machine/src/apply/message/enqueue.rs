@@ -121,7 +121,7 @@ impl Draft {
     }
 
     pub fn load(&self) -> Load {
-        Load::single(self.body_bytes, self.row.content.headers_bytes() as u64)
+        Load::single(self.body_bytes, self.row.extra_bytes())
     }
 
     /// Prepares the body to be shared by `copies` copies of the message. If there are several copies, moves the body to
@@ -198,7 +198,7 @@ fn register(
         group: hash_or_zero(&row.group),
         dedupe: draft.dedupe.into(),
         metadata_bytes: row.metadata_bytes(),
-        headers_bytes: row.content.headers_bytes() as u64,
+        extra_bytes: row.extra_bytes(),
         routes_due: draft.routes_due,
         zero_ttl: row.zero_ttl,
         key_due_ms: message_records::key_due_ms(row, now_ms),

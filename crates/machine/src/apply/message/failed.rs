@@ -5,8 +5,8 @@
 use super::removal;
 use crate::apply::step::{Departure, Step};
 use crate::record::{DeathRecord, Disposition, HistoryEventKind, Ticket};
-use crate::state::{messages, versions};
-use crate::store::{Store, StoreResult, Table, corrupt, key, malformed};
+use crate::state::versions;
+use crate::store::{Store, StoreResult, Table, key, malformed};
 
 /// The maximum number of messages that one timer drops.
 const DROPPED_MAX: usize = 500;
@@ -19,22 +19,17 @@ pub fn insert(step: &mut Step<'_, impl Store>, departure: Departure) -> StoreRes
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
     step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
     versions::track(step.store, step.meta, ticket.message_id)?;
-    let queue = step.queues.modify(queue_id);
-    queue.charge(&ticket);
-    queue.failed.insert(step.store, step.clock, sequence, &row);
+    step.queues.modify(queue_id).park(step.store, step.clock, sequence, &row);
     // Dropping two for each new message keeps a burst of failures from outpacing the timer.
     drop_oldest(step, queue_id, 2)
 }
 
 /// Takes a message out of the failed state, and returns its ticket. It still counts toward the queue's size.
 pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<Ticket> {
-    let queue = step.queues.modify(queue_id);
-    let missing = || corrupt(Table::Failed, format!("message {sequence} of queue {queue_id} is missing"));
-    let row = messages::read_parked(step.store, queue, sequence)?.ok_or_else(missing)?;
-    queue.failed.remove(step.store, sequence, &row)?;
-    step.ids.set_parked(step.store, queue_id, row.ticket.message_id, sequence, false);
-    versions::untrack(step.store, step.meta, row.ticket.message_id)?;
-    Ok(row.ticket)
+    let ticket = step.queues.modify(queue_id).unpark(step.store, Table::Failed, sequence)?;
+    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, false);
+    versions::untrack(step.store, step.meta, ticket.message_id)?;
+    Ok(ticket)
 }
 
 /// Drops a batch of messages that exceed a limit, and sets the timer for the next batch.

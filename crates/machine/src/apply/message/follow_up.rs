@@ -60,7 +60,7 @@ pub fn retry_retained(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
         let Departure { queue_id, sequence, .. } = departure;
         let progress = if step.queues.live(queue_id).is_some() { route(step, &departure)? } else { Progress::Blocked };
         if progress != Progress::Blocked {
-            retention::remove(step, queue_id, sequence, &departure.row.ticket)?;
+            retention::remove(step, queue_id, sequence)?;
             step.queues.modify(queue_id).refund(&departure.row.ticket);
             record(step, departure, progress)?;
             made_progress = true;

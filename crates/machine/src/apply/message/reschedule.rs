@@ -13,7 +13,7 @@ pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located)
     match found.state {
         MessageState::Scheduled => delay::unschedule(step, queue_id, found.position, &found.ticket),
         MessageState::Ready => ready::remove(step, queue_id, found.position, &found.ticket)?,
-        MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket)?,
+        MessageState::Retained => retention::remove(step, queue_id, found.position.sequence)?,
         MessageState::Failed => {
             failed::remove(step, queue_id, found.position.sequence)?;
         }

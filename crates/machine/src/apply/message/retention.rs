@@ -22,15 +22,15 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
     // Like any dead letter, the message starts with a new delivery count.
     let ticket = Ticket { expires_at_ms: 0, routes_due: row.is_routed, ..row.ticket.with_all_attempts() };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
-    step.queues.modify(queue_id).insert_retained(step.store, sequence, &row);
+    step.queues.modify(queue_id).park(step.store, step.clock, sequence, &row);
     step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
     step.meta.retention().messages += 1;
     versions::track(step.store, step.meta, ticket.message_id)
 }
 
 /// Takes a message out of the retained state. It still counts toward the queue's size.
-pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
-    step.queues.modify(queue_id).remove_retained(step.store, sequence, ticket);
+pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<()> {
+    let ticket = step.queues.modify(queue_id).unpark(step.store, Table::Retained, sequence)?;
     step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, false);
     let retention = step.meta.retention();
     retention.messages -= 1;

@@ -66,7 +66,7 @@ fn check_acks(queues: &Queues, acks: &[Ack]) -> Result<BTreeMap<u64, Load>, Refu
             let Some(row) = row else {
                 return Err(Refusal::LeaseLost { queue: ack.queue.clone(), sequence: lease.sequence });
             };
-            leaving.entry(queue_id).or_default().add(Load::single(row.ticket.bytes, row.ticket.headers_bytes));
+            leaving.entry(queue_id).or_default().add(Load::from(&row.ticket));
         }
     }
     Ok(leaving)

@@ -25,23 +25,23 @@ impl FailedIndex {
         &self.row
     }
 
-    pub fn insert(&mut self, store: &mut impl Store, clock: &Clock, sequence: u64, death: &DeathRecord) {
+    pub(super) fn insert(&mut self, store: &mut impl Store, clock: &Clock, sequence: u64, death: &DeathRecord) {
         store.put_record(Table::Failed, &key::message(self.queue_id, sequence), death);
         store.put(Table::FailedOrder, &self.order_key(sequence, death), Bytes::new());
         if self.row.count == 0 {
             self.row.oldest_ms = clock.elapsed_ms();
         }
         self.row.count += 1;
-        self.row.bytes += death.ticket.size();
-        self.row.stored_bytes += stored_bytes(death);
+        self.row.bytes += death.size();
+        self.row.stored_bytes += death.size() + FAILED_OVERHEAD_BYTES;
     }
 
-    pub fn remove(&mut self, store: &mut impl Store, sequence: u64, death: &DeathRecord) -> StoreResult<()> {
+    pub(super) fn remove(&mut self, store: &mut impl Store, sequence: u64, death: &DeathRecord) -> StoreResult<()> {
         store.delete(Table::Failed, &key::message(self.queue_id, sequence));
         store.delete(Table::FailedOrder, &self.order_key(sequence, death));
         self.row.count -= 1;
-        self.row.bytes -= death.ticket.size();
-        self.row.stored_bytes -= stored_bytes(death);
+        self.row.bytes -= death.size();
+        self.row.stored_bytes -= death.size() + FAILED_OVERHEAD_BYTES;
         if self.row.count == 0 {
             self.cancel_timer(store)?;
             self.row = FailedRecord::default();
@@ -78,9 +78,4 @@ impl FailedIndex {
     fn timer(&self) -> Timer {
         Timer { at_ms: self.row.timer_ms, kind: TimerKind::Failed, queue: self.queue_id, sequence: 0 }
     }
-}
-
-fn stored_bytes(death: &DeathRecord) -> u64 {
-    let failure_bytes = death.error.len() + death.stack_trace.len() + death.worker.len();
-    death.ticket.size().saturating_add(FAILED_OVERHEAD_BYTES + failure_bytes as u64)
 }
