@@ -45,7 +45,7 @@ impl OutcomeLog {
 
     /// Appends a message outcome to the current chunk, and stores the chunk if it is now full. Call
     /// [`write`](Self::write) to store a partially filled chunk.
-    pub fn append(&mut self, store: &mut impl Store, queue_id: u64, ending: EndingRecord) -> StoreResult<()> {
+    pub(super) fn append(&mut self, store: &mut impl Store, queue_id: u64, ending: EndingRecord) -> StoreResult<()> {
         let (row, place) = (self.appended / ENDINGS_PER_ROW, self.appended % ENDINGS_PER_ROW);
         let mut tail = match self.tail.take() {
             Some(tail) => tail,
@@ -69,7 +69,7 @@ impl OutcomeLog {
     }
 
     /// Writes any buffered outcomes to the store.
-    pub fn write(&mut self, store: &mut impl Store, queue_id: u64) {
+    pub(in crate::state) fn write(&mut self, store: &mut impl Store, queue_id: u64) {
         if std::mem::take(&mut self.is_changed)
             && let Some(tail) = &self.tail
         {
