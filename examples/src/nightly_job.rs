@@ -49,7 +49,7 @@ pub async fn run(server: &str) -> anyhow::Result<Vec<Firing>> {
 
     let history = client.describe_schedule(SCHEDULE, 0).await?.history;
     for firing in &history {
-        println!("history: fired at {}, stored as {:?}", show(firing.fired_ms), firing.sequences);
+        println!("history: fired at {}, stored as {:?}", show(firing.fired_at_ms), firing.sequences);
     }
     ensure!(history == [firing], "the schedule history should contain only the manually triggered run");
     client.delete_schedule(SCHEDULE).await?;

@@ -22,7 +22,7 @@ type Selection struct {
 	OnProgress func(Progress)
 }
 
-func (s Selection) proto(q *Queue) (selection, countOnly *pb.Selection) {
+func (s Selection) proto(q *Queue) (selection, dryRun *pb.Selection) {
 	selection = &pb.Selection{Queue: q.name, Filter: s.Filter.proto(), All: s.Everything, Revoke: s.Revoke}
 	if s.DryRun {
 		return nil, selection
@@ -58,21 +58,21 @@ func progressFrom(p *pb.MutationProgress) Progress {
 // back, so repeat the call to process the remaining messages.
 func (q *Queue) RecallMatching(ctx context.Context, s Selection) (Progress, error) {
 	request := &pb.RecallMatchingRequest{}
-	request.Selection, request.CountOnly = s.proto(q)
+	request.Selection, request.DryRun = s.proto(q)
 	return q.mutateMatching(ctx, s, pb.Inventory_RecallMatching_FullMethodName, request)
 }
 
 // RescheduleMatching changes the due time of the selected messages. See [Queue.RecallMatching] for the errors.
 func (q *Queue) RescheduleMatching(ctx context.Context, s Selection, due DueTime) (Progress, error) {
 	request := &pb.RescheduleMatchingRequest{Time: due.newTime()}
-	request.Selection, request.CountOnly = s.proto(q)
+	request.Selection, request.DryRun = s.proto(q)
 	return q.mutateMatching(ctx, s, pb.Inventory_RescheduleMatching_FullMethodName, request)
 }
 
 // ExpireMatching expires the selected messages now. See [Queue.RecallMatching] for the errors.
 func (q *Queue) ExpireMatching(ctx context.Context, s Selection) (Progress, error) {
 	request := &pb.ExpireMatchingRequest{}
-	request.Selection, request.CountOnly = s.proto(q)
+	request.Selection, request.DryRun = s.proto(q)
 	return q.mutateMatching(ctx, s, pb.Inventory_ExpireMatching_FullMethodName, request)
 }
 
@@ -80,7 +80,7 @@ func (q *Queue) ExpireMatching(ctx context.Context, s Selection) (Progress, erro
 // moves only ready messages unless the filter names another state. See [Queue.RecallMatching] for the errors.
 func (q *Queue) Redrive(ctx context.Context, s Selection, toQueue string) (Progress, error) {
 	request := &pb.RedriveMatchingRequest{ToQueue: toQueue}
-	request.Selection, request.CountOnly = s.proto(q)
+	request.Selection, request.DryRun = s.proto(q)
 	return q.mutateMatching(ctx, s, pb.Inventory_RedriveMatching_FullMethodName, request)
 }
 

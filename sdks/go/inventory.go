@@ -175,7 +175,7 @@ func (q *Queue) History(ctx context.Context, target Target) (History, error) {
 	if err != nil {
 		return History{}, err
 	}
-	history := History{Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceAtMs)}
+	history := History{Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceMs)}
 	for _, e := range r.Events {
 		history.Events = append(history.Events, Event{
 			Kind: enumName(e.Kind, "HISTORY_EVENT_KIND_"), At: fromMillis(e.AtMs), Sequence: e.Sequence,

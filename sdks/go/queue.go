@@ -67,7 +67,7 @@ func (q *Queue) explainConflict(err error) error {
 
 func (c *Client) warn(ctx context.Context, kind, name string, warnings []string) {
 	for _, warning := range warnings {
-		c.pool.log.WarnContext(ctx, "dwell: configuration problem", kind, name, "problem", warning)
+		c.pool.log.WarnContext(ctx, "dwell: configuration problem", kind, name, "warning", warning)
 	}
 }
 

@@ -69,8 +69,8 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 type Firing struct {
 	// Outcome is "stored", "duplicate", "unroutable" or "rejected".
 	Outcome string
-	// Problem explains why the message was not stored.
-	Problem string
+	// Error explains why the message was not stored.
+	Error string
 }
 
 // Trigger publishes the schedule's message now. Check the firing's outcome. The call is not idempotent, so a lost
@@ -79,7 +79,7 @@ func (s *Schedule) Trigger(ctx context.Context) (Firing, error) {
 	response, err := pb.NewSchedulesClient(s.client.caller(atMostOnce)).TriggerSchedule(ctx,
 		&pb.TriggerScheduleRequest{Schedule: s.name})
 	firing := response.GetFiring()
-	return Firing{enumName(firing.GetOutcome(), "FIRING_OUTCOME_"), firing.GetProblem()}, err
+	return Firing{enumName(firing.GetOutcome(), "FIRING_OUTCOME_"), firing.GetError()}, err
 }
 
 // Pause stops the schedule from firing. It returns [ErrNotFound] if the schedule does not exist.

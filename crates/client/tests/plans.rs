@@ -132,11 +132,11 @@ async fn dry_runs_and_filters_are_sent_in_their_own_fields() {
     let (node, client) = start().await;
     node.script.lock().steps = vec![Ok(v1::MutationProgress { done: true, ..Default::default() })];
     let filter = Filter::new().header("customer", "4");
-    let selection = Selection::matching("q", filter.clone()).count_only();
+    let selection = Selection::matching("q", filter.clone()).dry_run();
     client.recall_matching(selection).await.unwrap().finish().await.unwrap();
     let recall = node.script.lock().recalls_matching.remove(0);
     assert_eq!(recall.selection, None);
-    let counted = recall.count_only.unwrap();
+    let counted = recall.dry_run.unwrap();
     assert_eq!((&counted.queue[..], counted.all), ("q", false));
 
     let options = BrowseOptions::default().filter(filter);

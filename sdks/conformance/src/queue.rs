@@ -175,7 +175,7 @@ fn selection(queue: String, arguments: &mut Arguments) -> anyhow::Result<Selecti
     let filter = headers.into_iter().fold(Filter::new(), |filter, (key, value)| filter.header(key, value));
     let everything = arguments.flag("everything")?;
     let selection = if everything { Selection::all(queue) } else { Selection::matching(queue, filter) };
-    Ok(if arguments.flag("dry_run")? { selection.count_only() } else { selection })
+    Ok(if arguments.flag("dry_run")? { selection.dry_run() } else { selection })
 }
 
 /// Builds a message to publish. `key` is a queue name, or a routing key for an exchange.

@@ -9,6 +9,6 @@ with dwell.connect() as client:
     for time in nightly.next(3):
         print(f"due on {time:%A at %H:%M}")
     nightly.pause()
-    print("next:", nightly.describe().next_due)
+    print("next:", nightly.describe().next_due_at)
     nightly.resume()
     print("triggered manually:", nightly.trigger().outcome)

@@ -6,5 +6,5 @@ with dwell.connect() as client:
     client.queue("watched").declare(dead_letter="nowhere").publish("hello")
     for queue in client.queues():
         print(f"{queue.name}: {queue.ready} ready, {queue.scheduled} scheduled, {queue.consumers} consumers")
-        for problem in queue.problems:
-            print("  problem:", problem)
+        for warning in queue.warnings:
+            print("  warning:", warning)

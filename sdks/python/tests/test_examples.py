@@ -38,7 +38,7 @@ def run(name: str, *arguments: str) -> str:
             "prices.py",
             ["a pear costs 4", "fruit: pears are cheap", "everything: the market is on fire\neverything: pears"],
         ),
-        ("watch.py", ["watched: 1 ready", "problem: "]),
+        ("watch.py", ["watched: 1 ready", "warning: "]),
     ],
 )
 def test_example_prints_expected_output(name: str, expected: list[str]) -> None:

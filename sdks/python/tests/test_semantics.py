@@ -168,7 +168,7 @@ def test_forecast_includes_schedule_firings(client: dwell.Client, queue: dwell.Q
     assert (forecast.due, forecast.firings, forecast.exact) == (1, 6, True)
     client.schedule(queue.name).pause()
     assert queue.forecast("1h 5m").firings == 0
-    assert client.schedule(queue.name).describe().next_due is None
+    assert client.schedule(queue.name).describe().next_due_at is None
 
 
 def test_redefining_schedule_requires_replace(client: dwell.Client, queue: dwell.Queue) -> None:

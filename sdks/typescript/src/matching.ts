@@ -69,7 +69,7 @@ export async function mutateMatching<Fields>(
   const selection = { queue, filter: encodeFilter(filter), all: everything, revoke };
   const request = {
     ...fields,
-    ...proto.RecallMatchingRequest.create(dryRun ? { countOnly: selection } : { selection }),
+    ...proto.RecallMatchingRequest.create(dryRun ? { dryRun: selection } : { selection }),
   };
   let progress = decodeProgress(proto.MutationProgress.create());
   const onResponse = (response: proto.MutationProgress) => {

@@ -69,7 +69,7 @@ export interface QueueInfo extends Record<keyof QueueCounts, number> {
   version: number;
   totals: Record<keyof QueueTotals, number>;
   /** Configuration problems that cause messages to be lost or retained. */
-  problems: string[];
+  warnings: string[];
 }
 
 export interface Forecast {
@@ -128,13 +128,13 @@ export class Queue<T = unknown> {
   async describe({ signal }: CallOptions = {}): Promise<QueueInfo> {
     const request = { queue: this.name, renew: false };
     const { queue } = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
-    const { counts, totals, consumers, problems, settings, version } = ProtoQueue.create(queue);
+    const { counts, totals, consumers, warnings, settings, version } = ProtoQueue.create(queue);
     return {
       ...toNumbers(QueueCounts.create(counts)),
       totals: toNumbers(QueueTotals.create(totals)),
       paused: settings?.paused ?? false,
       consumers,
-      problems,
+      warnings,
       version,
     };
   }

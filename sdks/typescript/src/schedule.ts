@@ -67,7 +67,7 @@ export interface Triggered {
   /** Only `"stored"` means that a message was published. */
   outcome: EnumName<typeof FiringOutcome>;
   /** The reason that the message was not stored, if any. */
-  problem: string;
+  error: string;
 }
 
 /** A handle to a schedule, which publishes a message at recurring times. It runs on the server. */
@@ -115,8 +115,8 @@ export class Schedule {
     const response = await this.#context.transport.invoke(SchedulesService.triggerSchedule, request, "once", {
       signal,
     });
-    const { outcome, problem } = Firing.create(response.firing);
-    return { outcome: enumName(FiringOutcome, outcome), problem };
+    const { outcome, error } = Firing.create(response.firing);
+    return { outcome: enumName(FiringOutcome, outcome), error };
   }
 
   /** Stops the schedule from firing. Throws `NotFound` if the schedule does not exist. */

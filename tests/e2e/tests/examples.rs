@@ -20,7 +20,7 @@ async fn every_example_runs_on_any_node_and_is_repeatable() {
         assert_eq!(poison.dead.deaths.len(), 1);
 
         let history = nightly_job::run(&server).await.unwrap();
-        assert_eq!((history.len(), history[0].due_ms), (1, 0));
+        assert_eq!((history.len(), history[0].due_at_ms), (1, 0));
 
         let traced = traced_reminder::run(&server).await.unwrap();
         assert!(traced.asked.is_valid());

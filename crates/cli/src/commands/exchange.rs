@@ -99,7 +99,7 @@ pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::
 }
 
 impl Listed<6> for Exchange {
-    const COLUMNS: [&str; 6] = ["exchange", "kind", "bindings", "alternate", "created", "problems"];
+    const COLUMNS: [&str; 6] = ["exchange", "kind", "bindings", "alternate", "created", "warnings"];
     const EMPTY: &str = "no exchanges; create one with `dwell exchange declare EXCHANGE`";
 
     fn row(&self) -> [String; 6] {
@@ -112,7 +112,7 @@ impl Listed<6> for Exchange {
                 alternate => format!("{alternate} (policy {})", self.policy),
             },
             format_time_ms(self.created_at_ms),
-            self.problems.join("; "),
+            self.warnings.join("; "),
         ]
     }
 

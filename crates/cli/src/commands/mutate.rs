@@ -162,7 +162,7 @@ impl SelectorArguments {
         }
         if let Some(selection) = self.filter.selection(&self.queue, zone)? {
             let selection = self.revoking(selection, Selection::revoke);
-            return Ok(Selector::Matching(if self.dry_run { selection.count_only() } else { selection }));
+            return Ok(Selector::Matching(if self.dry_run { selection.dry_run() } else { selection }));
         }
         if self.dry_run {
             bail!("--dry-run requires --all or a filter such as --header KEY=VALUE");
@@ -215,7 +215,7 @@ pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyho
         bail!("no messages selected; pass --message-id, --all, or a filter such as --header KEY=VALUE");
     }
     let selection = Selection::matching(queue, conditions.filter(global.zone())?.state(MessageState::Failed));
-    let selection = if dry_run { selection.count_only() } else { selection };
+    let selection = if dry_run { selection.dry_run() } else { selection };
     mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await
 }
 
@@ -224,7 +224,7 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
     let Some(selection) = filter.selection(&queue, global.zone())? else {
         bail!("no messages selected; pass --all to select all ready messages, or a filter such as --header KEY=VALUE");
     };
-    let selection = if dry_run { selection.count_only() } else { selection };
+    let selection = if dry_run { selection.dry_run() } else { selection };
     let client = global.client()?;
     let steps = client.redrive_matching(selection, to.as_deref()).await?;
     let last = report(global.output, steps, REDRIVEN, dry_run, None).await?;
@@ -443,7 +443,7 @@ mod tests {
 
     #[test]
     fn filters_support_dry_run() {
-        let selection = Selection::all("q").revoke().count_only();
+        let selection = Selection::all("q").revoke().dry_run();
         assert_eq!(parse("q --all --revoke --dry-run").unwrap(), Selector::Matching(selection));
         assert!(parse("q 7 --dry-run").is_err());
         assert!(parse("q --message-id m --dry-run").is_err());

@@ -4,10 +4,10 @@
 const FLATTENED: [&str; 15] = [
     "binding",
     "calendar_interval",
-    "count_only",
     "cron",
     "dates",
     "definition",
+    "dry_run",
     "interval",
     "message",
     "on_conflict",

@@ -207,7 +207,7 @@ async fn get_history(
     Query(query): Query<HistoryQuery>,
 ) -> Result<Json<History>> {
     let request = v1::GetHistoryRequest { queue, message_id: query.id, sequence: query.sequence };
-    let v1::GetHistoryResponse { events, truncated, enabled, complete, since_at_ms } = caller.read(request).await?;
+    let v1::GetHistoryResponse { events, truncated, enabled, complete, since_ms } = caller.read(request).await?;
     let events = events.into_iter().map(|event| HistoryEvent {
         kind: HistoryEventKind::from_proto(event.kind),
         at: Timestamp(event.at_ms),
@@ -219,5 +219,5 @@ async fn get_history(
         worker: present(event.worker),
         disposition: Disposition::from_proto(event.disposition),
     });
-    Ok(Json(History { events: events.collect(), truncated, enabled, complete, since: Timestamp::nonzero(since_at_ms) }))
+    Ok(Json(History { events: events.collect(), truncated, enabled, complete, since: Timestamp::nonzero(since_ms) }))
 }

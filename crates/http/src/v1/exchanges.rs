@@ -76,7 +76,7 @@ impl From<v1::Exchange> for Exchange {
             name: exchange.name,
             settings,
             policy: present(exchange.policy),
-            warnings: exchange.problems,
+            warnings: exchange.warnings,
             owner,
             created_at,
         }

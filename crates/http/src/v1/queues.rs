@@ -78,7 +78,7 @@ impl From<v1::Queue> for Queue {
             version: queue.version,
             policy: present(queue.policy),
             operator_policy: present(queue.operator_policy),
-            warnings: queue.problems,
+            warnings: queue.warnings,
             owner: present(queue.owner),
             created_at: Timestamp(queue.created_at_ms),
         }

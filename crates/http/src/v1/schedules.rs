@@ -51,10 +51,10 @@ impl From<v1::Schedule> for Schedule {
             name: schedule.name,
             definition: schedule.definition.unwrap_or_default().into(),
             paused: schedule.paused,
-            next_due_at: Timestamp::nonzero(schedule.next_due_ms),
+            next_due_at: Timestamp::nonzero(schedule.next_due_at_ms),
             fired: schedule.fired,
             firings_left: schedule.firings_left,
-            warnings: schedule.problems,
+            warnings: schedule.warnings,
             owner: present(schedule.owner),
             created_at: Timestamp(schedule.created_at_ms),
         }
@@ -82,11 +82,11 @@ pub struct Firing {
 impl From<v1::Firing> for Firing {
     fn from(firing: v1::Firing) -> Firing {
         Firing {
-            due_at: Timestamp::nonzero(firing.due_ms),
-            fired_at: Timestamp(firing.fired_ms),
+            due_at: Timestamp::nonzero(firing.due_at_ms),
+            fired_at: Timestamp(firing.fired_at_ms),
             outcome: FiringOutcome::from_proto(firing.outcome),
             sequences: firing.sequences,
-            error: present(firing.problem),
+            error: present(firing.error),
         }
     }
 }
@@ -100,7 +100,7 @@ struct DueTime {
 
 impl From<v1::DueTime> for DueTime {
     fn from(due: v1::DueTime) -> DueTime {
-        DueTime { at: Timestamp(due.at_ms), utc_offset_seconds: due.utc_offset_s }
+        DueTime { at: Timestamp(due.at_ms), utc_offset_seconds: due.utc_offset_seconds }
     }
 }
 

@@ -29,7 +29,7 @@ pub struct HistoryPage {
     /// Whether the history covers the queue's whole lifetime.
     pub complete: bool,
     /// The cluster time after which no events are missing.
-    pub since_at_ms: u64,
+    pub since_ms: u64,
 }
 
 impl Machine {
@@ -66,7 +66,7 @@ impl Machine {
             next: (before > row.first_page).then_some(before),
             enabled,
             complete: enabled && row.is_complete,
-            since_at_ms: if enabled && row.since_ms != 0 { since_ms } else { self.now_ms() },
+            since_ms: if enabled && row.since_ms != 0 { since_ms } else { self.now_ms() },
         }))
     }
 }

@@ -108,7 +108,7 @@ fn history_is_deleted_by_age() {
         node.run_until(effective_ms + effective_ms / 16 + 200);
         let old = page(&node, MessageId("old"), None);
         assert_eq!((old.events.len(), old.complete), (0, false));
-        assert!((201..effective_ms / 2).contains(&old.since_at_ms), "{old:?}");
+        assert!((201..effective_ms / 2).contains(&old.since_ms), "{old:?}");
         assert_eq!(times(&node, "new").len(), 1);
         node.run_until(2 * effective_ms);
         assert_eq!((node.view().history_bytes, node.rows(Table::History), node.rows(Table::HistoryIndex)), (0, 0, 0));
@@ -123,7 +123,7 @@ fn history_is_deleted_by_size_and_reports_the_time_it_covers() {
         for at_ms in 1..=400 {
             publish_at(&mut node, "key", [at_ms]);
             let first = page(&node, MessageId("key"), None);
-            let since_ms = if first.complete { 0 } else { first.since_at_ms };
+            let since_ms = if first.complete { 0 } else { first.since_ms };
             assert_eq!(times(&node, "key"), (since_ms + 1..=at_ms).collect::<Vec<_>>());
         }
         let rows = node.store.rows().filter(|row| matches!(row.0, Table::History | Table::HistoryIndex));
@@ -158,5 +158,5 @@ fn changed_history_settings_apply_to_existing_events() {
     node.update("history", QueueSettings::default());
     publish_at(&mut node, "key", [800]);
     let found = page(&node, MessageId("key"), None);
-    assert_eq!((found.events.len(), found.complete, found.since_at_ms), (1, false, 700));
+    assert_eq!((found.events.len(), found.complete, found.since_ms), (1, false, 700));
 }

@@ -151,7 +151,7 @@ impl Pair {
                 events
             });
             prop_assert_eq!(events, newest, "history of {} in {}", id, queue.name);
-            let is_old = |event: &HistoryEvent| event.at_ms <= page.since_at_ms || self.reference.time_changes > 0;
+            let is_old = |event: &HistoryEvent| event.at_ms <= page.since_ms || self.reference.time_changes > 0;
             let is_admitted = page.next.is_some() || missing.iter().all(|event| !page.complete && is_old(event));
             prop_assert!(is_admitted, "events of {} are missing in {}: {:?}", id, queue.name, missing);
         }

@@ -187,9 +187,8 @@ pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
 
 /// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,
 /// because it reveals as much information as a real run.
-pub fn selected<'a>(selection: &'a Option<v1::Selection>, count_only: &'a Option<v1::Selection>) -> Requirements<'a> {
-    let needs: Requirements<'a> =
-        selection.iter().chain(count_only).map(|selection| Recall(&selection.queue)).collect();
+pub fn selected<'a>(selection: &'a Option<v1::Selection>, dry_run: &'a Option<v1::Selection>) -> Requirements<'a> {
+    let needs: Requirements<'a> = selection.iter().chain(dry_run).map(|selection| Recall(&selection.queue)).collect();
     if needs.is_empty() { vec![User] } else { needs }
 }
 

@@ -266,7 +266,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         (
             "Inventory/RecallMatching",
-            v1::RecallMatchingRequest { count_only: selection.clone(), ..Default::default() }.encode_to_vec(),
+            v1::RecallMatchingRequest { dry_run: selection.clone(), ..Default::default() }.encode_to_vec(),
             "m",
         ),
         (

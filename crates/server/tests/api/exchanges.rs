@@ -86,7 +86,7 @@ async fn an_exchange_without_a_destination_is_reported() {
     let binding = v1::Binding { exchange: "rest".into(), ..to_queue("all", "#") };
     assert_eq!(client.exchanges.bind(bind(binding)).await.unwrap().into_inner().warnings, Vec::<String>::new());
     let list = client.exchanges.list_exchanges(v1::ListExchangesRequest::default()).await.unwrap().into_inner();
-    assert!(list.exchanges.iter().all(|exchange| exchange.problems.is_empty()), "{list:?}");
+    assert!(list.exchanges.iter().all(|exchange| exchange.warnings.is_empty()), "{list:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -250,7 +250,7 @@ async fn a_dry_run_counts_matches_without_changing_them() {
     let before = client.describe("q").await;
 
     let selection = Some(v1::Selection { queue: "q".into(), filter: Some(of_customer("4")), ..Default::default() });
-    let count = v1::RecallMatchingRequest { count_only: selection.clone(), ..Default::default() };
+    let count = v1::RecallMatchingRequest { dry_run: selection.clone(), ..Default::default() };
     let stream = client.inventory.recall_matching(count).await.unwrap().into_inner();
     let counted = progress_of(stream).await;
     assert!(counted.len() >= 2 && counted.is_sorted_by_key(|step| step.examined), "{counted:?}");
@@ -264,8 +264,8 @@ async fn a_dry_run_counts_matches_without_changing_them() {
     let stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
     assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
 
-    let count_only = all_of("nowhere");
-    let count = v1::ExpireMatchingRequest { count_only, ..Default::default() };
+    let dry_run = all_of("nowhere");
+    let count = v1::ExpireMatchingRequest { dry_run, ..Default::default() };
     let mut stream = client.inventory.expire_matching(count).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap_err().code(), Code::NotFound);
 }
@@ -283,7 +283,7 @@ async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
     let nack = v1::NackRequest { queue: "q".into(), leases, reject: true, ..Default::default() };
     client.messages.nack(nack).await.unwrap();
 
-    let count = v1::RedriveMatchingRequest { count_only: all_of("dead"), ..Default::default() };
+    let count = v1::RedriveMatchingRequest { dry_run: all_of("dead"), ..Default::default() };
     let stream = client.inventory.redrive_matching(count).await.unwrap().into_inner();
     let counted = *progress_of(stream).await.last().unwrap();
     let expected =

@@ -45,14 +45,14 @@ async fn a_missing_dead_letter_target_is_reported_until_it_exists() {
     let expected =
         |queue| [format!("dead letters will be retained in this queue because queue `{queue}` does not exist")];
     assert_eq!((declared.created, &declared.warnings[..]), (true, &expected("typo")[..]));
-    assert_eq!(client.describe("q").await.problems, expected("typo"));
+    assert_eq!(client.describe("q").await.warnings, expected("typo"));
 
     let updated = client.queues.update_queue(update(to("dead"), &["dead_letter"])).await.unwrap().into_inner();
     assert_eq!(updated.warnings, expected("dead"));
     let list = client.queues.list_queues(v1::ListQueuesRequest::default()).await.unwrap().into_inner();
-    assert_eq!(list.queues[0].problems, expected("dead"));
+    assert_eq!(list.queues[0].warnings, expected("dead"));
     client.declare("dead", v1::QueueSettings::default()).await;
-    assert_eq!(client.describe("q").await.problems, Vec::<String>::new());
+    assert_eq!(client.describe("q").await.warnings, Vec::<String>::new());
 }
 
 /// Declares the queue `q` with the dead-letter queue `dead`, which does not exist.

@@ -40,7 +40,7 @@ async fn a_schedule_fires_and_records_its_history() {
     let schedule = described.schedule.unwrap();
     assert!(schedule.fired >= 2 && described.history.len() >= 2);
     assert_eq!(described.next_due_ms.len(), 3);
-    assert_eq!(described.next_due_ms[0], schedule.next_due_ms);
+    assert_eq!(described.next_due_ms[0], schedule.next_due_at_ms);
     assert_eq!(described.next_due_ms[1] - described.next_due_ms[0], 200);
 }
 
@@ -75,13 +75,13 @@ async fn a_schedule_is_declared_again_paused_triggered_resumed_and_deleted() {
     client.schedules.pause_schedule(pause).await.unwrap();
     let described = describe(&mut client, 3).await;
     let schedule = described.schedule.unwrap();
-    assert_eq!((schedule.paused, schedule.next_due_ms, described.next_due_ms), (true, 0, vec![]));
+    assert_eq!((schedule.paused, schedule.next_due_at_ms, described.next_due_ms), (true, 0, vec![]));
     let utc = v1::Cron { expression: "0 9 * * *".into(), time_zone: "UTC".into(), ..Default::default() };
     assert_eq!(schedule.definition.unwrap().recurrence, Some(Recurrence::Cron(utc)));
 
     let trigger = v1::TriggerScheduleRequest { schedule: "s".into() };
     let firing = client.schedules.trigger_schedule(trigger).await.unwrap().into_inner().firing.unwrap();
-    assert_eq!((firing.due_ms, firing.sequences.len(), &*firing.problem), (0, 1, ""));
+    assert_eq!((firing.due_at_ms, firing.sequences.len(), &*firing.error), (0, 1, ""));
     let resume = v1::ResumeScheduleRequest { schedule: "s".into() };
     client.schedules.resume_schedule(resume.clone()).await.unwrap();
     assert_eq!(describe(&mut client, 3).await.next_due_ms.len(), 3);
@@ -103,7 +103,7 @@ async fn a_preview_returns_due_times_or_an_error() {
     let due = due.into_inner();
     assert_eq!(due.expression, "0 9 * * MON-FRI");
     assert_eq!(due.next_due.iter().map(|due| due.at_ms).collect::<Vec<_>>(), due.next_due_ms);
-    assert!(due.next_due.iter().all(|due| due.utc_offset_s == 5 * 3600 + 1800), "{due:?}");
+    assert!(due.next_due.iter().all(|due| due.utc_offset_seconds == 5 * 3600 + 1800), "{due:?}");
     for (wrong, field) in [
         (cron("61 * * * *", ""), "`definition.cron.expression` is invalid: minute: `61` is out of range: use 0 to 59"),
         (cron("0 9 * MON *", ""), "`definition.cron.expression` is invalid: month: `MON` names a day of the week"),
@@ -125,9 +125,9 @@ async fn declaring_an_ineffective_schedule_warns() {
     };
     let expected = "messages from this schedule will be lost because queue `q` does not exist";
     assert_eq!(warnings(&mut client, every(3_600_000)).await, [expected]);
-    assert_eq!(describe(&mut client, 0).await.schedule.unwrap().problems, [expected]);
+    assert_eq!(describe(&mut client, 0).await.schedule.unwrap().warnings, [expected]);
     let list = client.schedules.list_schedules(v1::ListSchedulesRequest::default()).await.unwrap().into_inner();
-    assert_eq!(list.schedules[0].problems, [expected]);
+    assert_eq!(list.schedules[0].warnings, [expected]);
     client.declare("q", v1::QueueSettings::default()).await;
     assert_eq!(warnings(&mut client, every(3_600_001)).await, Vec::<String>::new());
 
@@ -193,7 +193,7 @@ async fn a_declaration_returns_its_interpretation_and_next_due_times() {
     let declared = client.schedules.declare_schedule(declare(definition, false)).await.unwrap().into_inner();
     assert!(declared.expression.ends_with("MON-FRI"), "{declared:?}");
     assert!(declared.description.ends_with("(Asia/Tokyo)"), "{declared:?}");
-    assert_eq!(declared.next_due.iter().map(|due| due.utc_offset_s).collect::<Vec<_>>(), [9 * 3600; 3]);
+    assert_eq!(declared.next_due.iter().map(|due| due.utc_offset_seconds).collect::<Vec<_>>(), [9 * 3600; 3]);
 }
 
 /// BullMQ 6.9.0 reports a postponed start date but keeps using the old one.

@@ -29,7 +29,7 @@ class ExchangeInfo:
     """True if the exchange is deleted when its last outgoing binding is removed."""
     bindings: int
     created_at: datetime
-    problems: tuple[str, ...]
+    warnings: tuple[str, ...]
     """Human-readable descriptions of configuration problems that cause message loss."""
     hash_header: str = ""
     """The header that a consistent-hash exchange hashes instead of the routing key, or empty if there is none."""
@@ -47,7 +47,7 @@ def exchange_info(exchange: exchanges_pb2.Exchange) -> ExchangeInfo:
         auto_delete=exchange.auto_delete,
         bindings=exchange.bindings,
         created_at=from_epoch_milliseconds(exchange.created_at_ms),
-        problems=tuple(exchange.problems),
+        warnings=tuple(exchange.warnings),
         hash_header=exchange.hash_header,
         hash_property=hash_property if exchange.hash_property else None,
     )

@@ -95,7 +95,7 @@ def history_from_proto(response: inventory_pb2.GetHistoryResponse) -> History:
         )
         for event in response.events
     )
-    return History(events, response.truncated, response.enabled, response.complete, optional_time(response.since_at_ms))
+    return History(events, response.truncated, response.enabled, response.complete, optional_time(response.since_ms))
 
 
 def _format(time: datetime) -> str:

@@ -132,7 +132,7 @@ def definition(
 
 def due_times(due: Sequence[schedules_pb2.DueTime]) -> list[datetime]:
     """Converts protobuf due times to datetimes in the schedule's time zone."""
-    return [from_epoch_milliseconds(time.at_ms, time.utc_offset_s) for time in due]
+    return [from_epoch_milliseconds(time.at_ms, time.utc_offset_seconds) for time in due]
 
 
 class SchedulePreview(list[datetime]):
@@ -161,7 +161,7 @@ class Firing:
     fired_at: datetime
     outcome: str
     """One of "stored", "duplicate", "unroutable", "rejected", "skipped" (missed) or "overlapped"."""
-    problem: str
+    error: str
     """The reason the message was not stored, or empty if there was no problem."""
     sequences: tuple[int, ...]
     """The sequence numbers of the stored messages."""
@@ -170,10 +170,10 @@ class Firing:
 def firing(fired: schedules_pb2.Firing) -> Firing:
     """Converts a protobuf firing to a `Firing`."""
     return Firing(
-        due_at=optional_time(fired.due_ms),
-        fired_at=from_epoch_milliseconds(fired.fired_ms),
+        due_at=optional_time(fired.due_at_ms),
+        fired_at=from_epoch_milliseconds(fired.fired_at_ms),
         outcome=word(schedules_pb2.FiringOutcome, fired.outcome),
-        problem=fired.problem,
+        error=fired.error,
         sequences=tuple(fired.sequences),
     )
 
@@ -184,13 +184,13 @@ class ScheduleInfo:
 
     name: str
     paused: bool
-    next_due: datetime | None
+    next_due_at: datetime | None
     """The next due time in UTC, or None if the schedule is paused or finished."""
     fired: int
     """The number of times the schedule has fired."""
     firings_left: int | None
     """The number of firings that remain until `firings_max` is reached, or None if there is no limit."""
-    problems: tuple[str, ...]
+    warnings: tuple[str, ...]
     """Human-readable descriptions of problems that keep the schedule from working."""
     definition: schedules_pb2.ScheduleDefinition
     """The definition in protobuf form."""
@@ -203,10 +203,10 @@ def schedule_info(schedule: schedules_pb2.Schedule, history: Sequence[schedules_
     return ScheduleInfo(
         name=schedule.name,
         paused=schedule.paused,
-        next_due=optional_time(schedule.next_due_ms),
+        next_due_at=optional_time(schedule.next_due_at_ms),
         fired=schedule.fired,
         firings_left=schedule.firings_left if schedule.HasField("firings_left") else None,
-        problems=tuple(schedule.problems),
+        warnings=tuple(schedule.warnings),
         definition=schedule.definition,
         history=tuple(firing(fired) for fired in history),
     )

@@ -187,7 +187,7 @@ class QueueInfo:
     """The total size of all bodies and headers."""
     consumers: int
     created_at: datetime
-    problems: tuple[str, ...]
+    warnings: tuple[str, ...]
     """Human-readable descriptions of configuration problems that cause messages to be lost or retained."""
     settings: queues_pb2.QueueSettings
     """The settings in protobuf form, with defaults filled in."""
@@ -218,7 +218,7 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         bytes=queue.counts.bytes,
         consumers=queue.consumers,
         created_at=from_epoch_milliseconds(queue.created_at_ms),
-        problems=tuple(queue.problems),
+        warnings=tuple(queue.warnings),
         settings=queue.settings,
         totals=queue.totals,
         policy=queue.policy or None,

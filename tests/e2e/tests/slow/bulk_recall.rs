@@ -27,7 +27,7 @@ async fn a_bulk_recall_reports_progress_and_does_not_stall_other_clients() {
     let others = tokio::spawn(publish_until(client.clone(), stopped));
     let filter = Filter::new().state(MessageState::Scheduled).header("campaign", "spring");
     let selection = Selection::matching(QUEUE, filter);
-    let counted = client.recall_matching(selection.clone().count_only()).await.unwrap().finish().await.unwrap();
+    let counted = client.recall_matching(selection.clone().dry_run()).await.unwrap().finish().await.unwrap();
     assert!(counted.matched == MESSAGES - KEPT && counted.mutated == 0, "{counted:?}");
     assert_eq!(client.queue_counts(QUEUE).await.unwrap().scheduled, MESSAGES);
     let began = Instant::now();

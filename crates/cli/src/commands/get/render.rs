@@ -67,7 +67,7 @@ impl Report<'_> {
         value["ending"] = json!(self.ending().map(event_json));
         value["last_error"] = json!(self.last_failure().map(|[error, ..]| error));
         let events: Vec<Value> = self.events.iter().copied().map(event_json).collect();
-        value["history"] = json_fields!(self.history => enabled, complete, since_at_ms, truncated; "events": events);
+        value["history"] = json_fields!(self.history => enabled, complete, since_ms, truncated; "events": events);
         value
     }
 
@@ -139,7 +139,7 @@ fn coverage(history: &History) -> String {
     if !history.enabled {
         return "history is disabled".to_owned();
     }
-    let since = if history.complete { "the queue was created".to_owned() } else { format_time_ms(history.since_at_ms) };
+    let since = if history.complete { "the queue was created".to_owned() } else { format_time_ms(history.since_ms) };
     format!("history covers the time since {since} (by default, for messages with an ID)")
 }
 
@@ -185,7 +185,7 @@ mod tests {
             error: error.to_owned(),
             ..HistoryEvent::default()
         });
-        History { events: events.collect(), enabled: true, since_at_ms: 1000, ..History::default() }
+        History { events: events.collect(), enabled: true, since_ms: 1000, ..History::default() }
     }
 
     fn report(history: &History) -> Report<'_> {

@@ -37,7 +37,7 @@ impl Change {
 
     /// Describes what the change would do to `selection`, as in "expires 3 messages".
     pub async fn loss(self, client: &Client, selection: Selection) -> Result<String, Error> {
-        let messages = match self.matching(client, selection.count_only()).await {
+        let messages = match self.matching(client, selection.dry_run()).await {
             // A purge needs fewer permissions than its dry run.
             Err(Error::PermissionDenied(_)) => "the selected messages".to_owned(),
             steps => {

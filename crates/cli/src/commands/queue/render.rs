@@ -13,7 +13,7 @@ const CAP_MS_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
 impl Listed<10> for Queue {
     const COLUMNS: [&str; 10] =
-        ["queue", "scheduled", "ready", "leased", "failed", "retained", "bytes", "consumers", "status", "problems"];
+        ["queue", "scheduled", "ready", "leased", "failed", "retained", "bytes", "consumers", "status", "warnings"];
     const EMPTY: &str = "no queues; create one with `dwell queue declare QUEUE`";
 
     fn row(&self) -> [String; 10] {
@@ -29,7 +29,7 @@ impl Listed<10> for Queue {
             counts.bytes.to_string(),
             self.consumers.to_string(),
             if paused { "paused" } else { "active" }.to_owned(),
-            self.problems.join("; "),
+            self.warnings.join("; "),
         ]
     }
 
@@ -64,7 +64,7 @@ fn rows(queue: &Queue) -> Vec<(String, String)> {
     rows.extend(exclusive_owner_name(queue).map(|exclusive_owner| ("exclusive owner", exclusive_owner.to_owned())));
     rows.extend((!queue.policy.is_empty()).then(|| ("policy", queue.policy.clone())));
     rows.extend((!queue.operator_policy.is_empty()).then(|| ("operator policy", queue.operator_policy.clone())));
-    rows.extend(queue.problems.iter().map(|problem| ("problem", problem.clone())));
+    rows.extend(queue.warnings.iter().map(|warning| ("warning", warning.clone())));
     rows.extend((queue.deliverable != counts.ready).then(|| ("deliverable", queue.deliverable.to_string())));
     rows.extend((queue.history_bytes != 0).then(|| ("history bytes", queue.history_bytes.to_string())));
     let mut rows: Vec<_> = rows.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
@@ -202,10 +202,10 @@ mod tests {
             paused: true,
             ..Default::default()
         };
-        let problems = vec!["its dead letters are lost".to_owned()];
-        let queue = Queue { name: "q".into(), settings: Some(settings), problems, ..Default::default() };
+        let warnings = vec!["its dead letters are lost".to_owned()];
+        let queue = Queue { name: "q".into(), settings: Some(settings), warnings, ..Default::default() };
         let rows = rows(&queue);
-        assert!(rows.contains(&("problem".to_owned(), "its dead letters are lost".to_owned())));
+        assert!(rows.contains(&("warning".to_owned(), "its dead letters are lost".to_owned())));
         assert!(rows.contains(&("lease_timeout".to_owned(), "30s".to_owned())));
         assert!(rows.contains(&("attempts_max".to_owned(), "4".to_owned())));
         assert!(rows.contains(&("paused".to_owned(), "yes".to_owned())));

@@ -15,7 +15,7 @@ use crate::time::{format_duration_ms, format_offset, format_time_ms, format_wall
 const DUPLICATE: &str = "an earlier message has the same dedupe ID";
 
 impl Listed<6> for Schedule {
-    const COLUMNS: [&str; 6] = ["schedule", "recurrence", "destination", "next", "fired", "problems"];
+    const COLUMNS: [&str; 6] = ["schedule", "recurrence", "destination", "next", "fired", "warnings"];
     const EMPTY: &str = "no schedules; see `dwell schedule declare --help` to create one";
 
     fn row(&self) -> [String; 6] {
@@ -26,7 +26,7 @@ impl Listed<6> for Schedule {
             destination(&definition),
             next(self),
             self.fired.to_string(),
-            self.problems.join("; "),
+            self.warnings.join("; "),
         ]
     }
 
@@ -87,15 +87,15 @@ fn time_zone(definition: &DeclaredScheduleDefinition) -> Option<&str> {
 }
 
 fn history_line(firing: &Firing) -> String {
-    if firing.skipped && !firing.problem.is_empty() {
-        return format!("skipped  due {}: {}", format_time_ms(firing.due_ms), firing.problem);
+    if firing.skipped && !firing.error.is_empty() {
+        return format!("skipped  due {}: {}", format_time_ms(firing.due_at_ms), firing.error);
     }
     if firing.skipped {
-        // For a skipped firing, `fired_ms` is the time at which the server noticed that the firing had been missed.
-        let due = format_time_ms(firing.due_ms);
+        // For a skipped firing, `fired_at_ms` is the time at which the server noticed that the firing had been missed.
+        let due = format_time_ms(firing.due_at_ms);
         return format!(
             "skipped  due {due} and any later missed firings; detected at {}",
-            format_time_ms(firing.fired_ms)
+            format_time_ms(firing.fired_at_ms)
         );
     }
     format!("fired    {}", firing_text(firing))
@@ -106,8 +106,8 @@ pub fn print_firing(format: OutputFormat, schedule: &str, firing: &Firing) -> an
     if format == OutputFormat::Json {
         output::line(json!(resources::Firing::from(firing.clone())))?;
     }
-    if !firing.problem.is_empty() {
-        bail!("schedule {schedule} fired, but its message was not stored: {}", firing.problem);
+    if !firing.error.is_empty() {
+        bail!("schedule {schedule} fired, but its message was not stored: {}", firing.error);
     }
     if firing.sequences.is_empty() {
         bail!("schedule {schedule} fired, but its message was not stored: {DUPLICATE}");
@@ -137,13 +137,13 @@ fn rows(schedule: &Schedule) -> Vec<(&'static str, String)> {
         ("created", format_time_ms(schedule.created_at_ms)),
     ];
     rows.extend((!schedule.owner.is_empty()).then(|| ("declared by", schedule.owner.clone())));
-    rows.extend(schedule.problems.iter().map(|problem| ("problem", problem.clone())));
+    rows.extend(schedule.warnings.iter().map(|warning| ("warning", warning.clone())));
     rows.retain(|(_, value)| !value.is_empty());
     rows
 }
 
 fn next(schedule: &Schedule) -> String {
-    match schedule.next_due_ms {
+    match schedule.next_due_at_ms {
         _ if schedule.paused => "paused".into(),
         0 => "never".into(),
         at_ms => format_time_ms(at_ms),
@@ -192,18 +192,18 @@ fn overlap_name(overlap: Overlap) -> &'static str {
 }
 
 fn firing_text(firing: &Firing) -> String {
-    let due = match firing.due_ms {
+    let due = match firing.due_at_ms {
         0 => "triggered".to_owned(),
         at_ms => format!("due {}", format_time_ms(at_ms)),
     };
     let sequences = firing.sequences.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
-    let outcome = match (firing.skipped, firing.problem.as_str()) {
+    let outcome = match (firing.skipped, firing.error.as_str()) {
         (true, _) => "missed and skipped".to_owned(),
         (false, "") if firing.sequences.is_empty() => format!("nothing was stored: {DUPLICATE}"),
         (false, "") => format!("stored as {sequences}"),
-        (false, problem) => format!("nothing was stored: {problem}"),
+        (false, error) => format!("nothing was stored: {error}"),
     };
-    format!("{}, {due}: {outcome}", format_time_ms(firing.fired_ms))
+    format!("{}, {due}: {outcome}", format_time_ms(firing.fired_at_ms))
 }
 
 /// Prints the due times of a schedule definition in UTC and local time.
@@ -231,14 +231,15 @@ fn due_lines(next_due_ms: &[i64], next_due: &[DueTime], time_zone: Option<&str>)
     let mut lines = Vec::new();
     let mut offset_before_s = None;
     for due in next_due {
-        let changed_by_s = offset_before_s.map_or(0, |before_s| due.utc_offset_s - before_s);
+        let changed_by_s = offset_before_s.map_or(0, |before_s| due.utc_offset_seconds - before_s);
         if changed_by_s != 0 {
             let direction = if changed_by_s > 0 { "forward" } else { "back" };
             let by = format_duration_ms(i64::from(changed_by_s) * 1000);
-            let (from, to) = (format_offset(due.utc_offset_s - changed_by_s), format_offset(due.utc_offset_s));
+            let (from, to) =
+                (format_offset(due.utc_offset_seconds - changed_by_s), format_offset(due.utc_offset_seconds));
             lines.push(format!("-- clocks go {direction} by {by}, from {from} to {to}"));
         }
-        offset_before_s = Some(due.utc_offset_s);
+        offset_before_s = Some(due.utc_offset_seconds);
         lines.push(local_due_line(due));
     }
     lines
@@ -246,11 +247,11 @@ fn due_lines(next_due_ms: &[i64], next_due: &[DueTime], time_zone: Option<&str>)
 
 /// Returns whether the schedule has a time zone, which may also come from a `CRON_TZ=` prefix.
 fn shows_local_time(next_due: &[DueTime], time_zone: Option<&str>) -> bool {
-    time_zone.is_some() || next_due.iter().any(|due| due.utc_offset_s != 0)
+    time_zone.is_some() || next_due.iter().any(|due| due.utc_offset_seconds != 0)
 }
 
 fn local_due_line(due: &DueTime) -> String {
-    format!("{}  {}", format_time_ms(due.at_ms), format_wall_time(due.at_ms, due.utc_offset_s))
+    format!("{}  {}", format_time_ms(due.at_ms), format_wall_time(due.at_ms, due.utc_offset_seconds))
 }
 
 #[cfg(test)]
@@ -259,12 +260,12 @@ mod tests {
 
     #[test]
     fn a_firing_shows_its_outcome() {
-        let firing = Firing { due_ms: 1000, fired_ms: 1500, sequences: vec![3, 4], ..Default::default() };
+        let firing = Firing { due_at_ms: 1000, fired_at_ms: 1500, sequences: vec![3, 4], ..Default::default() };
         assert_eq!(firing_text(&firing), "1970-01-01T00:00:01.500Z, due 1970-01-01T00:00:01.000Z: stored as 3, 4");
-        let firing = Firing { due_ms: 0, problem: "queue `q` is full".into(), sequences: vec![], ..firing };
+        let firing = Firing { due_at_ms: 0, error: "queue `q` is full".into(), sequences: vec![], ..firing };
         assert!(firing_text(&firing).ends_with("triggered: nothing was stored: queue `q` is full"));
         assert!(print_firing(OutputFormat::Json, "s", &firing).is_err());
-        let firing = Firing { problem: String::new(), ..firing };
+        let firing = Firing { error: String::new(), ..firing };
         let expected = "triggered: nothing was stored: an earlier message has the same dedupe ID";
         assert!(firing_text(&firing).ends_with(expected));
         assert!(print_firing(OutputFormat::Json, "s", &firing).is_err());
@@ -273,7 +274,7 @@ mod tests {
     #[test]
     fn a_preview_shows_local_time_and_offset_changes() {
         let at_ms = [1_774_659_600_000, 1_774_746_000_000, 1_774_828_800_000];
-        let due = |(at_ms, utc_offset_s)| DueTime { at_ms, utc_offset_s };
+        let due = |(at_ms, utc_offset_seconds)| DueTime { at_ms, utc_offset_seconds };
         let preview = SchedulePreview {
             next_due_ms: at_ms.to_vec(),
             next_due: at_ms.into_iter().zip([3600, 3600, 7200]).map(due).collect(),
@@ -293,13 +294,13 @@ mod tests {
 
     #[test]
     fn skipped_firings_are_shown_as_skipped() {
-        let firing = Firing { due_ms: 1000, fired_ms: 90_000, skipped: true, ..Default::default() };
+        let firing = Firing { due_at_ms: 1000, fired_at_ms: 90_000, skipped: true, ..Default::default() };
         let line = history_line(&firing);
         assert_eq!(
             line,
             "skipped  due 1970-01-01T00:00:01.000Z and any later missed firings; detected at 1970-01-01T00:01:30.000Z"
         );
-        let overlapped = Firing { problem: "the previous run is unfinished".into(), ..firing.clone() };
+        let overlapped = Firing { error: "the previous run is unfinished".into(), ..firing.clone() };
         assert_eq!(history_line(&overlapped), "skipped  due 1970-01-01T00:00:01.000Z: the previous run is unfinished");
         let line = history_line(&Firing { skipped: false, sequences: vec![3], ..firing });
         assert!(
@@ -316,10 +317,10 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_shows_its_problems() {
-        let problems = vec!["queue `q` does not exist".to_owned()];
-        let schedule = Schedule { name: "s".into(), problems, ..Default::default() };
-        assert!(rows(&schedule).contains(&("problem", "queue `q` does not exist".to_owned())));
+    fn a_schedule_shows_its_warnings() {
+        let warnings = vec!["queue `q` does not exist".to_owned()];
+        let schedule = Schedule { name: "s".into(), warnings, ..Default::default() };
+        assert!(rows(&schedule).contains(&("warning", "queue `q` does not exist".to_owned())));
         assert_eq!(schedule.to_json()["warnings"][0], "queue `q` does not exist");
     }
 }

@@ -10,7 +10,7 @@ impl Client {
     /// Returns the newest 1000 events of the messages with the given ID, oldest first.
     ///
     /// An empty list does not prove that the message never existed. Unless [`complete`](crate::History::complete) is
-    /// set, the history covers only the time since [`since_at_ms`](crate::History::since_at_ms).
+    /// set, the history covers only the time since [`since_ms`](crate::History::since_ms).
     ///
     /// # Errors
     ///

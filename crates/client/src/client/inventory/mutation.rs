@@ -169,30 +169,30 @@ impl Client {
 
     /// Recalls all selected messages in batches, and returns a stream that reports progress after each batch.
     ///
-    /// Dropping the stream stops the operation after the current batch. Use [`Selection::count_only`] for a dry run.
+    /// Dropping the stream stops the operation after the current batch. Use [`Selection::dry_run`] for a dry run.
     ///
     /// # Errors
     ///
     /// - [`Error::NotFound`] if the queue does not exist.
     /// - [`Error::InvalidArgument`] if the filter is empty and the selection is not `Selection::all`.
     pub async fn recall_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
-        let (selection, count_only) = selection.into_proto();
-        let message = v1::RecallMatchingRequest { selection, count_only };
+        let (selection, dry_run) = selection.into_proto();
+        let message = v1::RecallMatchingRequest { selection, dry_run };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 
     /// Changes the due time of all selected messages. See [`Client::recall_matching`] for progress and errors.
     pub async fn reschedule_matching(&self, selection: Selection, time: NewTime) -> Result<BulkMutation, Error> {
-        let (selection, count_only) = selection.into_proto();
+        let (selection, dry_run) = selection.into_proto();
         let time = Some(time.into_proto());
-        let message = v1::RescheduleMatchingRequest { selection, time, count_only };
+        let message = v1::RescheduleMatchingRequest { selection, time, dry_run };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 
     /// Expires all selected messages immediately. See [`Client::recall_matching`] for progress and errors.
     pub async fn expire_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
-        let (selection, count_only) = selection.into_proto();
-        let message = v1::ExpireMatchingRequest { selection, count_only };
+        let (selection, dry_run) = selection.into_proto();
+        let message = v1::ExpireMatchingRequest { selection, dry_run };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 }
@@ -205,15 +205,15 @@ impl Client {
     /// group and history, and their attempt count is reset. Messages that cannot be moved stay in place and are counted
     /// by reason in [`MutationProgress`](crate::MutationProgress).
     ///
-    /// Runs in batches like [`Client::recall_matching`]. Use [`Selection::count_only`] for a dry run.
+    /// Runs in batches like [`Client::recall_matching`]. Use [`Selection::dry_run`] for a dry run.
     ///
     /// # Errors
     ///
     /// Returns the same errors as [`Client::recall_matching`], and [`Error::NotFound`] if `to` does not exist.
     pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<BulkMutation, Error> {
-        let (selection, count_only) = selection.into_proto();
+        let (selection, dry_run) = selection.into_proto();
         let to_queue = to.unwrap_or_default().to_owned();
-        let message = v1::RedriveMatchingRequest { selection, count_only, to_queue };
+        let message = v1::RedriveMatchingRequest { selection, dry_run, to_queue };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 }

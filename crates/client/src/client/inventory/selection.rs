@@ -134,7 +134,7 @@ pub struct Selection {
     filter: Filter,
     revoke: bool,
     all: bool,
-    count_only: bool,
+    dry_run: bool,
 }
 
 impl Selection {
@@ -145,7 +145,7 @@ impl Selection {
 
     /// Selects the messages in a queue that match `filter`, which must not be empty.
     pub fn matching(queue: impl Into<String>, filter: Filter) -> Selection {
-        Selection { queue: queue.into(), filter, revoke: false, all: false, count_only: false }
+        Selection { queue: queue.into(), filter, revoke: false, all: false, dry_run: false }
     }
 
     /// Also selects leased messages, and revokes their leases.
@@ -156,16 +156,16 @@ impl Selection {
 
     /// Makes this a dry run. Matching messages are counted in
     /// [`MutationProgress::matched`](crate::MutationProgress::matched) but not changed.
-    pub fn count_only(mut self) -> Selection {
-        self.count_only = true;
+    pub fn dry_run(mut self) -> Selection {
+        self.dry_run = true;
         self
     }
 
-    /// Returns the request's `selection` and `count_only` fields, exactly one of which is set.
+    /// Returns the request's `selection` and `dry_run` fields, exactly one of which is set.
     pub(super) fn into_proto(self) -> (Option<v1::Selection>, Option<v1::Selection>) {
         let filter = Some(self.filter.into_proto());
         let selection = v1::Selection { queue: self.queue, filter, revoke: self.revoke, all: self.all };
-        if self.count_only { (None, Some(selection)) } else { (Some(selection), None) }
+        if self.dry_run { (None, Some(selection)) } else { (Some(selection), None) }
     }
 }
 

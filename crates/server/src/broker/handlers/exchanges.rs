@@ -193,7 +193,7 @@ fn checked_binding(binding: Option<v1::Binding>) -> Result<Binding, RequestError
     Ok(validate::binding(binding)?)
 }
 
-fn exchange_to_proto((exchange, problems): (ExchangeView, Vec<String>)) -> v1::Exchange {
+fn exchange_to_proto((exchange, warnings): (ExchangeView, Vec<String>)) -> v1::Exchange {
     v1::Exchange {
         name: exchange.name,
         kind: exchange.kind.to_api().into(),
@@ -202,7 +202,7 @@ fn exchange_to_proto((exchange, problems): (ExchangeView, Vec<String>)) -> v1::E
         policy_alternate: exchange.policy_alternate,
         bindings: u32::try_from(exchange.bindings).unwrap_or(u32::MAX),
         created_at_ms: signed(exchange.created_at_ms),
-        problems,
+        warnings,
         owner: exchange.owner,
         auto_delete: exchange.auto_delete,
         internal: exchange.internal,

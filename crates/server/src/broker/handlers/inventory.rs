@@ -73,7 +73,7 @@ impl InventoryHandler {
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.count_only),
+        queue = selected_queue_of(&request.selection, &request.dry_run),
     ))]
     pub async fn recall_matching(
         &self,
@@ -81,12 +81,12 @@ impl InventoryHandler {
         request: v1::RecallMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::Recall(Recall {});
-        self.mutator.mutate_selected(call, request.selection, request.count_only, mutation)
+        self.mutator.mutate_selected(call, request.selection, request.dry_run, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.count_only),
+        queue = selected_queue_of(&request.selection, &request.dry_run),
     ))]
     pub async fn reschedule_matching(
         &self,
@@ -94,12 +94,12 @@ impl InventoryHandler {
         request: v1::RescheduleMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = self.reschedule_mutation(request.time)?;
-        self.mutator.mutate_selected(call, request.selection, request.count_only, mutation)
+        self.mutator.mutate_selected(call, request.selection, request.dry_run, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.count_only),
+        queue = selected_queue_of(&request.selection, &request.dry_run),
     ))]
     pub async fn expire_matching(
         &self,
@@ -107,12 +107,12 @@ impl InventoryHandler {
         request: v1::ExpireMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::ExpireNow(ExpireNow {});
-        self.mutator.mutate_selected(call, request.selection, request.count_only, mutation)
+        self.mutator.mutate_selected(call, request.selection, request.dry_run, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.count_only),
+        queue = selected_queue_of(&request.selection, &request.dry_run),
         to = %request.to_queue,
     ))]
     pub async fn redrive_matching(

@@ -80,14 +80,13 @@ impl Mutator {
         &self,
         call: &CallContext,
         selection: Option<v1::Selection>,
-        count_only: Option<v1::Selection>,
+        dry_run: Option<v1::Selection>,
         mutation: Mutation,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let Selected { queue, filter, revoke, count_only } =
-            validate::selection(selection, count_only, self.clock.now_ms())?;
+        let Selected { queue, filter, revoke, dry_run } = validate::selection(selection, dry_run, self.clock.now_ms())?;
         let (mutation, recall_pattern) = (Some(mutation), call.caller.recall_pattern());
         let run = Run::Mutate(MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern });
-        Ok(self.report(run, count_only))
+        Ok(self.report(run, dry_run))
     }
 
     /// Redrives (requeues) all dead letters that match a filter, reporting progress after each batch. A dry run only
@@ -96,16 +95,16 @@ impl Mutator {
         &self,
         request: v1::RedriveMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let (redrive, count_only) = validate::redrive(request, self.clock.now_ms())?;
-        Ok(self.report(Run::Redrive(redrive), count_only))
+        let (redrive, dry_run) = validate::redrive(request, self.clock.now_ms())?;
+        Ok(self.report(Run::Redrive(redrive), dry_run))
     }
 
     /// Starts a bulk mutation and returns the stream of its progress reports.
-    fn report(&self, run: Run, count_only: bool) -> MessageStream<v1::MutationProgress> {
+    fn report(&self, run: Run, dry_run: bool) -> MessageStream<v1::MutationProgress> {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let handler = self.clone();
         self.executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
-            if let Err(error) = handler.run_steps(run, count_only, &responses).await {
+            if let Err(error) = handler.run_steps(run, dry_run, &responses).await {
                 // Sending fails only if the client has disconnected.
                 let _ = responses.send(Err(error.into())).await;
             }
@@ -114,10 +113,10 @@ impl Mutator {
     }
 
     /// Runs a bulk operation one batch at a time, until it completes or the client disconnects.
-    async fn run_steps(&self, mut run: Run, count_only: bool, responses: &Responses) -> Result<(), RequestError> {
+    async fn run_steps(&self, mut run: Run, dry_run: bool, responses: &Responses) -> Result<(), RequestError> {
         let (mut progress, mut unchanged) = (v1::MutationProgress::default(), 0);
         while !progress.done {
-            let reply = if count_only {
+            let reply = if dry_run {
                 self.count_step(run.clone()).await?
             } else {
                 if matches!(run, Run::Redrive(_)) {
@@ -134,8 +133,8 @@ impl Mutator {
             let NotRedriven { without_origin, queue_missing, queue_full, superseded } = not_redriven;
             progress.examined += examined;
             progress.matched += mutated + leased + without_origin + queue_missing + queue_full + superseded;
-            progress.mutated += if count_only { 0 } else { mutated };
-            progress.revoked += if count_only { 0 } else { revoked };
+            progress.mutated += if dry_run { 0 } else { mutated };
+            progress.revoked += if dry_run { 0 } else { revoked };
             progress.leased += leased;
             progress.unchanged = u64::try_from(unchanged).unwrap_or(0);
             progress.without_origin += without_origin;

@@ -194,14 +194,14 @@ fn difference_warning(cause: &str, differences: &[SettingDifference]) -> Option<
 /// Converts queues to their API form, with their configuration problems and the age of their oldest message.
 fn report(machine: &Machine, store: &StateStore, queues: Vec<QueueView>) -> Result<Vec<v1::Queue>, StoreError> {
     let (mut inspector, mut reads) = (Inspector::new(machine), OLDEST_READY_READS_MAX);
-    let convert = |(queue, problems): (QueueView, _)| {
+    let convert = |(queue, warnings): (QueueView, _)| {
         let oldest_ready_ms = machine.oldest_ready_ms(store, queue.id, &mut reads)?;
-        Ok(queue_of(queue, problems, oldest_ready_ms))
+        Ok(queue_of(queue, warnings, oldest_ready_ms))
     };
     inspected(queues, |queue| inspector.queue(queue)).into_iter().map(convert).collect()
 }
 
-fn queue_of(queue: QueueView, problems: Vec<String>, oldest_ready_ms: Option<u64>) -> v1::Queue {
+fn queue_of(queue: QueueView, warnings: Vec<String>, oldest_ready_ms: Option<u64>) -> v1::Queue {
     let exclusive_owner = match queue.exclusive_owner {
         None => v1::ExclusiveOwner::Unspecified,
         Some(ExclusiveOwner::Attached) => v1::ExclusiveOwner::Attached,
@@ -219,7 +219,7 @@ fn queue_of(queue: QueueView, problems: Vec<String>, oldest_ready_ms: Option<u64
         consumers: u32::try_from(queue.consumers).unwrap_or(u32::MAX),
         created_at_ms: signed(queue.created_at_ms),
         totals: Some(totals_to_proto(queue.totals)),
-        problems,
+        warnings,
         owner: queue.owner,
         declared_with: queue.declared_with,
         exclusive_owner: exclusive_owner.into(),

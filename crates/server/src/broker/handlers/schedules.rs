@@ -306,7 +306,7 @@ fn with_utc_offsets(zones: &TimeZoneDatabase, definition: &ScheduleDefinition, d
         let offset_s = zones.offset_s(definition.recurrence.time_zone()?, u64::try_from(at_ms).ok()?)?;
         i32::try_from(offset_s).ok()
     };
-    due_ms.iter().map(|&at_ms| v1::DueTime { at_ms, utc_offset_s: offset_s(at_ms).unwrap_or(0) }).collect()
+    due_ms.iter().map(|&at_ms| v1::DueTime { at_ms, utc_offset_seconds: offset_s(at_ms).unwrap_or(0) }).collect()
 }
 
 fn expression_of(definition: &ScheduleDefinition) -> String {

@@ -40,7 +40,7 @@ pub struct Selected {
     /// Whether to include messages that are currently leased to a consumer.
     pub revoke: bool,
     /// Whether this is a dry run, which only counts the messages.
-    pub count_only: bool,
+    pub dry_run: bool,
 }
 
 /// The lookup key of a `GetMessage` request.
@@ -76,16 +76,12 @@ fn checked_target(target: v1::Target) -> Checked<Named> {
 }
 
 /// Validates the queue and filter of a bulk operation or dry run.
-pub fn selection(
-    selection: Option<v1::Selection>,
-    count_only: Option<v1::Selection>,
-    now_ms: u64,
-) -> Checked<Selected> {
-    match (selection, count_only) {
-        (Some(_), Some(_)) => invalid("count_only", "cannot be combined with `selection`; set only one of them"),
+pub fn selection(selection: Option<v1::Selection>, dry_run: Option<v1::Selection>, now_ms: u64) -> Checked<Selected> {
+    match (selection, dry_run) {
+        (Some(_), Some(_)) => invalid("dry_run", "cannot be combined with `selection`; set only one of them"),
         (None, Some(counted)) => {
-            let selected = under("count_only", selected(counted, now_ms))?;
-            Ok(Selected { count_only: true, ..selected })
+            let selected = under("dry_run", selected(counted, now_ms))?;
+            Ok(Selected { dry_run: true, ..selected })
         }
         (selection, None) => under("selection", selected(selection.unwrap_or_default(), now_ms)),
     }
@@ -101,15 +97,15 @@ fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
             "must have a condition that excludes some messages (empty `headers` do not count); set `all` to select \
              every message in the queue",
         ),
-        _ => Ok(Selected { queue: selection.queue, filter, revoke: selection.revoke, count_only: false }),
+        _ => Ok(Selected { queue: selection.queue, filter, revoke: selection.revoke, dry_run: false }),
     }
 }
 
 /// Validates a request to redrive dead letters. Returns the command, along with a flag that is `true` for a dry run.
 pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(machine::RedriveMatching, bool)> {
-    let Selected { queue, mut filter, revoke, count_only } = selection(request.selection, request.count_only, now_ms)?;
+    let Selected { queue, mut filter, revoke, dry_run } = selection(request.selection, request.dry_run, now_ms)?;
     if revoke {
-        let field = if count_only { "count_only.revoke" } else { "selection.revoke" };
+        let field = if dry_run { "dry_run.revoke" } else { "selection.revoke" };
         return invalid(field, "must not be set, because leased messages cannot be redriven");
     }
     let to = request.to_queue;
@@ -121,7 +117,7 @@ pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(mac
     }
     let names_a_state = filter.scheduled || filter.ready || filter.leased || filter.retained || filter.failed;
     filter.ready |= !names_a_state;
-    Ok((machine::RedriveMatching { queue, filter, cursor: Default::default(), to }, count_only))
+    Ok((machine::RedriveMatching { queue, filter, cursor: Default::default(), to }, dry_run))
 }
 
 /// Returns `true` unless the filter matches every possible message.
@@ -309,7 +305,7 @@ mod tests {
             let refused = selection(Some(given.clone()), None, NOW_MS).unwrap_err();
             assert_eq!(refused.to_string(), refusal, "{given:?}");
             let refused = selection(None, Some(given.clone()), NOW_MS).unwrap_err().to_string();
-            assert_eq!(refused, refusal.replace("selection.", "count_only."), "{given:?}");
+            assert_eq!(refused, refusal.replace("selection.", "dry_run."), "{given:?}");
             let all = v1::Selection { all: true, ..given };
             assert!(selection(Some(all), None, NOW_MS).is_ok());
         }
@@ -340,15 +336,12 @@ mod tests {
     }
 
     #[test]
-    fn selection_and_count_only_are_mutually_exclusive() {
+    fn selection_and_dry_run_are_mutually_exclusive() {
         let all = || Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
-        assert!(!selection(all(), None, NOW_MS).unwrap().count_only);
-        assert!(selection(None, all(), NOW_MS).unwrap().count_only);
+        assert!(!selection(all(), None, NOW_MS).unwrap().dry_run);
+        assert!(selection(None, all(), NOW_MS).unwrap().dry_run);
         assert!(
-            selection(all(), all(), NOW_MS)
-                .unwrap_err()
-                .to_string()
-                .starts_with("`count_only` cannot be combined with")
+            selection(all(), all(), NOW_MS).unwrap_err().to_string().starts_with("`dry_run` cannot be combined with")
         );
         let nothing = selection(None, None, NOW_MS).unwrap_err().to_string();
         assert_eq!(nothing, "`selection.queue` must not be empty");

@@ -125,10 +125,10 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleMatchingRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Selected { queue, filter, revoke, count_only } = selection(request.selection, request.count_only, NOW_MS)?;
+    let Selected { queue, filter, revoke, dry_run } = selection(request.selection, request.dry_run, NOW_MS)?;
     let command =
         dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None };
-    if count_only {
+    if dry_run {
         let (machine, store) = with_a_queue();
         machine.count_matching(&store, &command, NOW_MS).unwrap();
         return Ok(None);
@@ -137,8 +137,8 @@ fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
 }
 
 fn as_redrive(bytes: Bytes) -> Result<Option<Command>, Refused> {
-    let (command, count_only) = redrive(decode::<v1::RedriveMatchingRequest>(bytes)?, NOW_MS)?;
-    if count_only {
+    let (command, dry_run) = redrive(decode::<v1::RedriveMatchingRequest>(bytes)?, NOW_MS)?;
+    if dry_run {
         let (machine, store) = with_a_queue();
         machine.count_redrive(&store, &command, NOW_MS).unwrap();
         return Ok(None);
@@ -398,12 +398,12 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     let selection = Some(v1::Selection { queue: queue(), filter: Some(filter), revoke: true, all: false });
     let matching = v1::RescheduleMatchingRequest { selection, time: time(), ..Default::default() };
     add(matching.encode_to_vec(), as_reschedule_matching);
-    let counted = v1::RescheduleMatchingRequest { selection: None, count_only: matching.selection.clone(), ..matching };
+    let counted = v1::RescheduleMatchingRequest { selection: None, dry_run: matching.selection.clone(), ..matching };
     add(counted.encode_to_vec(), as_reschedule_matching);
     let selection = Some(v1::Selection { queue: queue(), all: true, ..Default::default() });
     let redriven = v1::RedriveMatchingRequest { selection, to_queue: "dead".to_owned(), ..Default::default() };
     add(redriven.encode_to_vec(), as_redrive);
-    let counted = v1::RedriveMatchingRequest { selection: None, count_only: redriven.selection.clone(), ..redriven };
+    let counted = v1::RedriveMatchingRequest { selection: None, dry_run: redriven.selection.clone(), ..redriven };
     add(counted.encode_to_vec(), as_redrive);
     for (sequence, message_id) in [(3, ""), (0, "m")] {
         let message_id = message_id.to_owned();

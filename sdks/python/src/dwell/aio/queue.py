@@ -342,7 +342,7 @@ class Queue:
         selection = inventory_pb2.Selection(
             queue=self.name, filter=message_filter(**conditions), all=everything, revoke=revoke
         )
-        request = method.request(**{"count_only" if dry_run else "selection": selection}, **more)
+        request = method.request(**{"dry_run" if dry_run else "selection": selection}, **more)
         last = Progress()
         async for step in self._session.cluster.read(method, request):
             last = progress(step)

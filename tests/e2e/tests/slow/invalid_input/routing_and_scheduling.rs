@@ -130,8 +130,8 @@ async fn mutations(checks: &mut Checks, client: &mut RawClient) {
         checks.refused(what, client.inventory.recall_matching(request).await, INVALID, names);
     }
     let selection = Some(Selection { all: true, ..any() });
-    let request = RecallMatchingRequest { count_only: selection.clone(), selection };
-    checks.refused("recall and count", client.inventory.recall_matching(request).await, INVALID, "count_only");
+    let request = RecallMatchingRequest { dry_run: selection.clone(), selection };
+    checks.refused("recall and count", client.inventory.recall_matching(request).await, INVALID, "dry_run");
 }
 
 async fn queries(checks: &mut Checks, client: &mut RawClient) {

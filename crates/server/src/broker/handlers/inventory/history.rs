@@ -33,7 +33,7 @@ pub(super) async fn read(
         // Use the last page's coverage, because retention may have deleted events during the search.
         enabled: page.enabled,
         complete: page.complete,
-        since_at_ms: signed(page.since_at_ms),
+        since_ms: signed(page.since_ms),
     })
 }
 

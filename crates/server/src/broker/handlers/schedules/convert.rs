@@ -7,16 +7,16 @@ use dwell_proto::v1::timing::Visible;
 
 use crate::broker::convert::{MachineEnum as _, signed};
 
-pub(super) fn schedule_to_proto((view, problems): (ScheduleView, Vec<String>)) -> v1::Schedule {
+pub(super) fn schedule_to_proto((view, warnings): (ScheduleView, Vec<String>)) -> v1::Schedule {
     v1::Schedule {
         name: view.name,
         definition: Some(definition_to_proto(view.definition)),
         paused: view.paused,
-        next_due_ms: signed(view.held_due_ms.iter().copied().min().unwrap_or(view.next_due_ms)),
+        next_due_at_ms: signed(view.held_due_ms.iter().copied().min().unwrap_or(view.next_due_ms)),
         fired: view.fired,
         firings_left: view.firings_left,
         created_at_ms: signed(view.created_at_ms),
-        problems,
+        warnings,
         owner: view.owner,
     }
 }
@@ -24,9 +24,9 @@ pub(super) fn schedule_to_proto((view, problems): (ScheduleView, Vec<String>)) -
 pub(super) fn firing_to_proto(firing: FiringRecord) -> v1::Firing {
     v1::Firing {
         outcome: firing.outcome().to_api().into(),
-        due_ms: signed(firing.due_ms),
-        fired_ms: signed(firing.fired_ms),
-        problem: firing.explanation(),
+        due_at_ms: signed(firing.due_ms),
+        fired_at_ms: signed(firing.fired_ms),
+        error: firing.explanation(),
         sequences: firing.sequences,
         skipped: firing.skipped,
     }
