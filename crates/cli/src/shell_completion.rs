@@ -28,8 +28,10 @@ fn with_names(command: Command) -> Command {
 
 fn argument_kind(argument: &str) -> Option<Kind> {
     match argument {
-        "queue" | "dead_letter_key" => Some(Kind::Queue),
-        "exchange" | "to_exchange" | "alternate" | "dead_letter_exchange" => Some(Kind::Exchange),
+        "queue" | "to_queue" | "dead_letter_routing_key" => Some(Kind::Queue),
+        "exchange" | "to_exchange" | "alternate" | "alternate_exchange" | "dead_letter_exchange" => {
+            Some(Kind::Exchange)
+        }
         "namespace" => Some(Kind::Namespace),
         "schedule" => Some(Kind::Schedule),
         _ => None,

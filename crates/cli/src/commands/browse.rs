@@ -34,11 +34,11 @@ pub struct BrowseArguments {
     #[arg(long, default_value_t = 100)]
     limit: usize,
     /// Show message headers (always included in JSON output)
-    #[arg(long = "headers")]
+    #[arg(long)]
     with_headers: bool,
     /// Show message bodies
     #[arg(long)]
-    bodies: bool,
+    with_bodies: bool,
     #[command(flatten)]
     read: ReadArguments,
 }
@@ -57,7 +57,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
     };
     let page = u32::try_from(arguments.limit.clamp(1, PAGE_MAX))?;
     let filter = arguments.conditions.filter(global.zone())?;
-    let options = BrowseOptions::default().page_size(page).with_bodies(arguments.bodies).filter(filter);
+    let options = BrowseOptions::default().page_size(page).with_bodies(arguments.with_bodies).filter(filter);
     let browses = states.iter().map(|state| client.browse(&arguments.queue, *state, options.clone()));
     let mut messages = match &arguments.message_id {
         Some(id) => with_id(&client, &arguments, id, states).boxed_local(),
@@ -78,7 +78,7 @@ pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> any
         OutputFormat::Json => Ok(()),
         OutputFormat::Table if shown.is_empty() => output::line("no messages found"),
         OutputFormat::Table => {
-            output::print_table(&browse_table(&shown, arguments.with_headers, arguments.bodies))?;
+            output::print_table(&browse_table(&shown, arguments.with_headers, arguments.with_bodies))?;
             if left == 0 { output::line("... there may be more; raise --limit to see them") } else { Ok(()) }
         }
     }
@@ -96,7 +96,7 @@ fn with_id(
         .filter(|found| ready(!matches!(found, Err(error) if error.reason() == Some(ErrorReason::MessageNotFound))))
         .try_filter(move |stored| ready(states.contains(&stored.state())))
         .map_ok(move |mut stored| {
-            if !arguments.bodies
+            if !arguments.with_bodies
                 && let Some(message) = &mut stored.message
             {
                 message.body.clear();

@@ -118,7 +118,7 @@ pub struct RedriveArguments {
     queue: String,
     /// Destination queue [default: the queue that each message was last dead-lettered from]
     #[arg(long, value_name = "QUEUE")]
-    to: Option<String>,
+    to_queue: Option<String>,
     #[command(flatten)]
     filter: FilterArguments,
     /// Count the matching messages without moving them
@@ -220,13 +220,13 @@ pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyho
 }
 
 pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
-    let RedriveArguments { queue, to, filter, dry_run } = arguments;
+    let RedriveArguments { queue, to_queue, filter, dry_run } = arguments;
     let Some(selection) = filter.selection(&queue, global.zone())? else {
         bail!("no messages selected; pass --all to select all ready messages, or a filter such as --header KEY=VALUE");
     };
     let selection = if dry_run { selection.dry_run() } else { selection };
     let client = global.client()?;
-    let steps = client.redrive_matching(selection, to.as_deref()).await?;
+    let steps = client.redrive_matching(selection, to_queue.as_deref()).await?;
     let last = report(global.output, steps, REDRIVEN, dry_run, None).await?;
     let not_redriven = last.without_origin + last.queue_missing + last.queue_full;
     if not_redriven > 0 && !dry_run {

@@ -76,7 +76,7 @@ pub struct SetArguments {
     dead_letter_exchange: Option<String>,
     /// Routing key for dead letters
     #[arg(long, value_name = "KEY")]
-    dead_letter_key: Option<String>,
+    dead_letter_routing_key: Option<String>,
     /// Whether unroutable dead letters are kept; if set, the policy matches no AMQP classic queue
     #[arg(long, value_name = "STRATEGY", value_parser = one_of::<DeadLetterStrategy>())]
     dead_letter_strategy: Option<DeadLetterStrategy>,
@@ -91,7 +91,7 @@ pub struct SetArguments {
     work_timeout: Option<Duration>,
     /// Send an exchange's unroutable messages to this exchange
     #[arg(long, value_name = "EXCHANGE")]
-    alternate: Option<String>,
+    alternate_exchange: Option<String>,
 }
 
 impl SetArguments {
@@ -104,12 +104,12 @@ impl SetArguments {
             ready_bytes_max: self.ready_bytes_max,
             overflow: self.overflow.unwrap_or_default().into(),
             dead_letter_exchange: self.dead_letter_exchange,
-            dead_letter_routing_key: self.dead_letter_key,
+            dead_letter_routing_key: self.dead_letter_routing_key,
             dead_letter_strategy: self.dead_letter_strategy.unwrap_or_default().into(),
             delivery_limit: self.delivery_limit,
             default_delivery_limit: self.default_delivery_limit,
             work_timeout_ms: self.work_timeout.map(milliseconds),
-            alternate_exchange: self.alternate,
+            alternate_exchange: self.alternate_exchange,
         };
         Policy {
             name: self.policy,
@@ -199,12 +199,12 @@ fn settings_text(settings: &PolicySettings) -> String {
         ("ready-bytes-max", settings.ready_bytes_max.map(|max| max.to_string())),
         ("overflow", choice_name(settings.overflow()).map(str::to_owned)),
         ("dead-letter-exchange", settings.dead_letter_exchange.as_deref().map(quoted)),
-        ("dead-letter-key", settings.dead_letter_routing_key.as_deref().map(quoted)),
+        ("dead-letter-routing-key", settings.dead_letter_routing_key.as_deref().map(quoted)),
         ("dead-letter-strategy", choice_name(settings.dead_letter_strategy()).map(str::to_owned)),
         ("delivery-limit", settings.delivery_limit.map(|limit| limit.to_string())),
         ("default-delivery-limit", settings.default_delivery_limit.map(|limit| limit.to_string())),
         ("work-timeout", settings.work_timeout_ms.map(format_duration_ms)),
-        ("alternate", settings.alternate_exchange.as_deref().map(quoted)),
+        ("alternate-exchange", settings.alternate_exchange.as_deref().map(quoted)),
     ];
     options.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))).collect::<Vec<_>>().join(", ")
 }

@@ -16,8 +16,8 @@ pub struct ReceiveArguments {
     /// Queue to receive from
     queue: String,
     /// Maximum number of messages to receive (1 to 1000)
-    #[arg(long, default_value_t = 1)]
-    max: u32,
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    messages_max: u32,
     /// Maximum time to wait for the first message (up to 60s)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", hide_default_value = true)]
     wait: Duration,
@@ -26,7 +26,7 @@ pub struct ReceiveArguments {
 }
 
 pub async fn run(global: &GlobalArguments, arguments: ReceiveArguments) -> anyhow::Result<()> {
-    let deliveries = global.client()?.receive(&arguments.queue, arguments.max, arguments.wait).await?;
+    let deliveries = global.client()?.receive(&arguments.queue, arguments.messages_max, arguments.wait).await?;
     if deliveries.is_empty() && global.output == OutputFormat::Table {
         return output::line("no messages are ready");
     }

@@ -96,7 +96,7 @@ pub enum CronError {
     /// The year field is not `*`.
     #[error(
         "year: `{item}` has no equivalent in Dwell's syntax: declare one schedule for each range of consecutive \
-         years, with the year `*` and a start and end time (`--start`, `--end`)"
+         years, with the year `*` and a start and end time (`--start-at`, `--end-at`)"
     )]
     RestrictedYear {
         /// The text of the year field.

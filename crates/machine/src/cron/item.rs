@@ -252,7 +252,7 @@ pub fn value(field: Field, text: &str) -> Result<u32, String> {
             Ok(value) if (min..=max).contains(&value) => Ok(value),
             Ok(value @ 1970..=2200) => Err(format!(
                 "is out of range, and a year field is not supported: use {min} to {max}, and restrict the schedule \
-                 to {value} with a start and end time (`--start`, `--end`)"
+                 to {value} with a start and end time (`--start-at`, `--end-at`)"
             )),
             Ok(24) if field == Field::Hour => Err("is out of range: use 0 to 23 (24:00 is 0 on the next day)".into()),
             _ => Err(format!("is out of range: use {min} to {max}")),

@@ -72,8 +72,8 @@ fn leased_text(progress: &MutationProgress, done: &str) -> String {
 /// Describes the messages that a redrive skipped or dropped, grouped by reason.
 fn not_redriven_text(progress: &MutationProgress) -> String {
     let reasons = [
-        (progress.without_origin, "skipped (no original queue; use --to)"),
-        (progress.queue_missing, "skipped (original queue no longer exists; use --to)"),
+        (progress.without_origin, "skipped (no original queue; use --to-queue)"),
+        (progress.queue_missing, "skipped (original queue no longer exists; use --to-queue)"),
         (progress.queue_full, "skipped (destination queue is full)"),
         (progress.superseded, "superseded (dropped in favor of a newer message with the same ID)"),
     ];

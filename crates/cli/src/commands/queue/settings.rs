@@ -20,12 +20,12 @@ pub struct SettingsArguments {
     scalars: ScalarArguments,
     /// Name of the dead-letter queue, or the routing key if --dead-letter-exchange is set
     #[arg(long, value_name = "QUEUE")]
-    dead_letter_key: Option<String>,
+    dead_letter_routing_key: Option<String>,
     /// Exchange to send dead letters to
     #[arg(long, value_name = "EXCHANGE")]
     dead_letter_exchange: Option<String>,
     /// Remove the dead-letter target
-    #[arg(long, conflicts_with_all = ["dead_letter_key", "dead_letter_exchange"])]
+    #[arg(long, conflicts_with_all = ["dead_letter_routing_key", "dead_letter_exchange"])]
     no_dead_letter: bool,
     /// Backoff strategy for retries [default: none]
     #[arg(long, value_enum)]
@@ -39,7 +39,7 @@ pub struct SettingsArguments {
     backoff_cap: Option<Duration>,
     /// Shorten each retry delay by a random amount, up to this percentage (0 to 100)
     #[arg(long, value_name = "PERCENT", requires = "backoff")]
-    backoff_jitter: Option<u32>,
+    backoff_jitter_percent: Option<u32>,
     #[command(flatten)]
     failed: FailedArguments,
     #[command(flatten)]
@@ -68,7 +68,7 @@ impl SettingsArguments {
         self.limits.is_partial()
             || self.history.is_partial()
             || self.failed.are_given()
-            || has_backoff && (self.backoff_cap.is_none() || self.backoff_jitter.is_none())
+            || has_backoff && (self.backoff_cap.is_none() || self.backoff_jitter_percent.is_none())
     }
 
     /// Returns the settings specified on the command line. Omitted parts of compound settings are taken from `current`.
@@ -83,7 +83,7 @@ impl SettingsArguments {
     }
 
     fn dead_letters(&self, settings: QueueSettings) -> QueueSettings {
-        match (&self.dead_letter_exchange, &self.dead_letter_key) {
+        match (&self.dead_letter_exchange, &self.dead_letter_routing_key) {
             (Some(exchange), Some(key)) => settings.dead_letter_exchange_with_key(exchange, key),
             (Some(exchange), None) => settings.dead_letter_exchange(exchange),
             (None, Some(queue)) => settings.dead_letter_queue(queue),
@@ -108,7 +108,7 @@ impl SettingsArguments {
         }
         backoff = backoff
             .set_if_some(self.backoff_cap, Backoff::cap)
-            .set_if_some(self.backoff_jitter, Backoff::jitter_percent);
+            .set_if_some(self.backoff_jitter_percent, Backoff::jitter_percent);
         settings.backoff(backoff)
     }
 }
@@ -146,7 +146,7 @@ mod tests {
             ("--failed-bytes-max 1MB", "--failed-retention 1d", "--failed-retention 0"),
             ("--failed-retention 30d", "--failed keep", "--failed discard"),
             (
-                "--backoff-cap 1m --backoff-jitter 20",
+                "--backoff-cap 1m --backoff-jitter-percent 20",
                 "--backoff fixed --backoff-base 1s",
                 "--backoff linear --backoff-base 2s",
             ),
@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn parses_a_complete_retry_policy() {
-        let line = "--attempts-max 5 --backoff exponential --backoff-base 1s --backoff-cap 1m --backoff-jitter 20 \
-                    --dead-letter-key failed";
+        let line = "--attempts-max 5 --backoff exponential --backoff-base 1s --backoff-cap 1m --backoff-jitter-percent 20 \
+                    --dead-letter-routing-key failed";
         let backoff = Backoff::exponential(Duration::from_secs(1)).cap(Duration::from_secs(60)).jitter_percent(20);
         let expected = QueueSettings::default().attempts_max(5).dead_letter_queue("failed").backoff(backoff);
         assert_eq!(parse(line).unwrap(), expected);
@@ -210,6 +210,6 @@ mod tests {
         assert!(parse("--history none --history-retention 1d").is_err());
         assert!(parse("--backoff linear").is_err());
         assert!(parse("--backoff-base 1s").is_err());
-        assert!(parse("--no-dead-letter --dead-letter-key failed").is_err());
+        assert!(parse("--no-dead-letter --dead-letter-routing-key failed").is_err());
     }
 }

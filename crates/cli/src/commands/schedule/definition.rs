@@ -55,16 +55,16 @@ pub struct DefinitionArguments {
     /// System that the cron expression was written for [default: dwell]
     #[arg(long, value_parser = one_of::<CronDialect>(), ignore_case = true, conflicts_with_all = ["every", "at"])]
     dialect: Option<CronDialect>,
-    /// Align --every to this time; a calendar interval starts then [default: --start, or the creation time]
+    /// Align --every to this time; a calendar interval starts then [default: --start-at, or the creation time]
     #[arg(long, value_name = "TIME")]
     #[arg(conflicts_with_all = ["cron", "at"])]
     anchor: Option<Time>,
     /// Skip occurrences before this time
     #[arg(long, value_name = "TIME")]
-    start: Option<Time>,
+    start_at: Option<Time>,
     /// Skip occurrences at or after this time
     #[arg(long, value_name = "TIME")]
-    end: Option<Time>,
+    end_at: Option<Time>,
     /// Finish after this many firings, not counting skipped ones and manual triggers
     #[arg(long, visible_alias = "count", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     firings_max: Option<u32>,
@@ -125,8 +125,8 @@ impl DefinitionArguments {
             .set_if_some(self.dialect, ScheduleDefinition::dialect)
             .set_if_some(self.firings_max, ScheduleDefinition::firings_max)
             .set_if_some(zone.resolve_optional(self.anchor)?, ScheduleDefinition::anchor_ms)
-            .set_if_some(zone.resolve_optional(self.start)?, ScheduleDefinition::start_at_ms)
-            .set_if_some(zone.resolve_optional(self.end)?, ScheduleDefinition::end_at_ms)
+            .set_if_some(zone.resolve_optional(self.start_at)?, ScheduleDefinition::start_at_ms)
+            .set_if_some(zone.resolve_optional(self.end_at)?, ScheduleDefinition::end_at_ms)
             .set_if_some(self.jitter, ScheduleDefinition::jitter)
             .set_if_some(self.misfire_after, ScheduleDefinition::misfire_after);
         if self.overlap == Some(Overlap::Skip) {

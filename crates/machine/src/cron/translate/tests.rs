@@ -137,7 +137,7 @@ fn a_refusal_gives_the_reason_or_the_remedy() {
         (Spring, "0 9 * * *", "Spring expects 6 fields"),
         (Quartz, "0 0 9 * * 2", "`?` in exactly one"),
         (EventBridge, "rate(5 minutes)", "--every 5minutes"),
-        (EventBridge, "0 9 * * ? 2030", "--start"),
+        (EventBridge, "0 9 * * ? 2030", "--start-at"),
     ] {
         let error = translate_cron(text, dialect).unwrap_err().to_string();
         assert!(error.contains(expected), "{dialect} {text}: {error}");
