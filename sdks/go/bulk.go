@@ -9,11 +9,11 @@ import (
 	pb "dwell.example/dwell/dwellv1"
 )
 
-// Selection is the scope of a bulk operation. Set either a condition in Filter, or Everything.
+// Selection is the scope of a bulk operation. Set either a condition in Filter, or All.
 type Selection struct {
 	Filter Filter
-	// Everything selects all messages. An empty filter is an error, so that it cannot do so by accident.
-	Everything bool
+	// All selects all messages. An empty filter is an error, so that it cannot do so by accident.
+	All bool
 	// DryRun only counts the messages.
 	DryRun bool
 	// Revoke includes leased messages and cancels their handlers. A redrive does not support it.
@@ -23,7 +23,7 @@ type Selection struct {
 }
 
 func (s Selection) proto(q *Queue) (selection, dryRun *pb.Selection) {
-	selection = &pb.Selection{Queue: q.name, Filter: s.Filter.proto(), All: s.Everything, Revoke: s.Revoke}
+	selection = &pb.Selection{Queue: q.name, Filter: s.Filter.proto(), All: s.All, Revoke: s.Revoke}
 	if s.DryRun {
 		return nil, selection
 	}

@@ -42,7 +42,7 @@ func TestBulkOperationsChangeOnlyMatchingMessages(t *testing.T) {
 	equal(t, must(jobs.RescheduleMatching(ctx, low, dwell.Delay(time.Hour))).Mutated, 1)
 	later := dwell.Selection{Filter: dwell.Filter{DueFrom: server.Now().Add(time.Minute)}}
 	equal(t, must(jobs.ExpireMatching(ctx, later)).Mutated, 1)
-	equal(t, must(dead.Redrive(ctx, dwell.Selection{Everything: true}, "")).Mutated, 1)
+	equal(t, must(dead.Redrive(ctx, dwell.Selection{All: true}, "")).Mutated, 1)
 	equal(t, must(jobs.Describe(ctx)).Ready, 2)
 }
 
@@ -51,7 +51,7 @@ func TestCancelledBulkOperationReportsItsProgress(t *testing.T) {
 	must(jobs.PublishAll(ctx, make([]dwell.Outgoing, 5000)))
 	recalling, cancel := context.WithCancel(ctx)
 	defer cancel()
-	progress, err := jobs.RecallMatching(recalling, dwell.Selection{Everything: true, OnProgress: func(dwell.Progress) { cancel() }})
+	progress, err := jobs.RecallMatching(recalling, dwell.Selection{All: true, OnProgress: func(dwell.Progress) { cancel() }})
 	// The server may finish before the cancellation takes effect.
 	if progress.Mutated < 5000 {
 		wantError(t, err, dwell.ErrOutcomeUnknown, "")
@@ -62,7 +62,7 @@ func TestCancelledBulkOperationReportsItsProgress(t *testing.T) {
 func TestPausedScheduleDoesNotFire(t *testing.T) {
 	ctx, server, jobs := setup(t)
 	hourly := server.Client.Schedule("hourly")
-	check(t, hourly.Declare(ctx, dwell.ScheduleDefinition{Every: time.Hour, Start: server.Now().Add(time.Minute), Queue: "jobs"}))
+	check(t, hourly.Declare(ctx, dwell.ScheduleDefinition{Every: time.Hour, StartAt: server.Now().Add(time.Minute), Queue: "jobs"}))
 	check(t, hourly.Pause(ctx))
 	server.Advance(3 * time.Hour)
 	check(t, hourly.Resume(ctx))

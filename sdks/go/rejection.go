@@ -76,10 +76,10 @@ func explainViolations[V violation](err *Error, violations []V) {
 
 // irregularOptions lists the fields whose option does not have the field's name.
 var irregularOptions = map[string]string{
-	"message_id": "ID", "credit": "Prefetch", "expression": "Cron", "time_zone": "Zone", "start_at_ms": "Start",
-	"end_at_ms": "End", "action": "OnConflict", "history": "RecordHistory", "failed": "KeepFailed/DiscardFailed",
+	"message_id": "ID", "credit": "Prefetch", "expression": "Cron",
+	"action": "OnConflict", "history": "RecordHistory", "failed": "KeepFailed/DiscardFailed",
 	"backoff": "FixedBackoff/ExponentialBackoff", "base_ms": "base", "cap_ms": "limit", "horizons_ms": "within",
-	"all": "Everything", "states": "State", "dry_run": "Selection",
+	"states": "State", "dry_run": "Selection",
 }
 
 // optionName returns the option that sets a request field, such as Delay for messages[0].timing.delay_ms.

@@ -17,8 +17,8 @@ type Schedule struct {
 type ScheduleDefinition struct {
 	// Cron is an expression with five fields, six fields with seconds first, or a macro such as "@daily".
 	Cron string
-	// Zone is the IANA time zone of Cron, such as "Europe/Vienna". Defaults to UTC.
-	Zone string
+	// TimeZone is the IANA time zone of Cron, such as "Europe/Vienna". Defaults to UTC.
+	TimeZone string
 	// Every is a fixed interval, from 100 ms to 10 years.
 	Every time.Duration
 
@@ -29,8 +29,8 @@ type ScheduleDefinition struct {
 	// Options apply to each message. [DueAt], [ExpiresAt] and [OnConflict] are not allowed.
 	Options []PublishOption
 
-	// Start (inclusive) and End (exclusive) bound the due times, unless they are zero.
-	Start, End time.Time
+	// StartAt (inclusive) and EndAt (exclusive) bound the due times, unless they are zero.
+	StartAt, EndAt time.Time
 	// Jitter is the maximum pseudorandom delay of each firing, at most 24 hours.
 	Jitter time.Duration
 	// SkipOverlap skips a due time if the previous message is still in the queue.
@@ -49,13 +49,13 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 	case (d.Cron == "") == (d.Every == 0):
 		return newError(ErrInvalidArgument, "set exactly one of Cron and Every (got %q and %v)", d.Cron, d.Every)
 	case d.Cron != "":
-		definition.Recurrence = &pb.ScheduleDefinition_Cron{Cron: &pb.Cron{Expression: d.Cron, TimeZone: d.Zone}}
-	case d.Zone != "":
-		return newError(ErrInvalidArgument, "Zone applies only to Cron; remove it (got %q)", d.Zone)
+		definition.Recurrence = &pb.ScheduleDefinition_Cron{Cron: &pb.Cron{Expression: d.Cron, TimeZone: d.TimeZone}}
+	case d.TimeZone != "":
+		return newError(ErrInvalidArgument, "TimeZone applies only to Cron; remove it (got %q)", d.TimeZone)
 	default:
 		definition.Recurrence = &pb.ScheduleDefinition_Interval{Interval: &pb.Interval{EveryMs: millis(d.Every)}}
 	}
-	definition.StartAtMs, definition.EndAtMs = optionalMillis(d.Start), optionalMillis(d.End)
+	definition.StartAtMs, definition.EndAtMs = optionalMillis(d.StartAt), optionalMillis(d.EndAt)
 	if d.SkipOverlap {
 		definition.Overlap = pb.Overlap_OVERLAP_SKIP
 	}

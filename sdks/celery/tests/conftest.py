@@ -77,7 +77,7 @@ def running(client: dwell.Client) -> Iterator[None]:
 
 @pytest.fixture
 def records(client: dwell.Client) -> dwell.Queue:
-    client.queue("noted").recall_matching(everything=True)
+    client.queue("noted").recall_matching(all=True)
     return client.queue("noted")
 
 

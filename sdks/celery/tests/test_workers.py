@@ -35,7 +35,7 @@ def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
     with worker(
         "--concurrency", "2", "--prefetch-multiplier", "50", "--hostname", "next@test", queues="waiting"
     ) as following:
-        waiting.reschedule_matching(everything=True, delay=0)
+        waiting.reschedule_matching(all=True, delay=0)
         while waiting.describe().totals.acknowledged < 1001:
             # The first task must not be redelivered.
             assert records.receive(wait="100ms") is None

@@ -73,7 +73,7 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
                 Some(interval) => ScheduleDefinition::every(interval),
                 None => {
                     let cron = ScheduleDefinition::cron(arguments.take::<String>("cron")?);
-                    cron.time_zone(arguments.take::<String>("zone")?)
+                    cron.time_zone(arguments.take::<String>("time_zone")?)
                 }
             };
             let (to, replace): (String, bool) = (arguments.take("to")?, arguments.flag("replace")?);

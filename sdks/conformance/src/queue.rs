@@ -173,8 +173,8 @@ async fn mutate(
 fn selection(queue: String, arguments: &mut Arguments) -> anyhow::Result<Selection> {
     let headers: HashMap<String, String> = arguments.find("headers")?.unwrap_or_default();
     let filter = headers.into_iter().fold(Filter::new(), |filter, (key, value)| filter.header(key, value));
-    let everything = arguments.flag("everything")?;
-    let selection = if everything { Selection::all(queue) } else { Selection::matching(queue, filter) };
+    let all = arguments.flag("all")?;
+    let selection = if all { Selection::all(queue) } else { Selection::matching(queue, filter) };
     Ok(if arguments.flag("dry_run")? { selection.dry_run() } else { selection })
 }
 

@@ -117,7 +117,7 @@ class Runner:
         if "with_error" in operation:
             operation["error"] = operation.pop("with_error")
         if "cron" in operation:
-            operation["when"] = dwell.cron(operation.pop("cron"), operation.pop("zone"))
+            operation["when"] = dwell.cron(operation.pop("cron"), operation.pop("time_zone"))
         elif "every" in operation:
             operation["when"] = dwell.every(operation.pop("every"))
         return operation

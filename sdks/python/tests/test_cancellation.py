@@ -27,7 +27,7 @@ def test_running_handler_sees_the_cancellation(queue: dwell.Queue, reason: str) 
         assert not message.wait_cancelled(0)
         match reason:
             case "recalled":
-                assert queue.recall_matching(everything=True, revoke=True).revoked == 1
+                assert queue.recall_matching(all=True, revoke=True).revoked == 1
             case "rescheduled":
                 queue.reschedule(message, delay="1h", revoke=True)
             case "expired":

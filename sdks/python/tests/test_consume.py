@@ -74,7 +74,7 @@ def test_dead_letters_can_be_redriven(client: dwell.Client) -> None:
     message = queue.receive(wait="30s")
     assert message
     message.nack()
-    assert dead.redrive(everything=True).mutated == 1
+    assert dead.redrive(all=True).mutated == 1
     assert queue.describe().ready == 1
 
 
@@ -122,7 +122,7 @@ def test_asyncio_api_matches_blocking_api(queue: dwell.Queue) -> None:
 
 def test_blocking_call_on_loop_thread_raises(queue: dwell.Queue, client: dwell.Client) -> None:
     with pytest.raises(dwell.DwellError, match=r"dwell\.aio"):
-        client.queue(queue.name).recall_matching(everything=True, on_progress=lambda _: queue.describe())
+        client.queue(queue.name).recall_matching(all=True, on_progress=lambda _: queue.describe())
 
 
 def test_dropped_message_is_redelivered(queue: dwell.Queue, caplog: pytest.LogCaptureFixture) -> None:

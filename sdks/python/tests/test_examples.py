@@ -77,6 +77,6 @@ def test_web_shop_user_can_only_publish() -> None:
         assert "stored as" in run("web_shop.py")
         with dwell.connect(user="shop", password="correct horse") as shop:
             orders = shop.queue("orders-eu")
-            for forbidden in (orders.receive, orders.delete, lambda: orders.recall_matching(everything=True)):
+            for forbidden in (orders.receive, orders.delete, lambda: orders.recall_matching(all=True)):
                 with pytest.raises(dwell.PermissionDenied, match="orders-eu"):
                     forbidden()

@@ -48,7 +48,7 @@ def test_filter_requires_condition_and_supports_dry_run(queue: dwell.Queue) -> N
     steps: list[dwell.Progress] = []
     assert queue.recall_matching(headers={"customer": "42"}, on_progress=steps.append).mutated == 2
     assert steps[-1].matched == 2
-    assert queue.reschedule_matching(delay=0, everything=True).mutated == 1
+    assert queue.reschedule_matching(delay=0, all=True).mutated == 1
     assert [message.state for message in queue.browse()] == ["ready"]
     assert queue.expire_matching(state="ready").mutated == 1
     assert list(queue.browse()) == []

@@ -74,7 +74,7 @@ def test_worker_reconnects_and_learns_of_lost_leases(queue: dwell.Queue, warned:
         LOOP.run(proxy.set_up(False))
         with pytest.raises(dwell.OutcomeUnknown):
             running.ack()
-        queue.recall_matching(everything=True, revoke=True)
+        queue.recall_matching(all=True, revoke=True)
         queue.publish("new")
         handlers.finish()
         LOOP.run(proxy.set_up(True))

@@ -100,7 +100,7 @@ def test_exchange_routes_unmatched_messages_to_alternate(
 def test_unroutable_dead_letter_is_retained_until_its_target_exists(client: dwell.Client) -> None:
     queue = client.queue("retaining").declare(dead_letter="declared-later")
     queue.publish("kept")
-    assert queue.expire_matching(everything=True).mutated == 1
+    assert queue.expire_matching(all=True).mutated == 1
     assert (queue.describe().retained, [message.state for message in queue.browse()]) == (1, ["retained"])
     assert taken(queue) == []
     letter = client.queue("declared-later").declare().receive(wait="10s")
@@ -111,7 +111,7 @@ def test_unroutable_dead_letter_is_retained_until_its_target_exists(client: dwel
 def test_at_most_once_drops_an_unroutable_dead_letter(client: dwell.Client) -> None:
     queue = client.queue("dropping").declare(dead_letter="never-declared", dead_letter_strategy="at_most_once")
     queue.publish("lost")
-    assert queue.expire_matching(everything=True).mutated == 1
+    assert queue.expire_matching(all=True).mutated == 1
     info = queue.describe()
     assert (info.retained, info.totals.dead_letters_lost) == (0, 1)
 
@@ -135,15 +135,15 @@ def test_dead_letter_cycle_requires_a_rejection(client: dwell.Client) -> None:
     client.queue("wait").declare(dead_letter="work")
     work, wait = client.queue("work"), client.queue("wait")
     work.publish("expires", ttl="1h")
-    assert work.expire_matching(everything=True).mutated == 1
-    assert wait.expire_matching(everything=True).mutated == 1
+    assert work.expire_matching(all=True).mutated == 1
+    assert wait.expire_matching(all=True).mutated == 1
     assert (work.describe().ready, wait.describe().retained) == (0, 1)
     work.publish("rejected")
     for _ in range(2):
         message = work.receive()
         assert message
         message.reject("later")
-        assert wait.expire_matching(everything=True).mutated == 1
+        assert wait.expire_matching(all=True).mutated == 1
     (letter,) = work.browse()
     assert [(death.queue, death.reason, death.count) for death in letter.deaths] == [
         ("wait", "expired", 2),

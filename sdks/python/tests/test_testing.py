@@ -88,7 +88,7 @@ def test_advance_finishes_routing_that_takes_several_log_entries(server: TestSer
     with client.transaction() as transaction:
         for _ in range(200):
             transaction.publish(queue, b"")
-    queue.expire_matching(everything=True)
+    queue.expire_matching(all=True)
     server.advance(0)
     assert {target.describe().ready for target in targets} == {200}
 

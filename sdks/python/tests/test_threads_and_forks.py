@@ -80,7 +80,7 @@ if not os.fork():
         os.kill(helpers[0], signal.SIGKILL)
         queue.publish("later", delay="1h")
         message.ack()
-    print(len(message.body), queue.recall_matching(everything=True).mutated, queue.delete(), len(helpers))
+    print(len(message.body), queue.recall_matching(all=True).mutated, queue.delete(), len(helpers))
     try:
         queue.describe()
     except dwell.NotFound:

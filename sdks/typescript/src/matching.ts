@@ -31,7 +31,7 @@ export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done">]: 
 
 export interface MatchingOptions extends Filter, CallOptions {
   /** Selects all messages. Without it, at least one condition is required. */
-  everything?: boolean;
+  all?: boolean;
   /** Only counts the messages. */
   dryRun?: boolean;
   /** Includes leased messages, and aborts their `signal`. */
@@ -61,12 +61,12 @@ export async function mutateMatching<Fields>(
   queue: string,
   method: Method<NoInfer<Fields> & proto.RecallMatchingRequest, proto.MutationProgress>,
   fields: Fields,
-  { everything = false, dryRun = false, revoke = false, onProgress, signal, ...filter }: MatchingOptions,
+  { all = false, dryRun = false, revoke = false, onProgress, signal, ...filter }: MatchingOptions,
 ): Promise<Progress> {
-  if (!everything && Object.values(filter).every((condition) => condition === undefined)) {
-    throw new InvalidArgument("set a condition such as `headers`, or `everything`", { reason: "INVALID_FIELD" });
+  if (!all && Object.values(filter).every((condition) => condition === undefined)) {
+    throw new InvalidArgument("set a condition such as `headers`, or `all`", { reason: "INVALID_FIELD" });
   }
-  const selection = { queue, filter: encodeFilter(filter), all: everything, revoke };
+  const selection = { queue, filter: encodeFilter(filter), all, revoke };
   const request = {
     ...fields,
     ...proto.RecallMatchingRequest.create(dryRun ? { dryRun: selection } : { selection }),

@@ -41,7 +41,7 @@ export interface RequestOptions extends Omit<PublishOptions, "replyTo" | "correl
 
 export interface RedriveOptions extends Omit<MatchingOptions, "revoke"> {
   /** The destination queue. By default, each message returns to the queue that last dead-lettered it. */
-  to?: string;
+  toQueue?: string;
 }
 
 export interface RecallOptions extends CallOptions {
@@ -253,9 +253,9 @@ export class Queue<T = unknown> {
   }
 
   /** Moves matching dead letters back for another try, and counts those that cannot move. See `recallMatching`. */
-  async redrive({ to, ...options }: RedriveOptions): Promise<Progress> {
-    const toQueue = text(to, "to");
-    return mutateMatching(this.#context, this.name, InventoryService.redriveMatching, { toQueue }, options);
+  async redrive({ toQueue, ...options }: RedriveOptions): Promise<Progress> {
+    const fields = { toQueue: text(toQueue, "toQueue") };
+    return mutateMatching(this.#context, this.name, InventoryService.redriveMatching, fields, options);
   }
 
   /** Returns messages with their bodies, oldest first, without leasing them. Throws `NotFound` if there are none. */

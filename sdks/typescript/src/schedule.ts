@@ -19,14 +19,14 @@ export type Recurrence =
       /** Five fields, six with seconds first, or a macro such as `@daily`. */
       cron: string;
       /** An IANA time zone, such as `Europe/Vienna`. Defaults to UTC. */
-      zone?: string;
+      timeZone?: string;
       every?: never;
     }
   | {
-      /** The interval, from 100 ms to 10 years. It is counted from `start`, or else from the declaration. */
+      /** The interval, from 100 ms to 10 years. It is counted from `startAt`, or else from the declaration. */
       every: Duration;
       cron?: never;
-      zone?: never;
+      timeZone?: never;
     };
 
 export interface ScheduleOptions
@@ -41,9 +41,9 @@ export interface ScheduleOptions
   /** Creates the schedule paused. With `replace`, also pauses an existing one. A declaration never resumes it. */
   paused?: boolean;
   /** The earliest due time. */
-  start?: Date;
+  startAt?: Date;
   /** The time before which the last firing is due. */
-  end?: Date;
+  endAt?: Date;
   /** The maximum random delay of each firing, at most 24 hours. */
   jitter?: Duration;
   /** The policy for due times that were missed during an outage. Defaults to `"once"`. */
@@ -83,17 +83,17 @@ export class Schedule {
 
   /** Creates the schedule, and logs any warnings. Without `replace`, throws `AlreadyExists` if it exists and differs. */
   async declare(options: Recurrence & ScheduleOptions): Promise<DeclaredSchedule> {
-    const { cron, zone, every, to, data, replace = false, paused = false, signal, ...policies } = options;
-    const { start, end, jitter = 0, misfire, misfiresMax = 0, overlap, firingsMax = 0, ...message } = policies;
+    const { cron, timeZone, every, to, data, replace = false, paused = false, signal, ...policies } = options;
+    const { startAt, endAt, jitter = 0, misfire, misfiresMax = 0, overlap, firingsMax = 0, ...message } = policies;
     if ((cron === undefined) === (every === undefined))
       throw new InvalidArgument("set exactly one of `cron` and `every`");
-    if (zone !== undefined && cron === undefined) throw new InvalidArgument("`zone` requires `cron`");
+    if (timeZone !== undefined && cron === undefined) throw new InvalidArgument("`timeZone` requires `cron`");
     const everyMs = optionalMilliseconds(every, "every");
     const definition = ScheduleDefinition.create({
-      cron: cron === undefined ? undefined : { expression: text(cron, "cron"), timeZone: text(zone, "zone") },
+      cron: cron === undefined ? undefined : { expression: text(cron, "cron"), timeZone: text(timeZone, "timeZone") },
       interval: everyMs === undefined ? undefined : { everyMs },
-      startAtMs: epochMilliseconds(start, "start"),
-      endAtMs: epochMilliseconds(end, "end"),
+      startAtMs: epochMilliseconds(startAt, "startAt"),
+      endAtMs: epochMilliseconds(endAt, "endAt"),
       jitterMs: milliseconds(jitter, "jitter"),
       misfire: enumValue(Misfire, misfire, "misfire"),
       misfiresMax: integer(misfiresMax, "misfiresMax"),

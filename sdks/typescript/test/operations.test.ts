@@ -88,7 +88,7 @@ test("reads and bulk operations cover more than one page", async () => {
   }
   assert.deepEqual(states, [...Array(1100).fill("scheduled"), "ready"]);
   const onProgress = () => assert.fail("from the callback");
-  await assert.rejects(queue.recallMatching({ everything: true, dryRun: true, onProgress }), /from the callback/);
+  await assert.rejects(queue.recallMatching({ all: true, dryRun: true, onProgress }), /from the callback/);
   await assert.rejects(queue.recallMatching({ dueFrom: new Date(0) }), /InvalidArgument: `dueFrom`/);
   assert.equal((await queue.expireMatching({ state: "ready" })).mutated, 1);
 });

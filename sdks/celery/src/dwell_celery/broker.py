@@ -101,7 +101,7 @@ class Broker:
 
     def purge(self, queue: str) -> int:
         """Recalls all ready and scheduled messages and returns their count."""
-        return self._client.queue(queue).recall_matching(everything=True).mutated
+        return self._client.queue(queue).recall_matching(all=True).mutated
 
     def declare_exchange(self, name: str, kind: Any, alternate: str, timeout_s: float | None) -> None:
         """See `dwell.Exchange.declare`."""

@@ -23,7 +23,7 @@ func (r *runner) inventory(ctx context.Context, q *dwell.Queue, method string, a
 	case "recall_matching":
 		return progress(q.RecallMatching(ctx, a.selection()))
 	case "redrive":
-		return progress(q.Redrive(ctx, a.selection(), a.text("to")))
+		return progress(q.Redrive(ctx, a.selection(), a.text("to_queue")))
 	case "expire":
 		return mutation(q.Expire(ctx, r.target(a), revoke(a)...))
 	case "recall":
@@ -78,7 +78,7 @@ func mutation(m dwell.Mutation, err error) (any, error) {
 func (a arguments) selection() dwell.Selection {
 	return dwell.Selection{
 		Filter:     dwell.Filter{Headers: take[map[string]string](a, "headers")},
-		Everything: take[bool](a, "everything"), DryRun: take[bool](a, "dry_run"),
+		All: take[bool](a, "all"), DryRun: take[bool](a, "dry_run"),
 	}
 }
 

@@ -182,7 +182,7 @@ func schedule(ctx context.Context, s *dwell.Schedule, method string, a arguments
 	switch method {
 	case "declare":
 		return nil, s.Declare(ctx, dwell.ScheduleDefinition{
-			Cron: a.text("cron"), Zone: a.text("zone"), Every: a.duration("every"), Queue: a.text("to"),
+			Cron: a.text("cron"), TimeZone: a.text("time_zone"), Every: a.duration("every"), Queue: a.text("to"),
 			Body: decodeBody(a.text("body")), Replace: take[bool](a, "replace"), Options: a.publishOptions(),
 		})
 	case "pause":

@@ -44,41 +44,41 @@ class Recurrence:
     definition: schedules_pb2.ScheduleDefinition
 
 
-def cron(expression: str, zone: str | None = None, *, dialect: Dialect = "dwell") -> Recurrence:
-    """Returns a recurrence that follows a cron expression in the time zone `zone` (UTC by default).
+def cron(expression: str, time_zone: str | None = None, *, dialect: Dialect = "dwell") -> Recurrence:
+    """Returns a recurrence that follows a cron expression in `time_zone` (UTC by default).
 
     The fields are minute, hour, day of month, month and day of week, with an optional leading seconds field. The server
     translates an expression in another `dialect`, or rejects it if there is no equivalent.
     """
     rule = schedules_pb2.Cron(
         expression=expression,
-        time_zone=zone,
+        time_zone=time_zone,
         dialect=number(schedules_pb2.CronDialect, dialect, "dialect"),  # type: ignore[arg-type]
     )
     return Recurrence(schedules_pb2.ScheduleDefinition(cron=rule))
 
 
-def every(interval: Duration, zone: str | None = None, *, anchor: datetime | None = None) -> Recurrence:
+def every(interval: Duration, time_zone: str | None = None, *, anchor: datetime | None = None) -> Recurrence:
     """Returns a recurrence with an `interval` of 100 ms to 10 years, such as "90m", "2w", "1month" or "P1M".
 
     Intervals are counted from `anchor`, which defaults to the schedule's start or to the time of its declaration.
 
-    Months and years follow the calendar, and so do days and weeks if `zone` is set. Such a schedule starts at `anchor`
-    and keeps its local time in `zone` (UTC by default). In a month that lacks the anchor's day, it fires on the last
-    day. Raises `InvalidArgument` if `zone` is set for any other interval.
+    Months and years follow the calendar, and so do days and weeks if `time_zone` is set. Such a schedule starts at `anchor`
+    and keeps its local time in `time_zone` (UTC by default). In a month that lacks the anchor's day, it fires on the last
+    day. Raises `InvalidArgument` if `time_zone` is set for any other interval.
     """
     anchor_ms = None if anchor is None else epoch_milliseconds(anchor, "anchor")
     days, months = _days_and_months(interval)
-    if not months and zone is None:
+    if not months and time_zone is None:
         fixed = schedules_pb2.Interval(every_ms=milliseconds(interval, "interval", INTERVAL), anchor_ms=anchor_ms)
         return Recurrence(schedules_pb2.ScheduleDefinition(interval=fixed))
     if not days and not months:
-        raise InvalidArgument(f"`zone` requires an `interval` in whole days, weeks, months or years (got {interval})")
+        raise InvalidArgument(f"`time_zone` requires an `interval` in whole days, weeks, months or years (got {interval})")
     if days and months:
         raise InvalidArgument(f"`interval` must not mix months or years with days or weeks (got {interval})")
     if days > _DAYS_MAX or months > _MONTHS_MAX:
         raise InvalidArgument(f"`interval` must be at most 10 years (got {interval})")
-    calendar = schedules_pb2.CalendarInterval(days=days, months=months, anchor_ms=anchor_ms, time_zone=zone)
+    calendar = schedules_pb2.CalendarInterval(days=days, months=months, anchor_ms=anchor_ms, time_zone=time_zone)
     return Recurrence(schedules_pb2.ScheduleDefinition(calendar_interval=calendar))
 
 
@@ -102,8 +102,8 @@ def dates(times: Sequence[datetime]) -> Recurrence:
 def definition(
     when: Recurrence,
     *,
-    start: datetime | None = None,
-    end: datetime | None = None,
+    start_at: datetime | None = None,
+    end_at: datetime | None = None,
     jitter: Duration = 0,
     misfire: Misfire = "once",
     misfire_after: Duration = 0,
@@ -117,8 +117,8 @@ def definition(
     if firings_max is not None and not (isinstance(firings_max, int) and 1 <= firings_max <= _FIRINGS_MAX):
         raise InvalidArgument(f"`firings_max` must be between 1 and {_FIRINGS_MAX}, or None (got {firings_max!r})")
     made = schedules_pb2.ScheduleDefinition(
-        start_at_ms=None if start is None else epoch_milliseconds(start, "start"),
-        end_at_ms=None if end is None else epoch_milliseconds(end, "end"),
+        start_at_ms=None if start_at is None else epoch_milliseconds(start_at, "start_at"),
+        end_at_ms=None if end_at is None else epoch_milliseconds(end_at, "end_at"),
         jitter_ms=milliseconds(jitter, "jitter", UP_TO_A_DAY),
         misfire=number(schedules_pb2.Misfire, misfire, "misfire"),  # type: ignore[arg-type]
         misfire_after_ms=milliseconds(misfire_after, "misfire_after", UP_TO_A_DAY),

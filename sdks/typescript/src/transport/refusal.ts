@@ -52,15 +52,10 @@ const WRAPPERS =
   /^((messages\[\d+\]|message|timing|settings|definition|attach|nack|target|time|interval|cron|on_conflict|binding|selection|dry_run|filter)\.)+/;
 const OPTIONS: Record<string, string> = {
   action: "onConflict",
-  all: "everything",
   body: "data",
   credit: "prefetch",
-  end_at_ms: "end",
   expression: "cron",
   message_id: "id",
-  start_at_ms: "start",
-  time_zone: "zone",
-  to_queue: "to",
 };
 
 /** Translates a field path such as `messages[0].timing.ttl_ms` to the quoted name of the caller's option. */

@@ -42,7 +42,7 @@ class Policy:
         delivery_limit: int | None = None,
         default_delivery_limit: int | None = None,
         work_timeout: Duration | None = None,
-        alternate: str | None = None,
+        alternate_exchange: str | None = None,
     ) -> Self:
         """Creates or replaces the policy. It applies to existing and future queues and exchanges.
 
@@ -63,7 +63,7 @@ class Policy:
             delivery_limit=delivery_limit,
             default_delivery_limit=default_delivery_limit,
             work_timeout_ms=None if work_timeout is None else milliseconds(work_timeout, "work_timeout", TIMEOUT),
-            alternate_exchange=alternate,
+            alternate_exchange=alternate_exchange,
         )
         policy = policies_pb2.Policy(
             name=self.name,

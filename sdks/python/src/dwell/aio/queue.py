@@ -261,13 +261,13 @@ class Queue:
     async def recall_matching(
         self,
         *,
-        everything: bool = False,
+        all: bool = False,
         dry_run: bool = False,
         revoke: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
         **conditions: Unpack[Filter],
     ) -> Progress:
-        """Recalls all messages that match the conditions, or all messages if `everything` is set.
+        """Recalls all messages that match the conditions, or all messages if `all` is set.
 
         With `dry_run`, the messages are only counted. The operation runs in batches and calls `on_progress` after each
         batch.
@@ -277,7 +277,7 @@ class Queue:
         remaining messages.
         """
         return await self._mutate_matching(
-            methods.RECALL_MATCHING, everything, dry_run, revoke, on_progress, conditions
+            methods.RECALL_MATCHING, all, dry_run, revoke, on_progress, conditions
         )
 
     async def reschedule_matching(
@@ -285,7 +285,7 @@ class Queue:
         *,
         delay: Duration | None = None,
         due_at: datetime | None = None,
-        everything: bool = False,
+        all: bool = False,
         dry_run: bool = False,
         revoke: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
@@ -294,13 +294,13 @@ class Queue:
         """Reschedules all messages that match the conditions. See `recall_matching`."""
         time = _new_time(delay, due_at)
         return await self._mutate_matching(
-            methods.RESCHEDULE_MATCHING, everything, dry_run, revoke, on_progress, conditions, time=time
+            methods.RESCHEDULE_MATCHING, all, dry_run, revoke, on_progress, conditions, time=time
         )
 
     async def expire_matching(
         self,
         *,
-        everything: bool = False,
+        all: bool = False,
         dry_run: bool = False,
         revoke: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
@@ -308,31 +308,31 @@ class Queue:
     ) -> Progress:
         """Immediately expires all messages that match the conditions. See `recall_matching`."""
         return await self._mutate_matching(
-            methods.EXPIRE_MATCHING, everything, dry_run, revoke, on_progress, conditions
+            methods.EXPIRE_MATCHING, all, dry_run, revoke, on_progress, conditions
         )
 
     async def redrive(
         self,
         *,
-        to: str | Named = "",
-        everything: bool = False,
+        to_queue: str | Named = "",
+        all: bool = False,
         dry_run: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
         **conditions: Unpack[Filter],
     ) -> Progress:
-        """Moves matching dead letters back to their original queues, or to the queue `to`, for another try.
+        """Moves matching dead letters back to their original queues, or to `to_queue`, for another try.
 
         Messages that cannot be moved stay in place and are counted in the result. See `recall_matching` for the other
         arguments and the errors.
         """
         return await self._mutate_matching(
-            methods.REDRIVE_MATCHING, everything, dry_run, False, on_progress, conditions, to_queue=name_of(to)
+            methods.REDRIVE_MATCHING, all, dry_run, False, on_progress, conditions, to_queue=name_of(to_queue)
         )
 
     async def _mutate_matching(
         self,
         method: Any,
-        everything: bool,
+        all: bool,
         dry_run: bool,
         revoke: bool,
         on_progress: Callable[[Progress], object] | None,
@@ -340,7 +340,7 @@ class Queue:
         **more: Any,
     ) -> Progress:
         selection = inventory_pb2.Selection(
-            queue=self.name, filter=message_filter(**conditions), all=everything, revoke=revoke
+            queue=self.name, filter=message_filter(**conditions), all=all, revoke=revoke
         )
         request = method.request(**{"dry_run" if dry_run else "selection": selection}, **more)
         last = Progress()

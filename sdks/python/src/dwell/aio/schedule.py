@@ -53,8 +53,8 @@ class Schedule:
         body: Body,
         *,
         exchange: str | Named = "",
-        start: datetime | None = None,
-        end: datetime | None = None,
+        start_at: datetime | None = None,
+        end_at: datetime | None = None,
         jitter: Duration = 0,
         misfire: Misfire = "once",
         misfire_after: Duration = 0,
@@ -68,13 +68,13 @@ class Schedule:
         """Creates a schedule that publishes `body` at the times given by `cron`, `every` or `dates`.
 
         - `to`: the queue, or the routing key if `exchange` is set.
-        - `start`, `end`: the range of due times. `start` is inclusive and `end` is exclusive.
+        - `start_at`, `end_at`: the range of due times. `start_at` is inclusive and `end_at` is exclusive.
         - `jitter`: the maximum pseudorandom delay added to each due time (at most 24 hours). The delay is
           deterministic.
         - `misfire`: the policy for due times that are missed by more than `misfire_after` (0 means one minute). With
           "all", the schedule fires once for each missed time, up to `misfires_max` times.
         - `firings_max`: finish after this many firings, not counting skipped ones and manual triggers. The count
-          restarts only if `when` or `start` is replaced.
+          restarts only if `when` or `start_at` is replaced.
         - `overlap`: with "skip", due times are skipped while the previous run is waiting, running or awaiting a retry.
         - `replace`: overwrite an existing schedule.
         - `paused`: create the schedule paused. With `replace`, also pause an existing one. A declaration never resumes
@@ -86,8 +86,8 @@ class Schedule:
         """
         made = definition(
             when,
-            start=start,
-            end=end,
+            start_at=start_at,
+            end_at=end_at,
             jitter=jitter,
             misfire=misfire,
             misfire_after=misfire_after,

@@ -25,13 +25,9 @@ _BY_CODE: dict[int, type[errors.DwellError]] = {
 )
 
 _PARAMETERS = {
-    "all": "everything",
     "credit": "prefetch",
-    "end_at": "end",
     "message_id": "id",
     "next_max": "count",
-    "start_at": "start",
-    "time_zone": "zone",
 }
 """The parameters whose names differ from their protobuf fields by more than the `_ms` suffix."""
 
