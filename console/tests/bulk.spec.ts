@@ -26,7 +26,7 @@ test("a progress stream that ends early has an unknown outcome", async ({ page, 
   await page.goto("/messages?queue=emails");
   await ui.button("Recall all").click();
   await expect(ui.button("Recall 3 messages")).toBeEnabled();
-  await page.route("**/bulk/recall?*", (route) => route.fulfill({ body: '{"done":false,"changed":2}\n{"done":tr' }));
+  await page.route("**/bulk/recall?*", (route) => route.fulfill({ body: '{"done":false,"mutated":2}\n{"done":tr' }));
   await ui.submit();
   await expect(ui.dialog).toContainText(/Outcome unknown.*At least 2 messages recalled/);
   await expect(ui.dialog).not.toContainText("Finished");

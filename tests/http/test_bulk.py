@@ -23,9 +23,9 @@ def test_a_dry_run_predicts_the_outcome(api, queue, action, options, counts):
     api.publish_all(queue, [{"headers": {"tenant": tenant}} for tenant in "aaab"])
     api.receive(queue)
     request = {"filter": {"headers": {"tenant": "a"}}, **options}
-    for dry_run, changed, expected in [(True, 0, {"ready": 3}), (False, 2, counts)]:
+    for dry_run, mutated, expected in [(True, 0, {"ready": 3}), (False, 2, counts)]:
         result = api.post(f"/queues/{queue}/bulk/{action}", {**request, "dry_run": dry_run})
-        assert result == result | {"done": True, "matched": 3, "leased": 1, "changed": changed}
+        assert result == result | {"done": True, "matched": 3, "leased": 1, "mutated": mutated}
         assert api.counts(queue) == {"leased": 1, **expected}
 
 
@@ -41,8 +41,8 @@ def test_progress_is_streamed(api, queue):
     assert response.headers["Content-Type"] == NDJSON
     *earlier, last = map(json.loads, response.text.splitlines())
     assert {line["done"] for line in earlier} == {False}
-    assert any(0 < line["changed"] < 3000 for line in earlier)
-    assert (last["done"], last["changed"], api.counts(queue)) == (True, 3000, {})
+    assert any(0 < line["mutated"] < 3000 for line in earlier)
+    assert (last["done"], last["mutated"], api.counts(queue)) == (True, 3000, {})
 
 
 def test_a_stream_that_cannot_start_has_an_error_status(api):
@@ -60,12 +60,12 @@ def test_dead_letters_are_grouped_and_redriven_by_error(api, queue):
     assert summary == [(origin, "rejected", "timeout", 3), (origin, "rejected", "declined", 2)]
 
     path = f"/queues/{queue}/bulk/redrive"
-    assert api.post(path, {"filter": groups[1]["filter"]})["changed"] == 2
+    assert api.post(path, {"filter": groups[1]["filter"]})["mutated"] == 2
     assert [message["body"] for message in api.receive(origin, messages_max=10)] == ["declined"] * 2
     rest = api.post(path, {"all": True})
-    assert (rest["changed"], rest["without_origin"]) == (3, 1)
+    assert (rest["mutated"], rest["without_origin"]) == (3, 1)
     assert api.get(f"/queues/{origin}/dead-letters")["groups"] == []
-    assert api.post(path, {"all": True, "to_queue": origin})["changed"] == 1
+    assert api.post(path, {"all": True, "to_queue": origin})["mutated"] == 1
 
 
 def test_a_group_without_an_error_matches_no_other_group(api, queue):
@@ -73,7 +73,7 @@ def test_a_group_without_an_error_matches_no_other_group(api, queue):
     reject(api, origin, "timeout", 2)
     reject(api, origin, "", 1)
     _, group = api.get(f"/queues/{queue}/dead-letters")["groups"]
-    assert (group["error"], api.post(f"/queues/{queue}/bulk/redrive", {"filter": group["filter"]})["changed"]) == (
+    assert (group["error"], api.post(f"/queues/{queue}/bulk/redrive", {"filter": group["filter"]})["mutated"]) == (
         None,
         1,
     )

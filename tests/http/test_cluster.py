@@ -40,7 +40,7 @@ def test_keys_store_each_message_once_when_the_leader_fails(cluster, fault):
     for key, result in zip(keys, results, strict=True):
         assert publish_until_confirmed(other, queue, key) == result | {"duplicate": True}
     assert sorted(it["id"] for it in other.api.items(f"/queues/{queue}/messages", state="ready")) == keys
-    assert other.api.post(f"/queues/{queue}/bulk/recall", {"all": True})["changed"] == len(keys)
+    assert other.api.post(f"/queues/{queue}/bulk/recall", {"all": True})["mutated"] == len(keys)
 
 
 def test_health_and_errors_as_nodes_fail(cluster):

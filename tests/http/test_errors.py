@@ -49,7 +49,7 @@ PREVIEW = "POST /schedule-preview"
         (PREVIEW, {"dates": [LATE, EARLY]}, "`dates[1]`"),
         (PREVIEW, {"every": "1h", "start_at": LATE, "end_at": EARLY}, "`end_at` must be after `start_at`"),
         (PREVIEW, {"every": "1h", "time_zone": "UTC"}, "`time_zone` requires"),
-        (f"{PREVIEW}?upcoming=1001", {"every": "1h"}, "`upcoming`"),
+        (f"{PREVIEW}?next_max=1001", {"every": "1h"}, "`next_max`"),
         ("PUT /schedules/s", {"every": "1h"}, "`message` must be set"),
         ("PUT /schedules/s", {"every": "1h", "message": {"queue": "q", "due_at": LATE}}, "`message.due_at`"),
         ("GET /queues/q/history", None, "`sequence` or a message ID"),

@@ -58,7 +58,7 @@ def test_lists_and_page_tokens_omit_other_resources(shared, user, path):
 
 
 def test_searching_for_an_exact_name_finds_nothing(user):
-    assert user.items("/queues", search=SECRETS[0]) == []
+    assert user.items("/queues", name_contains=SECRETS[0]) == []
     assert user.items("/schedules", prefix=SECRETS[0]) == []
 
 

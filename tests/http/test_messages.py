@@ -67,7 +67,7 @@ def test_conflicts(api, queue, action, conflict, body):
     api.publish(queue, id="a", body="old", delay="1h", on_conflict=action)
     result = api.post(f"/queues/{queue}/messages", {"id": "a", "body": "new", "delay": "1h", "on_conflict": action})
     assert result["copies"][0]["conflict"] == conflict
-    assert [it["body"] for it in api.items(f"/queues/{queue}/messages", bodies="true")] == [body]
+    assert [it["body"] for it in api.items(f"/queues/{queue}/messages", with_bodies="true")] == [body]
 
 
 def test_a_batch_reports_each_outcome(api):
@@ -103,7 +103,7 @@ def test_extend_and_snooze(api, queue):
     path = f"/queues/{queue}/messages/{api.publish(queue)}"
     leases = [message["lease"] for message in api.receive(queue)]
     assert api.post(f"/queues/{queue}/extend", {"leases": leases, "lease_timeout": "2h"}) == {"lost": []}
-    assert elapsed(api.get(path), "published_at", "lease_expires_at") > timedelta(hours=1)
+    assert elapsed(api.get(path), "published_at", "lease_deadline") > timedelta(hours=1)
     api.post(f"/queues/{queue}/nack", {"leases": leases, "delay": "1h", "skip_attempt_count": True})
     snoozed = api.get(path)
     assert (snoozed["state"], snoozed["attempt"]) == ("scheduled", 0)
@@ -140,5 +140,5 @@ def test_browsing_in_pages(api, queue, query, expected):
     for n in range(6):
         api.publish(queue, body=str(n), id=f"id-{n % 2}", headers={"odd": str(n % 2)}, delay=f"{9 - n}h")
     path = f"/queues/{queue}/messages"
-    assert "".join(it["body"] for it in api.items(path, page_size=2, bodies="true", **query)) == expected
+    assert "".join(it["body"] for it in api.items(path, page_size=2, with_bodies="true", **query)) == expected
     assert [it["body"] for it in api.get(path, page_size=2, **query)["messages"]] == [None] * len(expected[:2])

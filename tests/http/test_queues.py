@@ -110,7 +110,7 @@ def test_search_and_paging_with_special_characters(api):
     names = sorted(f"{prefix}{infix}" for prefix in ["a//b", "a b+", "ü", "%2F", "<b>?#"])
     for name in names:
         api.put(f"/queues/{quote(name, safe='')}", status=201)
-    pages = api.pages("/queues", search=infix, page_size=2)
+    pages = api.pages("/queues", name_contains=infix, page_size=2)
     assert [[queue["name"] for queue in page["queues"]] for page in pages] == [names[:2], names[2:4], names[4:]]
 
 

@@ -77,7 +77,7 @@ def test_listing_in_pages(api, queue):
 
 def test_a_preview_shows_daylight_saving_time(api):
     definition = {"cron": "0 9 1 1,7 *", "time_zone": "Europe/Vienna", "start_at": JANUARY}
-    assert api.post("/schedule-preview", definition, upcoming=2)["upcoming"] == [
+    assert api.post("/schedule-preview", definition, next_max=2)["next_due"] == [
         {"at": f"{YEAR}-01-01T08:00:00.000Z", "utc_offset_seconds": 3600},
         {"at": f"{YEAR}-07-01T07:00:00.000Z", "utc_offset_seconds": 7200},
     ]

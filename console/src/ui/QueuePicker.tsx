@@ -19,7 +19,7 @@ export function QueuePicker({ queue = "", onPick, ...attributes }: Props) {
   const [isFocused, setFocused] = useState(false);
   useLayoutEffect(() => setText(queue), [queue]);
 
-  const query = { search: useDebounced(text), page_size: SUGGESTIONS_MAX };
+  const query = { name_contains: useDebounced(text), page_size: SUGGESTIONS_MAX };
   const { data } = useResource(["queues", query], () => listQueues(query), { enabled: isFocused, keepPrevious: true });
   return (
     <>

@@ -27,7 +27,7 @@ export function BulkDialog({
   const dryRun = useResource(["dry-run", request], () => countBulk(request), { enabled: run.isIdle });
   const expected = dryRun.data ? dryRun.data.matched - dryRun.data.leased : 0;
   const canRevoke = kind !== "redrive" && (revoke || Boolean(dryRun.data?.leased));
-  const changed = `${plural(progress?.changed ?? 0, "message")} ${PARTICIPLES[kind]}`;
+  const changed = `${plural(progress?.mutated ?? 0, "message")} ${PARTICIPLES[kind]}`;
 
   const confirmation = (
     <>
@@ -57,7 +57,7 @@ export function BulkDialog({
     <>
       {run.isPending && (
         <>
-          <progress aria-label="Progress" value={progress?.changed ?? 0} max={expected} />
+          <progress aria-label="Progress" value={progress?.mutated ?? 0} max={expected} />
           <p>{changed} so far.</p>
         </>
       )}

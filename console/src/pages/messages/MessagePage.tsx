@@ -69,7 +69,7 @@ function Details({ message }: { message: Message }) {
     Due: <Time at={message.due_at} />,
     Published: <Time at={message.published_at} />,
     Expires: message.expires_at && <Time at={message.expires_at} />,
-    "Lease expires": message.lease_expires_at && <Time at={message.lease_expires_at} />,
+    "Lease expires": message.lease_deadline && <Time at={message.lease_deadline} />,
     Consumer: message.consumer_id,
     Attempt: message.attempt,
     Priority: message.priority,

@@ -29,7 +29,7 @@ const COLUMNS: Column<Queue>[] = [
 
 export function QueuesPage() {
   const { params } = useParams();
-  const query = { search: useDebounced(params.search), page_size: PAGE_SIZE, page_token: params.page };
+  const query = { name_contains: useDebounced(params.search), page_size: PAGE_SIZE, page_token: params.page };
   const resource = useResource(["queues", query], () => listQueues(query), { pollMs: POLL_MS, keepPrevious: true });
   const actions = (
     <>
@@ -38,7 +38,7 @@ export function QueuesPage() {
     </>
   );
   const empty =
-    query.search || query.page_token ? (
+    query.name_contains || query.page_token ? (
       <Empty title="No queues match" />
     ) : (
       <Empty title="No queues yet">Create one here, or declare it from a client.</Empty>

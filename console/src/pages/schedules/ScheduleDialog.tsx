@@ -136,15 +136,15 @@ function MessageFields({ message }: Pick<ScheduleDefinition, "message">) {
 
 function Preview({ timing }: { timing: ScheduleDefinition }) {
   const load = () =>
-    read(api.POST("/api/v1/schedule-preview", { params: { query: { upcoming: LOOKAHEAD } }, body: timing }));
+    read(api.POST("/api/v1/schedule-preview", { params: { query: { next_max: LOOKAHEAD } }, body: timing }));
   const resource = useResource(["preview", timing], load, { keepPrevious: true });
   return (
     <Loaded resource={resource}>
-      {({ description, warnings, upcoming }) => (
+      {({ description, warnings, next_due }) => (
         <>
           <p role="status">{capitalize(description)}</p>
           <Warnings warnings={warnings} />
-          <Upcoming times={upcoming} zone={timing.time_zone} />
+          <Upcoming times={next_due} zone={timing.time_zone} />
         </>
       )}
     </Loaded>

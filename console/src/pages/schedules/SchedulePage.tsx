@@ -13,7 +13,7 @@ import { describeDestination, describeRecurrence, scheduleStatus } from "./summa
 import { LOOKAHEAD, Upcoming } from "./Upcoming";
 
 export function SchedulePage({ name }: { name: string }) {
-  const params = { path: { schedule: name }, query: { upcoming: LOOKAHEAD } };
+  const params = { path: { schedule: name }, query: { next_max: LOOKAHEAD } };
   const load = () => read(api.GET("/api/v1/schedules/{schedule}", { params }));
   const resource = useResource(["schedule", name], load, { pollMs: POLL_MS });
   const { data } = resource;
@@ -39,7 +39,7 @@ const FIRING_COLUMNS: Column<Firing>[] = [
 ];
 
 function Details({ schedule }: { schedule: ScheduleDetails }) {
-  const { definition, history, upcoming } = schedule;
+  const { definition, history, next_due } = schedule;
   return (
     <>
       <Warnings warnings={schedule.warnings} />
@@ -50,7 +50,7 @@ function Details({ schedule }: { schedule: ScheduleDetails }) {
         </div>
         <div class="stack">
           <Card title="Upcoming firings" subtitle={schedule.paused && "The schedule does not fire while it is paused."}>
-            <Upcoming times={upcoming} zone={definition.time_zone} />
+            <Upcoming times={next_due} zone={definition.time_zone} />
           </Card>
           <Card title="Recent firings">
             <Table

@@ -36,7 +36,6 @@ fn json_name(name: &str) -> &str {
         "horizons_ms" => "within",
         "message_id" => "id",
         "months" => "every_months",
-        "next_max" => "upcoming",
         name => name.strip_suffix("_ms").unwrap_or(name),
     }
 }

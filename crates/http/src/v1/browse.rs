@@ -35,7 +35,7 @@ struct Search {
     /// The latest due time, exclusive.
     due_before: Option<Timestamp>,
     /// Whether to include the bodies.
-    bodies: bool,
+    with_bodies: bool,
     /// A message ID to look up in all states. Cannot be combined with other conditions.
     id: Option<String>,
 }
@@ -61,20 +61,20 @@ async fn list_messages(
     Query(paging): Query<Paging>,
 ) -> Result<Json<MessagePage>> {
     if let Some(id) = search.id.take() {
-        if search != (Search { bodies: search.bodies, ..Search::default() }) {
+        if search != (Search { with_bodies: search.with_bodies, ..Search::default() }) {
             return Err(Problem::invalid_field(
                 "id",
                 "cannot be combined with `state`, `header`, `due_from` or `due_before`",
             ));
         }
-        return find_by_id(&caller, queue, id, search.bodies, paging).await.map(Json);
+        return find_by_id(&caller, queue, id, search.with_bodies, paging).await.map(Json);
     }
     let request = v1::BrowseMessagesRequest {
         queue,
         state: search.state.unwrap_or(MessageState::Scheduled).to_proto(),
         page_size: paging.page_size,
         page_token: BASE64_URL_SAFE_NO_PAD.decode(paging.page_token).map_err(invalid_page_token)?.into(),
-        with_bodies: search.bodies,
+        with_bodies: search.with_bodies,
         filter: Some(v1::Filter {
             headers: parse_headers(&search.header)?,
             due_from_ms: search.due_from.map(Timestamp::ms),
@@ -104,7 +104,7 @@ async fn find_by_id(
     caller: &Caller,
     queue: String,
     message_id: String,
-    bodies: bool,
+    with_bodies: bool,
     paging: Paging,
 ) -> Result<MessagePage> {
     let after = present(paging.page_token).map_or(Ok(0), |token| token.parse()).map_err(invalid_page_token)?;
@@ -119,7 +119,7 @@ async fn find_by_id(
     };
     let mut all = found.message.into_iter().chain(found.additional);
     let mut messages: Vec<_> = all.by_ref().take(present(paging.page_size).unwrap_or(100) as usize).collect();
-    if !bodies {
+    if !with_bodies {
         messages.iter_mut().flat_map(|stored| &mut stored.message).for_each(|content| content.body.clear());
     }
     let last = messages.last().filter(|_| found.has_more || all.next().is_some());

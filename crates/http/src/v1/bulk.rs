@@ -169,7 +169,7 @@ struct Progress {
     /// The messages that were changed, or would be in a dry run, plus `leased`.
     matched: u64,
     /// The messages that were changed. Always 0 in a dry run.
-    changed: u64,
+    mutated: u64,
     /// The changed messages that a consumer may have started to process.
     revoked: u64,
     /// The messages that were skipped because they are leased.
@@ -201,7 +201,7 @@ impl Progress {
                 done: update.done,
                 examined: update.examined,
                 matched: update.matched,
-                changed: update.mutated,
+                mutated: update.mutated,
                 revoked: update.revoked,
                 leased: update.leased,
                 unchanged: update.unchanged,
@@ -232,8 +232,8 @@ where
         progress = progress.advance(&mut updates).await;
     }
     let Some(mut problem) = progress.error else { return Ok(Json(progress).into_response()) };
-    if progress.changed > 0 {
-        problem.detail += &format!("; at least {} messages were changed before this error", progress.changed);
+    if progress.mutated > 0 {
+        problem.detail += &format!("; at least {} messages were changed before this error", progress.mutated);
     }
     Err(problem)
 }

@@ -79,7 +79,7 @@ pub struct Message {
     /// The time at which the message becomes or became ready.
     due_at: Timestamp,
     expires_at: Option<Timestamp>,
-    lease_expires_at: Option<Timestamp>,
+    lease_deadline: Option<Timestamp>,
     /// The streaming consumer that holds the lease.
     consumer_id: Option<String>,
     /// The dead-letter history, newest first.
@@ -112,7 +112,7 @@ impl From<v1::StoredMessage> for Message {
             published_at: Timestamp(stored.published_at_ms),
             due_at: Timestamp(stored.due_at_ms),
             expires_at: Timestamp::nonzero(stored.expires_at_ms),
-            lease_expires_at: Timestamp::nonzero(stored.lease_deadline_ms),
+            lease_deadline: Timestamp::nonzero(stored.lease_deadline_ms),
             consumer_id: present(stored.consumer_id),
             deaths: convert_all(stored.deaths),
         }

@@ -157,7 +157,7 @@ impl From<v1::QueueTotals> for QueueTotals {
 #[into_params(parameter_in = Query)]
 struct QueueSearch {
     /// Text that the names must contain.
-    search: String,
+    name_contains: String,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -179,7 +179,8 @@ async fn list_queues(
     Query(query): Query<QueueSearch>,
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<QueuePage>> {
-    let request = v1::ListQueuesRequest { name_contains: query.search, page_size, page_token, ..Default::default() };
+    let request =
+        v1::ListQueuesRequest { name_contains: query.name_contains, page_size, page_token, ..Default::default() };
     let page = caller.read(request).await?;
     let queues = page.queues.into_iter().map(|queue| Queue::with_rates(&app, &caller, queue)).collect();
     Ok(Json(QueuePage { queues, next_page_token: present(page.next_page_token) }))

@@ -139,7 +139,7 @@ async fn list_schedules(
 struct Upcoming {
     /// The number of upcoming due times to return. Defaults to 10.
     #[param(minimum = 1, maximum = 1000)]
-    upcoming: Option<u32>,
+    next_max: Option<u32>,
 }
 
 /// An opaque value that changes with a schedule's definition.
@@ -171,7 +171,7 @@ pub struct ScheduleDetails {
     revision: Revision,
     /// The latest 20 firings, oldest first.
     history: Vec<Firing>,
-    upcoming: Vec<DueTime>,
+    next_due: Vec<DueTime>,
 }
 
 impl From<v1::DescribeScheduleResponse> for ScheduleDetails {
@@ -180,7 +180,7 @@ impl From<v1::DescribeScheduleResponse> for ScheduleDetails {
             revision: Revision(found.revision()),
             schedule: found.schedule.unwrap_or_default().into(),
             history: convert_all(found.history),
-            upcoming: convert_all(found.next_due),
+            next_due: convert_all(found.next_due),
         }
     }
 }
@@ -195,7 +195,7 @@ async fn get_schedule(
     Path(schedule): Path<String>,
     Query(query): Query<Upcoming>,
 ) -> Result<Json<ScheduleDetails>> {
-    let next_max = query.upcoming.unwrap_or(UPCOMING_DEFAULT);
+    let next_max = query.next_max.unwrap_or(UPCOMING_DEFAULT);
     let found = caller.read(v1::DescribeScheduleRequest { schedule, next_max }).await?;
     Ok(Json(found.into()))
 }
@@ -274,13 +274,13 @@ pub struct SchedulePreview {
     cron: Option<String>,
     /// Signs that the cron expression may not mean what its author intended.
     warnings: Vec<String>,
-    upcoming: Vec<DueTime>,
+    next_due: Vec<DueTime>,
 }
 
 impl From<v1::PreviewScheduleResponse> for SchedulePreview {
     fn from(preview: v1::PreviewScheduleResponse) -> SchedulePreview {
         let v1::PreviewScheduleResponse { description, expression, warnings, next_due, .. } = preview;
-        SchedulePreview { description, cron: present(expression), warnings, upcoming: convert_all(next_due) }
+        SchedulePreview { description, cron: present(expression), warnings, next_due: convert_all(next_due) }
     }
 }
 
@@ -296,6 +296,6 @@ async fn preview_schedule(
     Query(query): Query<Upcoming>,
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Json<SchedulePreview>> {
-    let (definition, next_max) = (Some(body.try_into()?), query.upcoming.unwrap_or(UPCOMING_DEFAULT));
+    let (definition, next_max) = (Some(body.try_into()?), query.next_max.unwrap_or(UPCOMING_DEFAULT));
     Ok(Json(caller.read(v1::PreviewScheduleRequest { definition, next_max }).await?.into()))
 }
