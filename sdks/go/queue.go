@@ -95,10 +95,14 @@ type QueueInfo struct {
 	Scheduled, Ready, Leased int
 	// Failed counts the rejected and exhausted messages that are kept for [Queue.Retry].
 	Failed int
+	// Deliverable counts the ready messages that additional workers could start, given the queue's limits and groups.
+	Deliverable int
 	// Consumers includes disconnected consumers whose sessions have not timed out.
 	Consumers int
 	// Version is the highest [Version] that the queue was declared with.
 	Version uint32
+	// Warnings describes configuration problems that cause messages to be lost or retained.
+	Warnings []string
 	// Details is the server's full description, including the settings and cumulative counters.
 	Details *pb.Queue
 }
@@ -110,6 +114,7 @@ func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 	counts := queue.GetCounts()
 	return QueueInfo{
 		Scheduled: int(counts.GetScheduled()), Ready: int(counts.GetReady()), Leased: int(counts.GetLeased()),
-		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Version: queue.GetVersion(), Details: queue,
+		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Version: queue.GetVersion(),
+		Deliverable: int(queue.GetDeliverable()), Warnings: queue.GetWarnings(), Details: queue,
 	}, err
 }

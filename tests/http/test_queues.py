@@ -100,6 +100,7 @@ def test_statistics(api, queue):
     assert api.counts(queue) == {"scheduled": 1, "ready": 1, "leased": 2}
     described = api.get(f"/queues/{queue}")
     assert (described["totals"]["published"], described["totals"]["delivered"]) == (4, 2)
+    assert described["deliverable"] == described["counts"]["ready"]
     assert described["oldest_due_at"] == ready["due_at"]
     api.publish(queue)
     assert eventually(lambda: api.get(f"/queues/{queue}")["rates"])["published"] > 0

@@ -63,6 +63,8 @@ export interface DeleteOptions extends CallOptions {
 
 /** A queue's current message counts, and its counters since it was created. */
 export interface QueueInfo extends Record<keyof QueueCounts, number> {
+  /** The number of ready messages that additional workers could start, given the queue's limits and groups. */
+  deliverable: number;
   consumers: number;
   paused: boolean;
   /** The highest version that the queue was declared with. */
@@ -128,11 +130,12 @@ export class Queue<T = unknown> {
   async describe({ signal }: CallOptions = {}): Promise<QueueInfo> {
     const request = { queue: this.name, renew: false };
     const { queue } = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
-    const { counts, totals, consumers, warnings, settings, version } = ProtoQueue.create(queue);
+    const { counts, totals, deliverable, consumers, warnings, settings, version } = ProtoQueue.create(queue);
     return {
       ...toNumbers(QueueCounts.create(counts)),
       totals: toNumbers(QueueTotals.create(totals)),
       paused: settings?.paused ?? false,
+      deliverable: Number(deliverable),
       consumers,
       warnings,
       version,

@@ -35,6 +35,10 @@ pub fn routes() -> OpenApiRouter<AppState> {
 pub struct Queue {
     name: String,
     counts: QueueCounts,
+    /// The number of ready messages that additional workers could start, given the queue's limits and groups.
+    deliverable: u64,
+    /// The size of the message history.
+    history_bytes: u64,
     totals: QueueTotals,
     /// Null until this node has seen the queue's counters twice.
     rates: Option<Rates>,
@@ -70,6 +74,8 @@ impl From<v1::Queue> for Queue {
             rates: None,
             name: queue.name,
             counts: queue.counts.into(),
+            deliverable: queue.deliverable,
+            history_bytes: queue.history_bytes,
             totals: queue.totals.unwrap_or_default().into(),
             oldest_due_at: Timestamp::nonzero(queue.oldest_due_at_ms),
             consumers: queue.consumers,
@@ -129,6 +135,22 @@ struct QueueTotals {
     failed_dropped: u64,
     /// The number of messages of a delayed exchange that matched no queue when they became due.
     unroutable: u64,
+    /// The number of messages of a delayed exchange that matched a queue when they became due.
+    routed: u64,
+    /// The number of messages that were not stored because of their `dedupe_id`.
+    deduplicated: u64,
+    /// The number of messages replaced by a newer message with the same ID.
+    replaced: u64,
+    /// The number of times that a message was returned without using up an attempt. Included in `returned`.
+    requeued: u64,
+    /// The number of times that a consumer postponed a message without using up an attempt.
+    snoozed: u64,
+    /// The number of leases ended by a recall, reschedule or expiry with `revoke`.
+    revoked: u64,
+    /// The number of messages that a redrive moved to other queues.
+    redriven: u64,
+    /// The number of messages whose AMQP `x-delay` header was ignored.
+    delays_ignored: u64,
 }
 
 impl From<v1::QueueTotals> for QueueTotals {
@@ -148,6 +170,14 @@ impl From<v1::QueueTotals> for QueueTotals {
             dead_letters_lost: totals.dead_letters_lost,
             failed_dropped: totals.failed_dropped,
             unroutable: totals.unroutable,
+            routed: totals.routed,
+            deduplicated: totals.deduplicated,
+            replaced: totals.replaced,
+            requeued: totals.requeued,
+            snoozed: totals.snoozed,
+            revoked: totals.revoked,
+            redriven: totals.redriven,
+            delays_ignored: totals.delays_ignored,
         }
     }
 }
