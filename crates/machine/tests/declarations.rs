@@ -71,7 +71,10 @@ fn a_conflict_names_what_the_caller_changed_and_both_values() {
     let mut node = Replicas::new();
     node.run_all(vec![declare(4, attempts(3)), update("attempts_max", attempts(9))]);
     for (settings, field, current, requested) in [
-        (QueueSettings { aging_ms: 90_000, ..attempts(3) }, "aging_ms", "0", "90s"),
+        (QueueSettings { aging_ms: 90_000, ..attempts(3) }, "aging_ms", "none", "90s"),
+        (attempts(0), "attempts_max", "3", "none"),
+        (QueueSettings { bytes_max: 64 << 20, ..attempts(3) }, "bytes_max", "none", "64 MiB"),
+        (QueueSettings { bytes_max: 1025, ..attempts(3) }, "bytes_max", "none", "1025 B"),
         (QueueSettings { overflow: Overflow::DropHead.into(), ..attempts(3) }, "overflow", "reject", "drop_head"),
         (forwarding(3), "dead_letter", "none", r#"queue "dead""#),
     ] {

@@ -39,11 +39,23 @@ pub fn reworded(failure: &Failure, words: &[String]) -> Option<String> {
     let is_given = |flag: &&String| words.iter().any(|word| word.split('=').next() == Some(flag.as_str()));
     // A declaration can also conflict by omitting a flag.
     let is_setting = matches!(failure.reason(), ErrorReason::QueueConflict | ErrorReason::SettingImmutable);
-    failure.reworded(|path| {
+    with_flag_values(failure.clone()).reworded(|path| {
         let flags = flags_for(path);
         let flag = flags.iter().find(is_given).or(flags.first().filter(|_| is_setting));
         flag.map_or(argument_name(path), String::as_str).to_owned()
     })
+}
+
+/// Spells the enum values in a conflict as flags take them, such as `drop-head` for `drop_head`.
+fn with_flag_values(mut failure: Failure) -> Failure {
+    for key in ["current", "requested"] {
+        // Any name that a user chose is quoted, so a bare word is an enum value.
+        let word = failure.get(key).filter(|value| value.chars().all(|it| it.is_ascii_lowercase() || it == '_'));
+        if let Some(dashed) = word.map(|word| word.replace('_', "-")) {
+            failure = failure.with(key, dashed);
+        }
+    }
+    failure
 }
 
 /// Returns the name for a field that no flag has set, such as a positional argument.
@@ -99,5 +111,15 @@ mod tests {
             "queue `q` already exists with a different `--attempts-max` (current: 3, requested: 5); to update the \
              queue, declare it with `--version` 2"
         );
+    }
+
+    #[test]
+    fn a_conflict_spells_enum_values_but_not_names_with_dashes() {
+        for (field, value, shown) in [("overflow", "drop_head", "drop-head"), ("dead_letter", r#"queue "a_b""#, "a_b")]
+        {
+            let conflict = Failure::new(ErrorReason::QueueConflict, "").with("queue", "q").with("field", field);
+            let text = reworded(&conflict.with("current", value).with("requested", "none").with("version", 1), &[]);
+            assert!(text.unwrap().contains(shown), "{field}");
+        }
     }
 }

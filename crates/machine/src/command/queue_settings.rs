@@ -1,7 +1,7 @@
 //! The settings of a queue.
 
 use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
-use super::setting_text::{choice, duration, or_none, plain};
+use super::setting_text::{choice, duration, limit, or_none, plain, size};
 use crate::limits::{
     DEDUPE_WINDOW_MS_DEFAULT, FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT,
     HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS,
@@ -433,22 +433,22 @@ fn history_text(history: HistorySettings) -> String {
         return "disabled".to_owned();
     }
     let scope = if history.all_messages { "all messages" } else { "messages with an ID" };
-    format!("{scope} for {} up to {} bytes", duration(history.effective_retention_ms()), history.effective_bytes_max())
+    format!("{scope} for {} up to {}", duration(history.effective_retention_ms()), size(history.effective_bytes_max()))
 }
 
 fn failed_text(failed: FailedSettings) -> String {
     let action = if failed.discard { "discard" } else { "keep" };
-    format!("{action} ({}, {} bytes)", duration(failed.effective_retention_ms()), failed.effective_bytes_max())
+    format!("{action} ({}, {})", duration(failed.effective_retention_ms()), size(failed.effective_bytes_max()))
 }
 
 settings_by_name! {
     lease_timeout_ms: duration,
-    attempts_max: plain,
+    attempts_max: limit,
     default_delay_ms: duration,
     message_ttl_ms: duration,
     idle_ttl_ms: duration,
-    messages_max: plain,
-    bytes_max: plain,
+    messages_max: limit,
+    bytes_max: size,
     overflow: choice::<Overflow>,
     dead_letter: |to| or_none(to.map(dead_letter_text)),
     priority_max: |max| plain(max.unwrap_or(u8::MAX.into())),
@@ -461,10 +461,10 @@ settings_by_name! {
     auto_delete: plain,
     idle_discards: plain,
     limits_ready: plain,
-    ready_bytes_max: plain,
+    ready_bytes_max: size,
     dead_letter_strategy: choice::<DeadLetterStrategy>,
     rate_limit: rate_text,
-    concurrency_max: plain,
+    concurrency_max: limit,
     group_rate_limit: rate_text,
     group_concurrency_max: |max| plain(max.max(1)),
     round_robin: plain,

@@ -10,11 +10,33 @@ pub fn or_none(text: Option<String>) -> String {
     text.unwrap_or_else(|| "none".to_owned())
 }
 
-/// Formats a duration in the largest unit that divides it, such as `90s`.
+/// Formats a limit, which 0 disables.
+pub fn limit(count: impl Into<u64>) -> String {
+    in_largest_unit(count.into(), &[("", 1)])
+}
+
+/// Formats a duration, such as `90s`.
 pub fn duration(ms: u64) -> String {
-    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
-    let unit = units.into_iter().find(|&(_, unit_ms)| ms > 0 && ms.is_multiple_of(unit_ms));
-    unit.map_or("0".to_owned(), |(unit, unit_ms)| format!("{}{unit}", ms / unit_ms))
+    in_largest_unit(ms, &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)])
+}
+
+/// Formats a size, such as `256 MiB` or `5 MB`.
+pub fn size(bytes: u64) -> String {
+    let units = [
+        (" GiB", 1 << 30),
+        (" GB", 1_000_000_000),
+        (" MiB", 1 << 20),
+        (" MB", 1_000_000),
+        (" KiB", 1 << 10),
+        (" B", 1),
+    ];
+    in_largest_unit(bytes, &units)
+}
+
+/// Formats `value` in the first unit that divides it, or as `none` if it is 0.
+fn in_largest_unit(value: u64, units: &[(&str, u64)]) -> String {
+    let unit = units.iter().find(|(_, scale)| value > 0 && value.is_multiple_of(*scale));
+    or_none(unit.map(|(unit, scale)| format!("{}{unit}", value / scale)))
 }
 
 /// Formats a value of the enum `E` in snake case, such as `drop_head`.
