@@ -122,7 +122,7 @@ func TestArgumentErrorsNameTheParameter(t *testing.T) {
 		"SessionTimeout":           second(jobs.Consume(ctx, &dwell.ConsumerOptions{SessionTimeout: time.Millisecond})),
 		"LeaseTimeout":             jobs.Update(ctx, dwell.LeaseTimeout(time.Millisecond)),
 		"GroupRateLimit: Interval": jobs.Update(ctx, dwell.GroupRateLimit(dwell.Rate{Count: 1})),
-		"TimeZone":                     server.Client.Schedule("s").Declare(ctx, dwell.ScheduleDefinition{Queue: "jobs", Cron: "@daily", TimeZone: "Berlin"}),
+		"TimeZone":                 server.Client.Schedule("s").Declare(ctx, dwell.ScheduleDefinition{Queue: "jobs", Cron: "@daily", TimeZone: "Berlin"}),
 		"UTF-8":                    second(server.Client.Queue("\xff").Consume(ctx, nil)),
 		"Concurrency":              jobs.Work(ctx, idle, &dwell.WorkerOptions{Concurrency: 4, Prefetch: 2}),
 		"Cron":                     server.Client.Schedule("s").Declare(ctx, dwell.ScheduleDefinition{Queue: "jobs"}),

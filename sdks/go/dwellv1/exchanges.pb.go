@@ -163,7 +163,7 @@ type Exchange struct {
 	CreatedAtMs int64 `protobuf:"varint,5,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
 	// Human-readable descriptions of configuration problems that cause message loss, such as having no bound queue. An
 	// empty list does not guarantee that there are no problems.
-	Problems []string `protobuf:"bytes,10,rep,name=problems,proto3" json:"problems,omitempty"`
+	Warnings []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The user who declared the exchange. Empty if authentication was disabled.
 	Owner string `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Whether the exchange is deleted when its last outgoing binding is removed.
@@ -251,9 +251,9 @@ func (x *Exchange) GetCreatedAtMs() int64 {
 	return 0
 }
 
-func (x *Exchange) GetProblems() []string {
+func (x *Exchange) GetWarnings() []string {
 	if x != nil {
-		return x.Problems
+		return x.Warnings
 	}
 	return nil
 }
@@ -456,7 +456,7 @@ type DeclareExchangeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the exchange already existed with these settings.
 	Created bool `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
-	// Configuration problems that cause message loss. See `Exchange.problems`.
+	// Configuration problems that cause message loss. See `Exchange.warnings`.
 	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1195,8 +1195,8 @@ const file_dwell_v1_exchanges_proto_rawDesc = "" +
 	"\talternate\x18\x03 \x01(\tR\talternate\x12\x1a\n" +
 	"\bbindings\x18\x04 \x01(\rR\bbindings\x12\"\n" +
 	"\rcreated_at_ms\x18\x05 \x01(\x03R\vcreatedAtMs\x12\x1a\n" +
-	"\bproblems\x18\n" +
-	" \x03(\tR\bproblems\x12\x14\n" +
+	"\bwarnings\x18\n" +
+	" \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1f\n" +
 	"\vauto_delete\x18\f \x01(\bR\n" +
 	"autoDelete\x12\x1a\n" +

@@ -929,7 +929,7 @@ type RecallMatchingRequest struct {
 	// The messages to recall.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The messages to count in a dry run, which changes nothing. Set this instead of `selection`.
-	CountOnly     *Selection `protobuf:"bytes,3,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
+	DryRun        *Selection `protobuf:"bytes,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,9 +971,9 @@ func (x *RecallMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-func (x *RecallMatchingRequest) GetCountOnly() *Selection {
+func (x *RecallMatchingRequest) GetDryRun() *Selection {
 	if x != nil {
-		return x.CountOnly
+		return x.DryRun
 	}
 	return nil
 }
@@ -986,7 +986,7 @@ type RescheduleMatchingRequest struct {
 	// The new due time.
 	Time *NewTime `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
 	// Set this instead of `selection` for a dry run, which counts the selected messages without changing them.
-	CountOnly     *Selection `protobuf:"bytes,4,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
+	DryRun        *Selection `protobuf:"bytes,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1035,9 +1035,9 @@ func (x *RescheduleMatchingRequest) GetTime() *NewTime {
 	return nil
 }
 
-func (x *RescheduleMatchingRequest) GetCountOnly() *Selection {
+func (x *RescheduleMatchingRequest) GetDryRun() *Selection {
 	if x != nil {
-		return x.CountOnly
+		return x.DryRun
 	}
 	return nil
 }
@@ -1048,7 +1048,7 @@ type ExpireMatchingRequest struct {
 	// The messages to expire.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The selection for a dry run. Set this instead of `selection` to count the matching messages without changing them.
-	CountOnly     *Selection `protobuf:"bytes,3,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
+	DryRun        *Selection `protobuf:"bytes,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1090,9 +1090,9 @@ func (x *ExpireMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-func (x *ExpireMatchingRequest) GetCountOnly() *Selection {
+func (x *ExpireMatchingRequest) GetDryRun() *Selection {
 	if x != nil {
-		return x.CountOnly
+		return x.DryRun
 	}
 	return nil
 }
@@ -1105,7 +1105,7 @@ type RedriveMatchingRequest struct {
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The messages to count in a dry run, which changes nothing. Set this instead of `selection`. A dry run does not
 	// predict which destination queues will be full.
-	CountOnly *Selection `protobuf:"bytes,3,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
+	DryRun *Selection `protobuf:"bytes,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The destination queue, which must differ from the source. If empty, each message returns to the queue that last
 	// dead-lettered it. A retained or failed message returns to the source queue.
 	ToQueue       string `protobuf:"bytes,4,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
@@ -1150,9 +1150,9 @@ func (x *RedriveMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-func (x *RedriveMatchingRequest) GetCountOnly() *Selection {
+func (x *RedriveMatchingRequest) GetDryRun() *Selection {
 	if x != nil {
-		return x.CountOnly
+		return x.DryRun
 	}
 	return nil
 }
@@ -1822,7 +1822,7 @@ type GetHistoryResponse struct {
 	// True if the history covers all the time since the queue was created.
 	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
 	// The start of the period that the history covers.
-	SinceAtMs     int64 `protobuf:"varint,5,opt,name=since_at_ms,json=sinceAtMs,proto3" json:"since_at_ms,omitempty"`
+	SinceMs       int64 `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1885,9 +1885,9 @@ func (x *GetHistoryResponse) GetComplete() bool {
 	return false
 }
 
-func (x *GetHistoryResponse) GetSinceAtMs() int64 {
+func (x *GetHistoryResponse) GetSinceMs() int64 {
 	if x != nil {
-		return x.SinceAtMs
+		return x.SinceMs
 	}
 	return 0
 }
@@ -2715,24 +2715,20 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x10ExpireNowRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\x84\x01\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"~\n" +
 	"\x15RecallMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x122\n" +
-	"\n" +
-	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnlyJ\x04\b\x01\x10\x02\"\xaf\x01\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12,\n" +
+	"\adry_run\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRunJ\x04\b\x01\x10\x02\"\xa9\x01\n" +
 	"\x19RescheduleMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12%\n" +
-	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04time\x122\n" +
-	"\n" +
-	"count_only\x18\x04 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnlyJ\x04\b\x01\x10\x02\"\x84\x01\n" +
+	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04time\x12,\n" +
+	"\adry_run\x18\x04 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRunJ\x04\b\x01\x10\x02\"~\n" +
 	"\x15ExpireMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x122\n" +
-	"\n" +
-	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnlyJ\x04\b\x01\x10\x02\"\xa0\x01\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12,\n" +
+	"\adry_run\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRunJ\x04\b\x01\x10\x02\"\x9a\x01\n" +
 	"\x16RedriveMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x122\n" +
-	"\n" +
-	"count_only\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\tcountOnly\x12\x19\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12,\n" +
+	"\adry_run\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRun\x12\x19\n" +
 	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02\"\x9f\x01\n" +
 	"\x10MutationResponse\x122\n" +
 	"\amutated\x18\x01 \x03(\v2\x18.dwell.v1.MutationResultR\amutated\x12\x19\n" +
@@ -2796,13 +2792,13 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x03 \x01(\tR\tmessageId\x12\x1a\n" +
-	"\bsequence\x18\x04 \x01(\x04R\bsequenceJ\x04\b\x01\x10\x02\"\xb8\x01\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequenceJ\x04\b\x01\x10\x02\"\xb3\x01\n" +
 	"\x12GetHistoryResponse\x12.\n" +
 	"\x06events\x18\x01 \x03(\v2\x16.dwell.v1.HistoryEventR\x06events\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
 	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x1a\n" +
-	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x1e\n" +
-	"\vsince_at_ms\x18\x05 \x01(\x03R\tsinceAtMs\"\xb3\x02\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x19\n" +
+	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\"\xb3\x02\n" +
 	"\fHistoryEvent\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.dwell.v1.HistoryEventKindR\x04kind\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x1a\n" +
@@ -2993,14 +2989,14 @@ var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	3,  // 9: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
 	35, // 10: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 11: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 12: dwell.v1.RecallMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 12: dwell.v1.RecallMatchingRequest.dry_run:type_name -> dwell.v1.Selection
 	5,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	5,  // 15: dwell.v1.RescheduleMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 15: dwell.v1.RescheduleMatchingRequest.dry_run:type_name -> dwell.v1.Selection
 	5,  // 16: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 17: dwell.v1.ExpireMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 17: dwell.v1.ExpireMatchingRequest.dry_run:type_name -> dwell.v1.Selection
 	5,  // 18: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 19: dwell.v1.RedriveMatchingRequest.count_only:type_name -> dwell.v1.Selection
+	5,  // 19: dwell.v1.RedriveMatchingRequest.dry_run:type_name -> dwell.v1.Selection
 	16, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
 	36, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
 	0,  // 22: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome

@@ -69,7 +69,7 @@ type InventoryClient interface {
 	// rolled back on an error, so call again to process the remaining messages. Leased messages are skipped and counted
 	// in `leased`, unless `revoke` is set.
 	//
-	// The `Selection` must have a filter condition or set `all`. For a dry run, set `count_only` instead of `selection`.
+	// The `Selection` must have a filter condition or set `all`. For a dry run, set `dry_run` instead of `selection`.
 	//
 	// Errors:
 	//
@@ -103,7 +103,7 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue or message does not exist.
 	GetMessage(ctx context.Context, in *GetMessageRequest, opts ...grpc.CallOption) (*GetMessageResponse, error)
 	// Gets the recorded events of one message, or of all messages with a given message ID, even if they have left the
-	// queue. An empty list does not prove that the message never existed: check `enabled`, `complete` and `since_at_ms`.
+	// queue. An empty list does not prove that the message never existed: check `enabled`, `complete` and `since_ms`.
 	//
 	// Errors:
 	//
@@ -330,7 +330,7 @@ type InventoryServer interface {
 	// rolled back on an error, so call again to process the remaining messages. Leased messages are skipped and counted
 	// in `leased`, unless `revoke` is set.
 	//
-	// The `Selection` must have a filter condition or set `all`. For a dry run, set `count_only` instead of `selection`.
+	// The `Selection` must have a filter condition or set `all`. For a dry run, set `dry_run` instead of `selection`.
 	//
 	// Errors:
 	//
@@ -364,7 +364,7 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue or message does not exist.
 	GetMessage(context.Context, *GetMessageRequest) (*GetMessageResponse, error)
 	// Gets the recorded events of one message, or of all messages with a given message ID, even if they have left the
-	// queue. An empty list does not prove that the message never existed: check `enabled`, `complete` and `since_at_ms`.
+	// queue. An empty list does not prove that the message never existed: check `enabled`, `complete` and `since_ms`.
 	//
 	// Errors:
 	//

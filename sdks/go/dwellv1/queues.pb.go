@@ -1383,7 +1383,7 @@ type Queue struct {
 	Totals *QueueTotals `protobuf:"bytes,6,opt,name=totals,proto3" json:"totals,omitempty"`
 	// Human-readable descriptions of configuration problems that cause messages to be lost or retained, such as
 	// unroutable dead letters. An empty list does not guarantee that there are no problems.
-	Problems []string `protobuf:"bytes,10,rep,name=problems,proto3" json:"problems,omitempty"`
+	Warnings []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The user who declared the queue. Empty if authentication was disabled.
 	Owner string `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Protocol-specific declaration arguments. See `DeclareQueueRequest.declared_with`.
@@ -1488,9 +1488,9 @@ func (x *Queue) GetTotals() *QueueTotals {
 	return nil
 }
 
-func (x *Queue) GetProblems() []string {
+func (x *Queue) GetWarnings() []string {
 	if x != nil {
-		return x.Problems
+		return x.Warnings
 	}
 	return nil
 }
@@ -1670,7 +1670,7 @@ type DeclareQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the queue already existed.
 	Created bool `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
-	// Configuration problems that cause messages to be lost or retained (see `Queue.problems`), and the settings in
+	// Configuration problems that cause messages to be lost or retained (see `Queue.warnings`), and the settings in
 	// which an updated queue, or the declaration that supersedes this one, differs from the request.
 	Warnings []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// True if the queue had a lower version, and now has this one.
@@ -1806,7 +1806,7 @@ func (x *UpdateQueueRequest) GetFields() []string {
 // Response message for `Queues.UpdateQueue`.
 type UpdateQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Configuration problems that exist after the update. See `Queue.problems`.
+	// Configuration problems that exist after the update. See `Queue.warnings`.
 	Warnings      []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2309,8 +2309,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\tconsumers\x18\x04 \x01(\rR\tconsumers\x12\"\n" +
 	"\rcreated_at_ms\x18\x05 \x01(\x03R\vcreatedAtMs\x12-\n" +
 	"\x06totals\x18\x06 \x01(\v2\x15.dwell.v1.QueueTotalsR\x06totals\x12\x1a\n" +
-	"\bproblems\x18\n" +
-	" \x03(\tR\bproblems\x12\x14\n" +
+	"\bwarnings\x18\n" +
+	" \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12#\n" +
 	"\rdeclared_with\x18\f \x01(\tR\fdeclaredWith\x12A\n" +
 	"\x0fexclusive_owner\x18\r \x01(\x0e2\x18.dwell.v1.ExclusiveOwnerR\x0eexclusiveOwner\x12(\n" +

@@ -737,13 +737,13 @@ func (x *Dates) GetAtMs() []int64 {
 type Firing struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The due time in milliseconds since the Unix epoch, or 0 if the schedule was triggered manually.
-	DueMs int64 `protobuf:"varint,1,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	DueAtMs int64 `protobuf:"varint,1,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	// The time at which the firing was processed, in milliseconds since the Unix epoch.
-	FiredMs int64 `protobuf:"varint,2,opt,name=fired_ms,json=firedMs,proto3" json:"fired_ms,omitempty"`
+	FiredAtMs int64 `protobuf:"varint,2,opt,name=fired_at_ms,json=firedAtMs,proto3" json:"fired_at_ms,omitempty"`
 	// The sequence numbers of the messages that this firing stored.
 	Sequences []uint64 `protobuf:"varint,3,rep,packed,name=sequences,proto3" json:"sequences,omitempty"`
 	// The reason why the message was not stored. Empty if no error occurred.
-	Problem string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// Whether this firing was skipped. If its due time was missed, any subsequent missed firings were skipped too.
 	Skipped bool `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// The outcome of the firing.
@@ -782,16 +782,16 @@ func (*Firing) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *Firing) GetDueMs() int64 {
+func (x *Firing) GetDueAtMs() int64 {
 	if x != nil {
-		return x.DueMs
+		return x.DueAtMs
 	}
 	return 0
 }
 
-func (x *Firing) GetFiredMs() int64 {
+func (x *Firing) GetFiredAtMs() int64 {
 	if x != nil {
-		return x.FiredMs
+		return x.FiredAtMs
 	}
 	return 0
 }
@@ -803,9 +803,9 @@ func (x *Firing) GetSequences() []uint64 {
 	return nil
 }
 
-func (x *Firing) GetProblem() string {
+func (x *Firing) GetError() string {
 	if x != nil {
-		return x.Problem
+		return x.Error
 	}
 	return ""
 }
@@ -831,9 +831,9 @@ type DueTime struct {
 	AtMs int64 `protobuf:"varint,1,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	// The offset of local time from UTC in seconds, positive if local time is ahead. Always 0 for fixed intervals
 	// and dates.
-	UtcOffsetS    int32 `protobuf:"zigzag32,2,opt,name=utc_offset_s,json=utcOffsetS,proto3" json:"utc_offset_s,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UtcOffsetSeconds int32 `protobuf:"zigzag32,2,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *DueTime) Reset() {
@@ -873,9 +873,9 @@ func (x *DueTime) GetAtMs() int64 {
 	return 0
 }
 
-func (x *DueTime) GetUtcOffsetS() int32 {
+func (x *DueTime) GetUtcOffsetSeconds() int32 {
 	if x != nil {
-		return x.UtcOffsetS
+		return x.UtcOffsetSeconds
 	}
 	return 0
 }
@@ -890,7 +890,7 @@ type Schedule struct {
 	// Whether the schedule is paused.
 	Paused bool `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
 	// The next due time in milliseconds since the Unix epoch, or 0 if the schedule is paused or finished.
-	NextDueMs int64 `protobuf:"varint,4,opt,name=next_due_ms,json=nextDueMs,proto3" json:"next_due_ms,omitempty"`
+	NextDueAtMs int64 `protobuf:"varint,4,opt,name=next_due_at_ms,json=nextDueAtMs,proto3" json:"next_due_at_ms,omitempty"`
 	// The number of times that the schedule has fired.
 	Fired uint64 `protobuf:"varint,5,opt,name=fired,proto3" json:"fired,omitempty"`
 	// The creation time, in milliseconds since the Unix epoch.
@@ -898,7 +898,7 @@ type Schedule struct {
 	// Human-readable descriptions of configuration problems that keep the schedule from working. For example, the message
 	// may be unroutable, or the schedule may never become due. An empty list does not guarantee that there are no
 	// problems.
-	Problems []string `protobuf:"bytes,10,rep,name=problems,proto3" json:"problems,omitempty"`
+	Warnings []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The user who declared the schedule. Empty if authentication was disabled.
 	Owner string `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
 	// The number of firings that remain until `firings_max` is reached. Unset if there is no limit.
@@ -958,9 +958,9 @@ func (x *Schedule) GetPaused() bool {
 	return false
 }
 
-func (x *Schedule) GetNextDueMs() int64 {
+func (x *Schedule) GetNextDueAtMs() int64 {
 	if x != nil {
-		return x.NextDueMs
+		return x.NextDueAtMs
 	}
 	return 0
 }
@@ -979,9 +979,9 @@ func (x *Schedule) GetCreatedAtMs() int64 {
 	return 0
 }
 
-func (x *Schedule) GetProblems() []string {
+func (x *Schedule) GetWarnings() []string {
 	if x != nil {
-		return x.Problems
+		return x.Warnings
 	}
 	return nil
 }
@@ -1090,7 +1090,7 @@ type DeclareScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the schedule already existed.
 	Created bool `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
-	// Configuration problems that prevent the schedule from working (see `Schedule.problems`), and warnings about a cron
+	// Configuration problems that prevent the schedule from working (see `Schedule.warnings`), and warnings about a cron
 	// expression that may not mean what its author intended.
 	Warnings []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The server's interpretation of the definition. See `PreviewScheduleResponse.description`.
@@ -1948,29 +1948,28 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\n" +
 	"_anchor_ms\"\x1c\n" +
 	"\x05Dates\x12\x13\n" +
-	"\x05at_ms\x18\x01 \x03(\x03R\x04atMs\"\xbf\x01\n" +
-	"\x06Firing\x12\x15\n" +
-	"\x06due_ms\x18\x01 \x01(\x03R\x05dueMs\x12\x19\n" +
-	"\bfired_ms\x18\x02 \x01(\x03R\afiredMs\x12\x1c\n" +
-	"\tsequences\x18\x03 \x03(\x04R\tsequences\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x18\n" +
+	"\x05at_ms\x18\x01 \x03(\x03R\x04atMs\"\xc5\x01\n" +
+	"\x06Firing\x12\x1a\n" +
+	"\tdue_at_ms\x18\x01 \x01(\x03R\adueAtMs\x12\x1e\n" +
+	"\vfired_at_ms\x18\x02 \x01(\x03R\tfiredAtMs\x12\x1c\n" +
+	"\tsequences\x18\x03 \x03(\x04R\tsequences\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x18\n" +
 	"\askipped\x18\x05 \x01(\bR\askipped\x121\n" +
-	"\aoutcome\x18\x06 \x01(\x0e2\x17.dwell.v1.FiringOutcomeR\aoutcome\"@\n" +
+	"\aoutcome\x18\x06 \x01(\x0e2\x17.dwell.v1.FiringOutcomeR\aoutcome\"L\n" +
 	"\aDueTime\x12\x13\n" +
-	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12 \n" +
-	"\futc_offset_s\x18\x02 \x01(\x11R\n" +
-	"utcOffsetS\"\xb9\x02\n" +
+	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12,\n" +
+	"\x12utc_offset_seconds\x18\x02 \x01(\x11R\x10utcOffsetSeconds\"\xbe\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
 	"\n" +
 	"definition\x18\x02 \x01(\v2\x1c.dwell.v1.ScheduleDefinitionR\n" +
 	"definition\x12\x16\n" +
-	"\x06paused\x18\x03 \x01(\bR\x06paused\x12\x1e\n" +
-	"\vnext_due_ms\x18\x04 \x01(\x03R\tnextDueMs\x12\x14\n" +
+	"\x06paused\x18\x03 \x01(\bR\x06paused\x12#\n" +
+	"\x0enext_due_at_ms\x18\x04 \x01(\x03R\vnextDueAtMs\x12\x14\n" +
 	"\x05fired\x18\x05 \x01(\x04R\x05fired\x12\"\n" +
 	"\rcreated_at_ms\x18\x06 \x01(\x03R\vcreatedAtMs\x12\x1a\n" +
-	"\bproblems\x18\n" +
-	" \x03(\tR\bproblems\x12\x14\n" +
+	"\bwarnings\x18\n" +
+	" \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12&\n" +
 	"\ffirings_left\x18\f \x01(\rH\x00R\vfiringsLeft\x88\x01\x01B\x0f\n" +
 	"\r_firings_left\"\xe0\x01\n" +

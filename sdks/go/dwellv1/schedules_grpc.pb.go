@@ -71,7 +71,7 @@ type SchedulesClient interface {
 	// - `NOT_FOUND`: The schedule does not exist.
 	ResumeSchedule(ctx context.Context, in *ResumeScheduleRequest, opts ...grpc.CallOption) (*ResumeScheduleResponse, error)
 	// Publishes a schedule's message immediately, even if the schedule is paused. Regular firings are not affected. Check
-	// the firing's `outcome` and `problem` to see whether the message was stored.
+	// the firing's `outcome` and `error` to see whether the message was stored.
 	//
 	// Errors:
 	//
@@ -222,7 +222,7 @@ type SchedulesServer interface {
 	// - `NOT_FOUND`: The schedule does not exist.
 	ResumeSchedule(context.Context, *ResumeScheduleRequest) (*ResumeScheduleResponse, error)
 	// Publishes a schedule's message immediately, even if the schedule is paused. Regular firings are not affected. Check
-	// the firing's `outcome` and `problem` to see whether the message was stored.
+	// the firing's `outcome` and `error` to see whether the message was stored.
 	//
 	// Errors:
 	//

@@ -140,11 +140,11 @@ function Preview({ timing }: { timing: ScheduleDefinition }) {
   const resource = useResource(["preview", timing], load, { keepPrevious: true });
   return (
     <Loaded resource={resource}>
-      {({ description, warnings, next_due }) => (
+      {({ description, warnings, next_due: times }) => (
         <>
           <p role="status">{capitalize(description)}</p>
           <Warnings warnings={warnings} />
-          <Upcoming times={next_due} zone={timing.time_zone} />
+          <Upcoming times={times} zone={timing.time_zone} />
         </>
       )}
     </Loaded>

@@ -39,7 +39,7 @@ const FIRING_COLUMNS: Column<Firing>[] = [
 ];
 
 function Details({ schedule }: { schedule: ScheduleDetails }) {
-  const { definition, history, next_due } = schedule;
+  const { definition, history, next_due: times } = schedule;
   return (
     <>
       <Warnings warnings={schedule.warnings} />
@@ -50,7 +50,7 @@ function Details({ schedule }: { schedule: ScheduleDetails }) {
         </div>
         <div class="stack">
           <Card title="Upcoming firings" subtitle={schedule.paused && "The schedule does not fire while it is paused."}>
-            <Upcoming times={next_due} zone={definition.time_zone} />
+            <Upcoming times={times} zone={definition.time_zone} />
           </Card>
           <Card title="Recent firings">
             <Table

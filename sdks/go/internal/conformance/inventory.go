@@ -77,8 +77,8 @@ func mutation(m dwell.Mutation, err error) (any, error) {
 
 func (a arguments) selection() dwell.Selection {
 	return dwell.Selection{
-		Filter:     dwell.Filter{Headers: take[map[string]string](a, "headers")},
-		All: take[bool](a, "all"), DryRun: take[bool](a, "dry_run"),
+		Filter: dwell.Filter{Headers: take[map[string]string](a, "headers")},
+		All:    take[bool](a, "all"), DryRun: take[bool](a, "dry_run"),
 	}
 }
 

@@ -73,7 +73,9 @@ def every(interval: Duration, time_zone: str | None = None, *, anchor: datetime 
         fixed = schedules_pb2.Interval(every_ms=milliseconds(interval, "interval", INTERVAL), anchor_ms=anchor_ms)
         return Recurrence(schedules_pb2.ScheduleDefinition(interval=fixed))
     if not days and not months:
-        raise InvalidArgument(f"`time_zone` requires an `interval` in whole days, weeks, months or years (got {interval})")
+        raise InvalidArgument(
+            f"`time_zone` requires an `interval` in whole days, weeks, months or years (got {interval})"
+        )
     if days and months:
         raise InvalidArgument(f"`interval` must not mix months or years with days or weeks (got {interval})")
     if days > _DAYS_MAX or months > _MONTHS_MAX:

@@ -276,9 +276,7 @@ class Queue:
         if the operation is interrupted. Completed batches are not rolled back, so call this method again to process the
         remaining messages.
         """
-        return await self._mutate_matching(
-            methods.RECALL_MATCHING, all, dry_run, revoke, on_progress, conditions
-        )
+        return await self._mutate_matching(methods.RECALL_MATCHING, all, dry_run, revoke, on_progress, conditions)
 
     async def reschedule_matching(
         self,
@@ -307,9 +305,7 @@ class Queue:
         **conditions: Unpack[Filter],
     ) -> Progress:
         """Immediately expires all messages that match the conditions. See `recall_matching`."""
-        return await self._mutate_matching(
-            methods.EXPIRE_MATCHING, all, dry_run, revoke, on_progress, conditions
-        )
+        return await self._mutate_matching(methods.EXPIRE_MATCHING, all, dry_run, revoke, on_progress, conditions)
 
     async def redrive(
         self,
