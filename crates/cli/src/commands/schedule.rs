@@ -35,7 +35,7 @@ pub enum ScheduleCommand {
         schedule: String,
         /// Number of upcoming due times to show (up to 1000)
         #[arg(long, value_name = "COUNT", default_value_t = 5)]
-        next: u32,
+        next_max: u32,
         #[command(flatten)]
         read: ReadArguments,
     },
@@ -46,7 +46,7 @@ pub enum ScheduleCommand {
         definition: Box<DefinitionArguments>,
         /// Number of due times to show (1 to 1000)
         #[arg(long, value_name = "COUNT", default_value_t = 10)]
-        next: u32,
+        next_max: u32,
     },
     /// Fire a schedule immediately, even if it is paused; its regular firings are not affected
     Trigger {
@@ -99,14 +99,14 @@ pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::
         ScheduleCommand::List { prefix, read } => {
             output::list(global.output, &read.client(global)?.list_schedules(prefix).await?)
         }
-        ScheduleCommand::Describe { schedule, next, read } => {
-            let report = read.client(global)?.describe_schedule(schedule, next).await?;
+        ScheduleCommand::Describe { schedule, next_max, read } => {
+            let report = read.client(global)?.describe_schedule(schedule, next_max).await?;
             render::print_report(global.output, &report)
         }
-        ScheduleCommand::Preview { definition, next } => {
+        ScheduleCommand::Preview { definition, next_max } => {
             let time_zone = definition.time_zone();
             let preview =
-                global.client()?.preview_schedule_local_times(definition.definition(global.zone())?, next).await?;
+                global.client()?.preview_schedule_local_times(definition.definition(global.zone())?, next_max).await?;
             render::print_preview(global.output, &preview, time_zone)
         }
         ScheduleCommand::Trigger { schedule } => {

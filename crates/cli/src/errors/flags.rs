@@ -27,7 +27,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("history.retention_ms", "--history-retention"),
     ("horizons_ms", "--within"),
     ("message_id", "--id"),
-    ("next_max", "--next"),
     ("rate_limit.burst", "--rate-burst"),
     ("routing_key", "--key"),
     ("routing_key", "--queue"),

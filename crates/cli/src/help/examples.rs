@@ -109,7 +109,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Publish monthly, 12 times", "dwell schedule declare invoice --queue jobs --every 1month --firings-max 12"),
     ("Check a cron expression", "dwell schedule preview --cron '30 2 * * *' --time-zone America/New_York"),
     ("List all schedules", "dwell schedule list"),
-    ("Show a schedule and its next 10 due times", "dwell schedule describe report --next 10"),
+    ("Show a schedule and its next 10 due times", "dwell schedule describe report --next-max 10"),
     ("Fire a schedule now", "dwell schedule trigger report"),
     ("Pause a schedule", "dwell schedule pause report"),
     ("Resume a paused schedule", "dwell schedule resume report"),

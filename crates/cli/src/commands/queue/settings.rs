@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn parses_a_complete_retry_policy() {
-        let line = "--attempts-max 5 --backoff exponential --backoff-base 1s --backoff-cap 1m --backoff-jitter-percent 20 \
-                    --dead-letter-routing-key failed";
+        let line = "--attempts-max 5 --backoff exponential --backoff-base 1s --backoff-cap 1m \
+                    --backoff-jitter-percent 20 --dead-letter-routing-key failed";
         let backoff = Backoff::exponential(Duration::from_secs(1)).cap(Duration::from_secs(60)).jitter_percent(20);
         let expected = QueueSettings::default().attempts_max(5).dead_letter_queue("failed").backoff(backoff);
         assert_eq!(parse(line).unwrap(), expected);
