@@ -42,7 +42,8 @@ func newFailureReport(err error, worker string) failureReport {
 		}
 		// By convention, an error that has recorded a stack prints it for %+v.
 		if verbose := fmt.Sprintf("%+v", cause); stackTrace == "" && verbose != brief {
-			stackTrace = verbose
+			// A long message must not displace the frames that follow it.
+			stackTrace = strings.Replace(verbose, brief, truncate(brief, errorBytesMax), 1)
 		}
 		switch cause := cause.(type) {
 		case *panicError:

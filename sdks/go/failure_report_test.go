@@ -35,3 +35,18 @@ func TestFailureReportHasCausesAndStackWithinLimits(t *testing.T) {
 		}
 	}
 }
+
+type tracedError struct{ error }
+
+func (e tracedError) Format(out fmt.State, _ rune) {
+	if fmt.Fprint(out, e.Error()); out.Flag('+') {
+		fmt.Fprint(out, "\nfetch.go:7")
+	}
+}
+
+func TestLongMessageDoesNotDisplaceFrames(t *testing.T) {
+	report := newFailureReport(tracedError{errors.New(strings.Repeat("x", 9000))}, "w")
+	if !strings.HasSuffix(report.stackTrace, "fetch.go:7") {
+		t.Error("the stack trace has no frames")
+	}
+}

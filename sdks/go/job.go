@@ -25,8 +25,11 @@ func Kind(kind string) PublishOption { return Headers(map[string]string{kindHead
 func (m *Message) Kind() string { return m.Headers[kindHeader] }
 
 // EncodeJob returns the body and options of a job, for [Queue.PublishAll], an exchange, a transaction or a schedule. It
-// returns [ErrInvalidArgument] if the job cannot be encoded as JSON.
+// returns [ErrInvalidArgument] if the job is nil or cannot be encoded as JSON.
 func EncodeJob(job Job, opts ...PublishOption) (Outgoing, error) {
+	if job == nil || isNilPointer(job) {
+		return Outgoing{}, newError(ErrInvalidArgument, "job must not be nil")
+	}
 	body, err := json.Marshal(job)
 	if err != nil {
 		return Outgoing{}, newError(ErrInvalidArgument, "cannot encode %T: %v", job, err).because(err)
@@ -44,15 +47,23 @@ func (q *Queue) PublishJob(ctx context.Context, job Job, opts ...PublishOption) 
 }
 
 // JSON returns a handler that decodes the body for handler. A body that cannot be decoded fails the attempt and is
-// retried, because a newer worker may understand it.
+// retried, because a newer worker may understand it. The handler never receives a nil pointer.
 func JSON[T any](handler func(ctx context.Context, m *Message, payload T) error) Handler {
 	return func(ctx context.Context, m *Message) error {
 		var payload T
 		if err := json.Unmarshal(m.Body, &payload); err != nil {
 			return fmt.Errorf("cannot decode the body as %v: %w", reflect.TypeFor[T](), err)
 		}
+		if isNilPointer(payload) {
+			return fmt.Errorf("cannot decode the body as %T: it is null", payload)
+		}
 		return handler(ctx, m, payload)
 	}
+}
+
+func isNilPointer(value any) bool {
+	v := reflect.ValueOf(value)
+	return v.Kind() == reflect.Pointer && v.IsNil()
 }
 
 // Router selects a handler by job kind. Its zero value is ready for use. Pass [Router.Dispatch] to [Queue.Work].

@@ -40,6 +40,7 @@ func TestRouterSelectsHandlerByKind(t *testing.T) {
 	equal(t, got, "plain")
 	wantError(t, dispatch("farewell", "{}"), dwell.ErrUnknownKind, `"farewell"`)
 	equal(t, strings.Contains(dispatch("welcome", `{"to": 1}`).Error(), "cannot decode"), true)
+	equal(t, strings.Contains(dispatch("welcome", "null").Error(), "cannot decode"), true)
 
 	defer func() { equal(t, recover(), `dwell: job kind "welcome" already has a handler`) }()
 	router.Handle("welcome", raw)
@@ -64,4 +65,11 @@ func TestUnknownKindPassesMiddlewareAndIsRetried(t *testing.T) {
 	check(t, jobs.Work(working, new(dwell.Router).Dispatch, options))
 	equal(t, calls, "([])")
 	equal(t, must(jobs.Get(ctx, dwell.ID("a")))[0].DueAt, server.Now().Add(time.Second))
+}
+
+func TestNilJobIsInvalid(t *testing.T) {
+	for _, job := range []dwell.Job{nil, (*welcome)(nil)} {
+		_, err := dwell.EncodeJob(job)
+		wantError(t, err, dwell.ErrInvalidArgument, "nil")
+	}
 }
