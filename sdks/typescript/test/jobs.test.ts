@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { Jobs, type Middleware, Reject } from "dwell-client";
-import { useServer } from "./support.js";
+import { deferred, useServer } from "./support.js";
 
 const namespace = useServer();
 
@@ -55,4 +56,42 @@ test("middleware runs outermost first, and decides the outcome", async () => {
   await worker.close();
   const [stored] = await queue.get("x");
   assert.deepEqual([stored?.state, stored?.deaths[0]?.error], ["failed", "outer: inner: RangeError: too large"]);
+});
+
+test("middleware hides a failure only by catching it", async () => {
+  const { client } = await namespace();
+  const cases: [Middleware, string][] = [
+    [async (_, next) => void next(), "failed"],
+    [async (_, next) => setImmediate(void next()), "failed"],
+    [(_, next) => next().catch(() => {}), "completed"],
+  ];
+  for (const [index, [middleware, expected]] of cases.entries()) {
+    const queue = await client.queue(`jobs-${index}`).declare();
+    await queue.publish("a");
+    const worker = queue.work(() => Promise.reject(new Reject("broken")), { middleware: [middleware] });
+    const outcome = await Promise.race(["completed", "failed"].map((event) => once(worker, event).then(() => event)));
+    await worker.close();
+    assert.equal(outcome, expected);
+  }
+});
+
+test("a message of many lines does not displace the frames of a stack trace", async () => {
+  const queue = await (await namespace()).client.queue("jobs").declare();
+  await queue.publish("a", { id: "x" });
+  const worker = queue.work(() => Promise.reject(new Reject("invalid field\n".repeat(1000))));
+  await once(worker, "failed");
+  await worker.close();
+  assert.match((await queue.get("x"))[0]?.deaths[0]?.stackTrace ?? "", /jobs\.test/);
+});
+
+test("the log omits the properties of an error, which can hold credentials", async (t) => {
+  const queue = await (await namespace()).client.queue("jobs").declare();
+  await queue.publish("a");
+  const logged = deferred<string>();
+  t.mock.method(console, "error", logged.resolve);
+  const worker = queue.work(() => Promise.reject(Object.assign(new Error("denied"), { token: "hunter2" })));
+  const text = await logged.promise;
+  await worker.close();
+  assert.match(text, /Error: denied/);
+  assert.doesNotMatch(text, /hunter2/);
 });

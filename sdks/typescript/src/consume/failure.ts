@@ -27,13 +27,23 @@ export function encodeFailure({ error = "", stackTrace, worker, ...rest }: Failu
   const chain = withCauses(error);
   stackTrace ??= chain
     .flatMap((link) => (isError(link) && link.stack) || [])
-    .map(shortenLines)
+    .map(shortenMessage)
     .join("\nCaused by: ");
   return {
-    error: truncate(chain.map(describe).join(": "), ERROR_BYTES_MAX),
+    error: truncate(chain.map(describe).filter(Boolean).join(": "), ERROR_BYTES_MAX),
     stackTrace: truncate(text(stackTrace, "stackTrace"), STACK_TRACE_BYTES_MAX),
     worker: truncate(text(worker ?? defaultWorker, "worker"), WORKER_BYTES_MAX),
   };
+}
+
+/** Describes a thrown value for the log, without the properties of errors. Never throws. */
+export function logText(thrown: unknown): string {
+  try {
+    const { error, stackTrace } = encodeFailure({ error: thrown }, "");
+    return `${error}\n${stackTrace}`.trimEnd();
+  } catch {
+    return "an error that cannot be described";
+  }
 }
 
 /** Also recognizes errors from another realm, such as those of Node.js itself under Jest. */
@@ -62,8 +72,8 @@ function describe(value: unknown): string {
 }
 
 /** Keeps a long message, with which a stack trace starts, from displacing the frames. */
-function shortenLines(stack: string): string {
-  return String(stack).replace(/.+/g, (line) => truncate(line, ERROR_BYTES_MAX));
+function shortenMessage(stack: string): string {
+  return String(stack).replace(/^.*?(?=\n {4}at )/s, (message) => truncate(message, ERROR_BYTES_MAX));
 }
 
 function truncate(value: string, bytesMax: number): string {

@@ -1,12 +1,11 @@
 import { EventEmitter } from "node:events";
 import { hostname } from "node:os";
-import { inspect } from "node:util";
 import type { Context } from "../context.js";
 import { integer, text } from "../convert.js";
 import { LeaseLost } from "../errors.js";
 import { type Duration, milliseconds, timerDelay } from "../time.js";
 import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
-import { Reject } from "./failure.js";
+import { logText, Reject } from "./failure.js";
 import { type Handler, type Middleware, withMiddleware } from "./handler.js";
 import { type Lease, REQUEUE } from "./lease.js";
 import { Message } from "./message.js";
@@ -171,7 +170,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     const expected = error instanceof Reject || error instanceof Retry || lease.lost;
     if (!(error instanceof Snooze)) {
       if (!expected && this.listenerCount("failed") === 0) {
-        this.#log("error", `attempt ${message.attempt} at ${lease} failed: ${inspect(error)}`);
+        this.#log("error", `attempt ${message.attempt} at ${lease} failed: ${logText(error)}`);
       }
       this.#notify(() => this.emit("failed", message, error));
     }
@@ -192,7 +191,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     try {
       emit();
     } catch (error) {
-      this.#log("error", `an event listener failed: ${inspect(error)}`);
+      this.#log("error", `an event listener failed: ${logText(error)}`);
     }
   }
 
