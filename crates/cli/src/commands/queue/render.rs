@@ -132,6 +132,10 @@ fn shown_settings(queue: &Queue) -> Value {
         let discards = settings.failed.map_or(settings.amqp.is_some(), |failed| failed.discard);
         shown["failed"]["discard"] = json!(if discards { "yes" } else { "no" });
     }
+    // Enum values are shown as the flags take them.
+    for name in ["overflow", "dead_letter_strategy"] {
+        shown[name] = json!(shown[name].as_str().map(|value| value.replace('_', "-")));
+    }
     if let Some(amqp) = settings.amqp {
         shown["amqp"] = json!({
             "queue_type": choice_name(amqp.queue_type()),
@@ -187,7 +191,7 @@ mod tests {
         let settings = dwell_client::QueueSettings::default().dead_letter_queue("failed").amqp(amqp);
         let rows = rows(&Queue { settings: Some(settings.values().clone()), ..Default::default() });
         for (name, value) in
-            [("amqp.queue_type", "quorum"), ("message_ttl", "0s"), ("dead_letter_strategy", "at_most_once")]
+            [("amqp.queue_type", "quorum"), ("message_ttl", "0s"), ("dead_letter_strategy", "at-most-once")]
         {
             assert!(rows.contains(&(name.to_owned(), value.to_owned())), "{rows:?}");
         }
