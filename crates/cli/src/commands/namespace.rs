@@ -81,7 +81,7 @@ pub struct SettingsArguments {
     /// Maximum number of messages across all queues [default: 0, unlimited]
     #[arg(long, value_name = "COUNT")]
     messages_max: Option<u64>,
-    /// Maximum total size of message bodies and headers [default: 0, unlimited]
+    /// Maximum total size of message bodies, headers and failure details [default: 0, unlimited]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     bytes_max: Option<u64>,
     /// Maximum number of AMQP connections per node [default: 0, unlimited]

@@ -32,7 +32,7 @@ pub struct NamespaceSettings {
     pub queues_max: Option<u64>,
     /// The maximum number of messages in all states. The default is 0, which means no limit.
     pub messages_max: Option<u64>,
-    /// The maximum total size of bodies and headers, in bytes. The default, 0, means unlimited.
+    /// The maximum total size of bodies, headers and failure details, in bytes. The default, 0, means unlimited.
     pub bytes_max: Option<u64>,
     /// The maximum number of AMQP connections per node. The default, 0, means unlimited.
     pub connections_max: Option<u64>,

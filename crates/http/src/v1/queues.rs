@@ -99,7 +99,7 @@ pub struct QueueCounts {
     leased: u64,
     retained: u64,
     failed: u64,
-    /// The total size of bodies and headers.
+    /// The total size of bodies, headers and failure details.
     bytes: u64,
 }
 

@@ -14,7 +14,7 @@ pub struct Quotas {
     /// The maximum total number of scheduled, ready and leased messages.
     #[prost(uint64, tag = "2")]
     pub messages: u64,
-    /// The maximum total size of message bodies and headers, in bytes.
+    /// The maximum total size of message bodies, headers and failure details, in bytes.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
     /// The maximum number of AMQP connections per node.

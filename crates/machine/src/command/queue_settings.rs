@@ -29,7 +29,7 @@ pub struct QueueSettings {
     /// The maximum number of messages in the queue, regardless of their state. See also `limits_ready`.
     #[prost(uint64, tag = "6")]
     pub messages_max: u64,
-    /// The maximum total size of all message bodies and headers, in bytes. Messages in every state count toward this
+    /// The maximum total size of bodies, headers and failure details, in bytes. Every state counts toward this
     /// limit.
     #[prost(uint64, tag = "7")]
     pub bytes_max: u64,
