@@ -5,6 +5,7 @@ mod cluster;
 mod proxy;
 mod recovery;
 mod invalid_requests;
+mod removal;
 mod replication;
 mod snapshot_transfer;
 mod stores;

@@ -253,13 +253,13 @@ impl PeerGroup {
         AnnounceResponse { recovers: self.gate.is_recovering(), ..announced }
     }
 
-    /// Returns whether `node_id` is a former member of the cluster.
-    pub(super) fn has_removed(&self, node_id: NodeId) -> bool {
-        let members = members(&self.raft);
-        let is_member = |node_id: NodeId| members.iter().any(|(member, _)| *member == node_id);
-        // Only members are recorded as holding data. This distinguishes a former member from one that this node has not
-        // learned of yet.
-        is_member(self.node) && !is_member(node_id) && self.identity.holds_data(node_id)
+    /// Returns whether a node is no longer a member. `membership` is the newest membership entry in that node's log.
+    pub(super) fn has_removed(&self, node_id: NodeId, membership: LogId) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_member = |node_id: NodeId| metrics.membership_config.get_node(&node_id).is_some();
+        // If this node is behind the other one, it may not have learned yet that the other one was added.
+        metrics.last_applied >= Some(membership) && is_member(self.node) && !is_member(node_id)
     }
 
     /// Returns `true` if the log contains any entries after the initial membership entry, or if the check fails.

@@ -11,6 +11,7 @@ use dwell_proto::peer::{AnnounceRequest, ReportRequest};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::task::JoinSet;
 
+use super::convert::log_id_to_wire;
 use super::network::PeerNetwork;
 use super::reports::Reports;
 use crate::raft::handle::{Raft, members};
@@ -37,8 +38,8 @@ pub(crate) async fn run(raft: &Raft, network: &PeerNetwork, reports: &Reports) {
             pollers.entry(node_id).or_insert_with(|| {
                 // Dropping the `JoinSet` aborts the task.
                 let mut task = JoinSet::new();
-                let (reports, network) = (reports.clone(), network.clone());
-                let poller = Poller { reports, network, node_id, address: address.clone(), max_wait };
+                let (raft, reports, network) = (raft.clone(), reports.clone(), network.clone());
+                let poller = Poller { raft, reports, network, node_id, address: address.clone(), max_wait };
                 task.spawn(async move { futures::future::join(poller.poll(), poller.probe(probe_interval)).await });
                 (address, task)
             });
@@ -51,6 +52,7 @@ pub(crate) async fn run(raft: &Raft, network: &PeerNetwork, reports: &Reports) {
 
 /// Polls one member for its report. Dropping the poller discards that report.
 struct Poller {
+    raft: Raft,
     reports: Reports,
     network: PeerNetwork,
     node_id: NodeId,
@@ -61,12 +63,14 @@ struct Poller {
 
 impl Poller {
     async fn poll(&self) {
-        let Poller { reports, network, node_id, address, max_wait } = self;
+        let Poller { raft, reports, network, node_id, address, max_wait } = self;
         let Ok(link) = network.links().link(&address.peer) else { return };
 
         let (mut known_version, mut has_failed) = (None, false);
         loop {
-            let request = ReportRequest { route: Some(network.route_to(*node_id)), known_version };
+            let membership =
+                raft.server_metrics().borrow_watched().membership_config.log_id().as_ref().map(log_id_to_wire);
+            let request = ReportRequest { route: Some(network.route_to(*node_id)), known_version, membership };
             match tokio::time::timeout(*max_wait, link.reports().report(request)).await {
                 Ok(Ok(response)) => {
                     let response = response.into_inner();

@@ -112,14 +112,16 @@ impl RaftService for PeerService {
     }
 
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
-        let wire::ReportRequest { route, known_version } = request.into_inner();
+        let wire::ReportRequest { route, known_version, membership } = request.into_inner();
+        let membership = optional_log_id(membership, "membership")?;
         let group = self.groups.route(route.as_ref(), Purpose::Other)?;
         let max_wait = Duration::from_millis(group.raft.config().heartbeat_interval * 2);
         let (version, report) = match self.groups.reports.wait_for_change(known_version, max_wait).await {
             Some((version, report)) => (version, Some(wire::Report::clone(&report))),
             None => (known_version.unwrap_or_default(), None),
         };
-        let caller_is_removed = group.has_removed(route.unwrap_or_default().from_node_id);
+        let caller = route.unwrap_or_default().from_node_id;
+        let caller_is_removed = membership.is_some_and(|membership| group.has_removed(caller, membership));
         Ok(Response::new(wire::ReportResponse { version, report, caller_is_removed }))
     }
 }
