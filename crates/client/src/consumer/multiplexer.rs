@@ -58,7 +58,7 @@ struct Routes {
     consumers: HashMap<u32, Route>,
     credit: usize,
     last_number: u32,
-    /// The most recent error reported to a consumer. If the last consumer on a stream fails, the server closes the
+    /// The most recent error of any consumer. If the last consumer on a stream fails, the server closes the
     /// stream with the same error.
     last_failure: Option<v1::Failure>,
     ended: bool,
@@ -214,13 +214,15 @@ impl Routes {
         let number = response.consumer;
         match response.response {
             Some(Response::Ended(ended)) => {
-                if let Some((route, failure)) = self.remove(number).zip(ended.failure) {
+                let route = self.remove(number);
+                let Some(failure) = ended.failure else { return };
+                if let Some(route) = route {
                     let _ = route.responses.try_send(Err(failure.clone().into()));
-                    self.last_failure = Some(failure);
-                    // The server closes the stream when its last consumer fails, so do not add new consumers to this
-                    // stream.
-                    self.ended |= self.consumers.is_empty();
                 }
+                // The server closes the stream when its last consumer fails, even one that has already left on this side.
+                // Do not add new consumers to such a stream.
+                self.last_failure = Some(failure);
+                self.ended |= self.consumers.is_empty();
             }
             Some(Response::Heartbeat(_)) | None => {}
             Some(response) => {
@@ -297,5 +299,23 @@ impl Drop for ConsumerStream {
             self.send(Request::Nack(v1::SettleNack { leases, ..Default::default() }));
         }
         self.send(Request::Detach(v1::DetachConsumer {}));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_failure_of_a_consumer_that_has_left_does_not_end_another() {
+        let mut routes = Routes::default();
+        let (left, _) = routes.insert(1);
+        let (_, mut attaching) = routes.insert(1);
+        routes.remove(left);
+        let failure = v1::Failure::new(v1::ErrorReason::ConsumerDisplaced, "displaced");
+        let ended = Response::Ended(v1::ConsumerEnded { failure: Some(failure.clone()) });
+        routes.route(v1::ConsumeResponse { consumer: left, response: Some(ended) });
+        routes.end(&failure.into());
+        assert_eq!(attaching.try_recv().unwrap().unwrap_err().code(), tonic::Code::Unavailable);
     }
 }
