@@ -50,7 +50,8 @@ type Consumer struct {
 	unsent     []*settlement
 	sent       map[uint64][]*settlement // by request ID
 	requestID  uint64
-	stopped    bool // no more messages are handed out
+	epoch      uint64 // the number of attach requests sent
+	stopped    bool   // no more messages are handed out
 	closing    bool
 	closeErr   error // set if closing failed while messages were leased
 	err        error // set when the consumer has ended

@@ -17,9 +17,6 @@ import (
 const (
 	// heartbeatLate is the longest gap between responses that is normal on a healthy stream.
 	heartbeatLate = 1500 * time.Millisecond
-	// strayAttachWindow is the assumed maximum network delay of an unanswered attach request. If such a request arrives
-	// late, it displaces the consumer's newer stream.
-	strayAttachWindow = 10 * time.Second
 	// failoverTime is the outage that a closing consumer without messages waits out, in case a delivery was lost in transit.
 	failoverTime = 3 * time.Second
 )
@@ -31,7 +28,7 @@ var errStreamClosed = errors.New("stream closed")
 func (c *Consumer) stayAttached(ctx context.Context, persistent bool) error {
 	p := c.queue.client.pool
 	retry, deadline, warned := newBackoff(), time.Now().Add(p.timeout), false
-	var strayUntil, failoverUntil time.Time
+	var failoverUntil time.Time
 	var series reconnects
 	onAttached := sync.OnceFunc(func() { close(c.attached) })
 	for {
@@ -50,9 +47,6 @@ func (c *Consumer) stayAttached(ctx context.Context, persistent bool) error {
 		if attached {
 			retry, failoverUntil = newBackoff(), time.Now().Add(min(failoverTime, p.timeout/2))
 		}
-		if errors.Is(err, ErrDisplaced) && time.Now().Before(strayUntil) {
-			err = &failure{reason: "displaced by its own delayed attach request"}
-		}
 		if err == errStreamClosed {
 			return nil
 		}
@@ -62,9 +56,6 @@ func (c *Consumer) stayAttached(ctx context.Context, persistent bool) error {
 		}
 		if attached && ctx.Err() == nil && series.record() {
 			p.log.Warn("dwell: consumer keeps reconnecting", "queue", c.queue.name, "times", series.count, "error", failed)
-		}
-		if failed.sent {
-			strayUntil = time.Now().Add(strayAttachWindow)
 		}
 		c.mu.Lock()
 		c.resendSettlements()
@@ -152,8 +143,9 @@ func (c *Consumer) runStream(ctx context.Context, connectTimeout time.Duration, 
 func (c *Consumer) attachRequest() *pb.ConsumeRequest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.epoch++
 	attach := &pb.Attach{
-		Queue: c.queue.name, ConsumerId: c.id, Credit: uint32(c.options.Prefetch), Paused: c.stopped,
+		Queue: c.queue.name, ConsumerId: c.id, Epoch: c.epoch, Credit: uint32(c.options.Prefetch), Paused: c.stopped,
 		SessionTimeoutMs: millis(c.options.SessionTimeout), SupportsDemand: !c.options.AlwaysPrefetch,
 	}
 	select {

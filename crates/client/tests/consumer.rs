@@ -187,6 +187,17 @@ async fn displaced_consumer_yields_an_error_and_ends() {
 }
 
 #[tokio::test]
+async fn every_attach_request_has_a_higher_epoch_even_if_the_last_was_not_answered() {
+    let mut node = FakeNode::start().await;
+    let (_consumer, session) = start(&mut node).await;
+    session.fail(Status::unavailable("the leader is gone")).await;
+    let (session, unanswered) = node.consume_session().await;
+    session.fail(Status::unavailable("the leader is gone")).await;
+    let (_session, retry) = node.consume_session().await;
+    assert_eq!((unanswered.epoch, retry.epoch, retry.instance_id), (2, 3, unanswered.instance_id));
+}
+
+#[tokio::test]
 async fn opening_a_consumer_reports_an_unknown_queue() {
     let mut node = FakeNode::start().await;
     let client = Client::connect_with([&node.address], long_timeouts()).unwrap();

@@ -410,6 +410,8 @@ pub enum Refusal {
     QueueInExclusiveUse { queue: String },
     #[error("queue `{queue}` is exclusively owned by another client")]
     QueueHasExclusiveOwner { queue: String },
+    #[error("the attach request has epoch {epoch}, but the consumer has already attached with epoch {current}")]
+    StaleAttach { epoch: u64, current: u64 },
     #[error("user `{user}` does not exist")]
     UserNotFound { user: String },
     #[error("user `{user}` already exists")]

@@ -1410,7 +1410,14 @@ type Attach struct {
 	SupportsDemand bool `protobuf:"varint,13,opt,name=supports_demand,json=supportsDemand,proto3" json:"supports_demand,omitempty"`
 	// If true, this process was attached as this consumer before, so it has not crashed. The deliveries that it missed
 	// are then sent again without using an attempt.
-	Reconnecting  bool `protobuf:"varint,14,opt,name=reconnecting,proto3" json:"reconnecting,omitempty"`
+	Reconnecting bool `protobuf:"varint,14,opt,name=reconnecting,proto3" json:"reconnecting,omitempty"`
+	// The number of attach requests that the client has sent for this consumer, including this one. Attaching fails with
+	// `ABORTED` if the session has a higher epoch from the same `instance_id`, so a delayed request cannot displace its own
+	// retry. If 0, the order is not checked.
+	Epoch uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// A random number that is the same in all of these requests. It lets another client take over the `consumer_id` with a
+	// lower `epoch`. It can be 0 if the client never reuses a `consumer_id`.
+	InstanceId    uint64 `protobuf:"fixed64,16,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1534,6 +1541,20 @@ func (x *Attach) GetReconnecting() bool {
 		return x.Reconnecting
 	}
 	return false
+}
+
+func (x *Attach) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Attach) GetInstanceId() uint64 {
+	if x != nil {
+		return x.InstanceId
+	}
+	return 0
 }
 
 // A request for more messages in on-demand mode. It has no effect outside that mode.
@@ -3634,7 +3655,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\astarted\x18\t \x01(\x04H\x01R\astarted\x88\x01\x01B\t\n" +
 	"\arequestB\n" +
 	"\n" +
-	"\b_started\"\xca\x03\n" +
+	"\b_started\"\x81\x04\n" +
 	"\x06Attach\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vconsumer_id\x18\x03 \x01(\tR\n" +
@@ -3650,7 +3671,10 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x12exclusive_owner_id\x18\v \x01(\tR\x10exclusiveOwnerId\x12\x16\n" +
 	"\x06paused\x18\f \x01(\bR\x06paused\x12'\n" +
 	"\x0fsupports_demand\x18\r \x01(\bR\x0esupportsDemand\x12\"\n" +
-	"\freconnecting\x18\x0e \x01(\bR\freconnectingJ\x04\b\x01\x10\x02\"\x1e\n" +
+	"\freconnecting\x18\x0e \x01(\bR\freconnecting\x12\x14\n" +
+	"\x05epoch\x18\x0f \x01(\x04R\x05epoch\x12\x1f\n" +
+	"\vinstance_id\x18\x10 \x01(\x06R\n" +
+	"instanceIdJ\x04\b\x01\x10\x02\"\x1e\n" +
 	"\x06Demand\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"S\n" +
 	"\tSettleAck\x12\x1d\n" +

@@ -23,9 +23,6 @@ use crate::connection::pool::Connection;
 use crate::connection::retry::{Core, retry_after};
 use crate::types::error::{Error, is_transient};
 
-/// How long an unanswered attach request is assumed to remain in flight. If such a request reaches the leader after the
-/// client has retried, it takes over the session and aborts the consumer's new stream.
-const STRAY_ATTACH: Duration = Duration::from_secs(10);
 /// The maximum number of commands to batch before sending.
 const BATCH_MAX: usize = 1024;
 /// The length of an outage at which the first warning is logged. A leader election takes less time.
@@ -69,7 +66,10 @@ pub(super) struct Driver {
     /// The channel that reports whether the consumer's initial attach succeeded.
     attached: Option<oneshot::Sender<Result<(), Error>>>,
     closing: Option<oneshot::Sender<Result<(), Error>>>,
-    stray_attach_until: Option<Instant>,
+    /// The number of attach requests sent. The server uses it to refuse a request that arrives after its retry.
+    epoch: u64,
+    /// A random number that distinguishes this consumer's epochs from those of others with the same consumer ID.
+    instance_id: u64,
     /// The time at which to check for deliveries that the application has not taken.
     recheck_at: Option<Instant>,
     /// Set when the consumer follows a redirect to the leader, and cleared by the next response. Prevents redirect
@@ -114,7 +114,8 @@ impl Driver {
             backoff: Backoff::default(),
             attached: Some(attached),
             closing: None,
-            stray_attach_until: None,
+            epoch: 0,
+            instance_id: rand::random(),
             recheck_at: None,
             moved: false,
         }
@@ -177,10 +178,7 @@ impl Driver {
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Transient { sent, reason, hint }) => (sent, reason, hint),
             };
-            if sent {
-                perhaps_attached = true;
-                self.stray_attach_until = Some(Instant::now() + STRAY_ATTACH);
-            }
+            perhaps_attached |= sent;
             let delay = self.backoff.next_delay(hint.or((outage >= deadline).then_some(OUTAGE_DELAY)));
             if has_deadline && outage + delay >= deadline {
                 return Err(self.core.deadline_error(perhaps_attached, reason));
@@ -217,6 +215,7 @@ impl Driver {
             credit if self.attached.is_some() => credit.max(1),
             credit => credit.clamp(1, CREDIT_MAX as u32),
         };
+        self.epoch += 1;
         let attach = v1::Attach {
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
@@ -233,6 +232,8 @@ impl Driver {
             cancelled: self.attachment.cancelled,
             supports_demand: self.attachment.supports_demand,
             reconnecting: self.attached.is_none(),
+            epoch: self.epoch,
+            instance_id: self.instance_id,
         };
         let mut stream = self.streams.attach(&self.core, connection, attach, self.state.clone());
         let attached = match stream.response().await? {
@@ -254,7 +255,7 @@ impl Driver {
     }
 
     fn attach_failed(&mut self, connection: &Connection, status: &Status) -> Failure {
-        if !is_transient(status) && status.code() != Code::ResourceExhausted && !self.is_stray(status) {
+        if !is_transient(status) && status.code() != Code::ResourceExhausted {
             return Failure::Final(Error::from_status(status));
         }
         self.is_over_quota = status.code() == Code::ResourceExhausted;
@@ -262,12 +263,6 @@ impl Driver {
         let reason = AttemptError::of_call(&connection.address, status);
         let sent = !reason.is_tls;
         Failure::Transient { sent, reason, hint: retry_after(status.metadata()) }
-    }
-
-    /// Returns `true` if the error could have been caused by one of this consumer's own earlier attach requests. Such a
-    /// request can arrive late and take over the session.
-    fn is_stray(&self, status: &Status) -> bool {
-        status.code() == Code::Aborted && self.stray_attach_until.is_some_and(|until| Instant::now() < until)
     }
 
     async fn serve(&mut self, mut stream: ConsumerStream) -> End {
@@ -372,7 +367,7 @@ impl Driver {
     }
 
     fn stream_failed(&mut self, connection: &Connection, status: &Status) -> End {
-        if is_transient(status) || status.code() == Code::ResourceExhausted || self.is_stray(status) {
+        if is_transient(status) || status.code() == Code::ResourceExhausted {
             self.core.failed(connection, status);
             return End::Broken(AttemptError::of_call(&connection.address, status).to_string());
         }

@@ -61,6 +61,13 @@ pub struct Attach {
     /// timeout or a delivery rate or concurrency limit.
     #[prost(bool, tag = "14")]
     pub supports_demand: bool,
+    /// The position of this request among the attach requests of `instance_id`, or 0 if they are not ordered. A request
+    /// that a later one has overtaken is refused.
+    #[prost(uint64, tag = "15")]
+    pub epoch: u64,
+    /// The client instance that counts `epoch`. The epochs of different instances are not compared.
+    #[prost(fixed64, tag = "16")]
+    pub instance_id: u64,
 }
 
 /// A command that marks a consumer's stream as disconnected.

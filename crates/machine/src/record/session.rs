@@ -57,6 +57,12 @@ pub(crate) struct ConsumerRecord {
     /// Whether the consumer gets no message until it is idle, so that it can take a suspect.
     #[prost(bool, tag = "18")]
     pub is_draining: bool,
+    /// See [`crate::Attach::epoch`].
+    #[prost(uint64, tag = "19")]
+    pub epoch: u64,
+    /// See [`crate::Attach::instance_id`].
+    #[prost(fixed64, tag = "20")]
+    pub instance_id: u64,
 }
 
 /// A row of [`crate::Table::Producers`].

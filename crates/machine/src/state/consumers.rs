@@ -136,6 +136,12 @@ impl<S: Store> ConsumerHandler<'_, S> {
     /// consumer is treated as attached until its session expires or is closed.
     pub fn check_attach(&mut self, command: &Attach) -> Result<(), Refusal> {
         let existing = self.consumers.find(self.queue.id, &command.consumer_id);
+        if let Some(Consumer { row, .. }) = existing
+            && row.instance_id == command.instance_id
+            && (1..row.epoch).contains(&command.epoch)
+        {
+            return Err(Refusal::StaleAttach { epoch: command.epoch, current: row.epoch });
+        }
         let (key, roster) = (existing.map(|it| it.key), &self.queue.roster);
         if command.exclusive_owner || existing.is_some_and(|it| it.row.exclusive_owner) {
             // A queue has at most one exclusive owner. A session cannot switch between being the owner and being a
@@ -170,6 +176,8 @@ impl<S: Store> ConsumerHandler<'_, S> {
             exclusive: command.exclusive,
             exclusive_owner: command.exclusive_owner,
             cancelled: command.cancelled,
+            epoch: command.epoch,
+            instance_id: command.instance_id,
             supports_demand: command.supports_demand,
             demand: (command.supports_demand && self.queue.settings().delivers_on_demand()).then_some(0),
             ..ConsumerRecord::default()

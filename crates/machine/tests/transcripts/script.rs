@@ -380,6 +380,8 @@ fn attach(words: &mut Words, names: &mut Names) -> Result<Command, String> {
         exclusive_owner: words.flag("exclusive_owner"),
         cancelled: words.flag("cancelled"),
         priority: words.number("priority", 0)?,
+        epoch: words.number("epoch", 0)?,
+        instance_id: words.number("instance", 0)?,
         holding: words.leases()?,
         attachment: names.last_attachment,
         ..Default::default()

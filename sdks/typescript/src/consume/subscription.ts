@@ -27,8 +27,6 @@ const HEARTBEAT_LATE_MS = 1500;
 const PING_TIMEOUT_MS = 2000;
 /** The time after which an on-demand delivery is returned if no caller has taken it. */
 const UNCLAIMED_MS = 50;
-/** The assumed maximum delay of an unanswered attach request. If it arrives late, it displaces the newer stream. */
-const STRAY_ATTACH_MS = 10_000;
 /** The outage that a closing consumer without messages waits out, in case a delivery was lost in transit. */
 const FAILOVER_MS = 3000;
 
@@ -59,7 +57,8 @@ export class Subscription {
   #interrupt: (() => void) | undefined;
   #onAttached = () => {};
   #attaches = 0;
-  #strayUntil = 0;
+  /** The number of attach requests sent. The server uses it to refuse a request that arrives after its retry. */
+  #epoch = 0n;
   #flushScheduled = false;
   #unclaimedTimer: NodeJS.Timeout | undefined;
   #closing = false;
@@ -151,7 +150,6 @@ export class Subscription {
         watchdog.stop();
         this.#suspend();
         stream.cancel();
-        if (error instanceof TransientFailure) this.#strayUntil = performance.now() + STRAY_ATTACH_MS;
         if (error) reject(error);
         else resolve();
       };
@@ -184,6 +182,7 @@ export class Subscription {
         holding: [...this.#held.values()],
         paused: this.inbox.closed,
         reconnecting: this.#attaches > 0,
+        epoch: ++this.#epoch,
       });
       this.#write(stream, { attach });
     });
@@ -191,8 +190,7 @@ export class Subscription {
 
   #classify(connection: Connection, error: ServiceError): Error {
     if (error.code !== status.ABORTED) return this.transport.pool.classify(connection, error);
-    if (performance.now() >= this.#strayUntil) return new Displaced(error.details, fromStatus(error));
-    return new TransientFailure("the consumer was displaced by its own delayed attach request", "unknown");
+    return new Displaced(error.details, fromStatus(error));
   }
 
   #onResponse(stream: Stream, { attached, deliveries, settled, revoked, flowChanged, ended }: ConsumeResponse): void {

@@ -72,6 +72,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::QueueInUse { queue, .. } | Refusal::QueueInExclusiveUse { queue, .. } => {
             new(Reason::QueueInUse).with("queue", queue)
         }
+        Refusal::StaleAttach { .. } => new(Reason::ConsumerDisplaced),
         Refusal::NoRoomToRetry { queue } => new(Reason::NoRoomToRetry).with("queue", queue),
         Refusal::SettingFixed { field } => new(Reason::SettingImmutable).with("field", field),
         Refusal::SingleActiveConsumer { queue } => new(Reason::ConsumerRequired).with("queue", queue),

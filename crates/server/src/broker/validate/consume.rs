@@ -35,6 +35,8 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         exclusive_owner: attach.exclusive_owner,
         cancelled: attach.cancelled,
         supports_demand: attach.supports_demand,
+        epoch: attach.epoch,
+        instance_id: attach.instance_id,
         ..Default::default()
     })
 }

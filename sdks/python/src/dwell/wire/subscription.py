@@ -47,11 +47,6 @@ _UNCLAIMED_S = 0.05
 """The time after which an on-demand delivery is returned if no caller has taken it."""
 _WARN_AFTER_S, _WARN_INTERVAL_S = 1.0, 10.0
 """The length of an outage before the first warning, which allows for an election, and the time between warnings."""
-_STRAY_ATTACH_S = 10.0
-"""The assumed maximum network delay for an attach request that received no response.
-
-If such a request reaches the server late, it displaces the consumer's newer stream.
-"""
 _FAILOVER_S = 3.0
 """The outage that a closing consumer without messages waits out, in case a delivery was lost in transit."""
 _DROPPED = Settlement(delay_ms=1000, abandoned=1)
@@ -104,7 +99,8 @@ class Subscription:
         self._closing = False
         # The number of messages that may have stayed leased when the consumer failed.
         self._stranded = 0
-        self._stray_until = 0.0
+        # The number of attach requests sent. The server uses it to refuse a request that arrives after its retry.
+        self._epoch = 0
         self._error: Exception | None = None
         self._task = asyncio.create_task(self._run())
         self._task.add_done_callback(lambda _: ended(self))
@@ -360,7 +356,6 @@ class Subscription:
                 raise
             self._cluster.directory.failed(connection.address)
             self._cluster.connections.retire(connection)
-            self._stray_until = time.monotonic() + _STRAY_ATTACH_S
             raise Failure(f"{connection.address} is not responding", sent=True) from None
         finally:
             # Without a stream, the client would not learn that a prefetched message was revoked or redelivered.
@@ -372,16 +367,12 @@ class Subscription:
 
     def _broken(self, connection: Connection, error: grpc.aio.AioRpcError) -> Exception:
         if error.code() == grpc.StatusCode.ABORTED:
-            if time.monotonic() < self._stray_until:
-                return Failure("the consumer was displaced by its own delayed attach request", sent=True)
             return Displaced(error.details() or "")
-        failure = self._cluster.failed(connection, error, wait_for_capacity=True)
-        if isinstance(failure, Failure) and failure.sent:
-            self._stray_until = time.monotonic() + _STRAY_ATTACH_S
-        return failure
+        return self._cluster.failed(connection, error, wait_for_capacity=True)
 
     def _attach(self) -> messages_pb2.ConsumeRequest:
         holding = [message_pb2.Lease(sequence=sequence, token=held.lease[1]) for sequence, held in self._held.items()]
+        self._epoch += 1
         attach = messages_pb2.Attach(
             queue=self.queue,
             consumer_id=self._consumer_id,
@@ -391,6 +382,7 @@ class Subscription:
             holding=holding,
             paused=self.buffer.closed,
             reconnecting=self._attaches > 0,
+            epoch=self._epoch,
         )
         return messages_pb2.ConsumeRequest(attach=attach, started=self.buffer.started)
 
