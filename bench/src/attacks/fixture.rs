@@ -56,7 +56,7 @@ impl Fixture {
         wait_for_user(&admin).await?;
         for user in ["eve", "ann"] {
             let own = || format!("{user}-.*");
-            let permission = Permission { configure: own(), write: own(), read: own(), recall: None };
+            let permission = Permission { configure: own(), write: own(), read: own(), ..Default::default() };
             admin.add_user(user, Some(PASSWORD.to_owned()), false, permission, None).await?;
         }
         let (eve, ann) = (client("eve")?, client("ann")?);

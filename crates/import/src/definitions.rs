@@ -302,6 +302,7 @@ mod tests {
             write: ".*".into(),
             read: ".*(?:billing|mail).*".into(),
             recall: Some(".*(?:billing|mail).*".into()),
+            ..Permission::default()
         };
         assert_eq!(ada.permission, permission);
     }

@@ -125,7 +125,8 @@ impl Planner {
                 self.namespace
             ));
             let [configure, write, read, recall] = [".*"; 4].map(str::to_owned);
-            self.add(Object::Permission(importer, Permission { configure, write, read, recall: Some(recall) }));
+            let all = Permission { configure, write, read, recall: Some(recall), ..Permission::default() };
+            self.add(Object::Permission(importer, all));
         }
     }
 

@@ -30,8 +30,8 @@ impl ClusterState {
     }
 }
 
-pub fn grants_anything(Permission { configure, write, read, recall }: &Permission) -> bool {
-    [configure, write, read].into_iter().chain(recall).any(|pattern| !pattern.is_empty())
+pub fn grants_anything(Permission { configure, write, read, recall, view, browse }: &Permission) -> bool {
+    [configure, write, read, view, browse].into_iter().chain(recall).any(|pattern| !pattern.is_empty())
 }
 
 /// The contents of a namespace. The default value describes a namespace that does not exist.

@@ -89,12 +89,19 @@ pub struct PatternArguments {
     /// Allow recalling, rescheduling, expiring and redriving any user's messages in matching queues [default: none]
     #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
     recall: String,
+    /// Allow seeing the settings, counts and health of matching objects, but no messages [default: none]
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    view: String,
+    /// Allow inspecting the messages of matching queues and schedules, without changing them [default: none]
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    browse: String,
 }
 
 impl PatternArguments {
     /// Converts the patterns into a permission.
     pub fn permission(self) -> Permission {
-        Permission { configure: self.configure, write: self.write, read: self.read, recall: Some(self.recall) }
+        let PatternArguments { configure, write, read, recall, view, browse } = self;
+        Permission { configure, write, read, recall: Some(recall), view, browse }
     }
 }
 
@@ -260,6 +267,8 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
         "write",
         "read",
         "recall",
+        "view",
+        "browse",
         "auth methods",
         "created",
     ]);
@@ -267,7 +276,7 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
         let in_default = user.permission.clone().unwrap_or_default();
         let others = user.namespaces.iter().map(|(namespace, permission)| (namespace.as_str(), permission));
         for (namespace, permission) in std::iter::once((DEFAULT_NAMESPACE, &in_default)).chain(others) {
-            let Permission { configure, write, read, recall } = permission;
+            let Permission { configure, write, read, recall, view, browse } = permission;
             table.add_row([
                 user.name.as_str(),
                 if user.administrator { "yes" } else { "no" },
@@ -276,6 +285,8 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
                 write,
                 read,
                 recall.as_ref().unwrap_or(write),
+                view,
+                browse,
                 &auth_method_names(user).join(" "),
                 &format_time_ms(user.created_at_ms),
             ]);
@@ -305,7 +316,7 @@ fn to_json(user: &User) -> Value {
 
 fn permission_json(permission: &Permission) -> Value {
     json_fields! {
-        permission => configure, write, read;
+        permission => configure, write, read, view, browse;
         "recall": permission.recall.as_ref().unwrap_or(&permission.write),
     }
 }

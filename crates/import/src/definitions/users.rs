@@ -80,7 +80,7 @@ fn permission(granted: &PermissionEntry) -> Permission {
     let [configure, write, read] =
         [&granted.configure, &granted.write, &granted.read].map(|pattern| full_match_pattern(pattern));
     // In RabbitMQ, removing messages takes the read permission. Left unset, `recall` would follow `write`.
-    Permission { configure, write, recall: Some(read.clone()), read }
+    Permission { configure, write, recall: Some(read.clone()), read, ..Permission::default() }
 }
 
 /// Converts a RabbitMQ pattern, which may match anywhere in a name, to an equivalent pattern that must match the whole

@@ -74,11 +74,22 @@ pub struct Permission {
     /// by other users. Defaults to the `write` pattern.
     #[prost(string, optional, tag = "4")]
     pub recall: Option<String>,
+    /// The resources whose settings and counts the user may see.
+    #[prost(string, tag = "5")]
+    pub view: String,
+    /// The resources whose messages the user may inspect without changing them.
+    #[prost(string, tag = "6")]
+    pub browse: String,
 }
 
 impl Permission {
     /// Returns whether all patterns are empty, so that nothing is allowed.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
+        self.is_read_only() && self.view.is_empty() && self.browse.is_empty()
+    }
+
+    /// Returns whether no pattern allows a change.
+    pub fn is_read_only(&self) -> bool {
         [&self.configure, &self.write, &self.read].into_iter().chain(&self.recall).all(String::is_empty)
     }
 }

@@ -122,6 +122,8 @@ fn administered(needs: &[Requirement<'_>]) -> Option<Vec<String>> {
         | Requirement::Enqueue(_)
         | Requirement::List(_)
         | Requirement::ListAll
+        | Requirement::Browse(_)
+        | Requirement::Renew(_)
         | Requirement::Purge(_)
         | Requirement::Write(_)
         | Requirement::Read(_)

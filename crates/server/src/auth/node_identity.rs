@@ -9,8 +9,12 @@ use dwell_machine::{Permission, UserRecord};
 pub const NODE_USER: &str = "(node)";
 
 /// The permission that the node identity has in every namespace.
-pub static NODE_PERMISSION: LazyLock<Permission> =
-    LazyLock::new(|| Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), recall: None });
+pub static NODE_PERMISSION: LazyLock<Permission> = LazyLock::new(|| Permission {
+    configure: ".*".into(),
+    write: ".*".into(),
+    read: ".*".into(),
+    ..Default::default()
+});
 
 /// Returns the user record of the node identity.
 pub fn node_record() -> UserRecord {

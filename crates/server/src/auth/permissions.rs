@@ -22,6 +22,8 @@ pub struct Permissions<'a> {
     write: OnceCell<Pattern>,
     read: OnceCell<Pattern>,
     recall: OnceCell<Pattern>,
+    view: OnceCell<Pattern>,
+    browse: OnceCell<Pattern>,
 }
 
 impl<'a> Permissions<'a> {
@@ -35,7 +37,7 @@ impl<'a> Permissions<'a> {
         } else {
             user.namespaces.get(namespace)
         };
-        let (configure, write, read, recall) = Default::default();
+        let (configure, write, read, recall, view, browse) = Default::default();
         Permissions {
             user: &user.name,
             is_administrator: user.administrator,
@@ -46,6 +48,8 @@ impl<'a> Permissions<'a> {
             write,
             read,
             recall,
+            view,
+            browse,
         }
     }
 
@@ -65,18 +69,28 @@ impl<'a> Permissions<'a> {
             (Requirement::User, _) => return true,
             (Requirement::Administrator(_), _) => return self.is_administrator,
             (Requirement::Admitted, given) => {
-                return self.is_in_default || self.is_administrator || given.is_some_and(is_any);
+                return self.is_in_default || self.is_administrator || given.is_some_and(|it| !it.is_empty());
             }
-            (Requirement::List(_) | Requirement::ListAll, _) if self.is_administrator => return true,
+            (Requirement::List(_) | Requirement::Renew(_) | Requirement::ListAll, _) if self.is_administrator => {
+                return true;
+            }
             (_, None) => return false,
-            (Requirement::ListAll, Some(given)) => return matches!(&*given.read, ".*" | "^.*$"),
+            (Requirement::ListAll, Some(given)) => {
+                return [&given.view, &given.browse, &given.read].iter().any(|it| matches!(it.as_str(), ".*" | "^.*$"));
+            }
             // Knowing the name of a reply queue allows forging replies.
             (Requirement::List(name), _) if name.starts_with(REPLY_QUEUE_PREFIX) => return false,
-            (Requirement::List(name), _) => {
+            (Requirement::List(name), _) if self.allow(&Requirement::Renew(name)) => return true,
+            (Requirement::List(name), _) if self.allow(&Requirement::Browse(name)) => return true,
+            (Requirement::List(name), Some(given)) => (&self.view, &*given.view, name),
+            (Requirement::Browse(name), _) if self.allow(&Requirement::Read(name)) => return true,
+            (Requirement::Browse(name), _) if name.starts_with(REPLY_QUEUE_PREFIX) => return false,
+            (Requirement::Browse(name), Some(given)) => (&self.browse, &*given.browse, name),
+            (Requirement::Renew(name), _) => {
                 let kinds = [Requirement::Read, Requirement::Write, Requirement::Configure, Requirement::Recall];
                 return kinds.iter().any(|kind| self.allow(&kind(name)));
             }
-            (Requirement::AnyPermission, Some(given)) => return is_any(given),
+            (Requirement::AnyPermission, Some(given)) => return !given.is_read_only(),
             (Requirement::Enqueue(name), _) => {
                 return self.allow(&Requirement::Write(name))
                     || self.allow(&Requirement::Write(DEFAULT_EXCHANGE_ALIAS));
@@ -88,7 +102,7 @@ impl<'a> Permissions<'a> {
             (Requirement::DeclareReplyQueue(name) | Requirement::Read(name), Some(given))
                 if is_reply_queue_of(self.user, name) == Some(true) =>
             {
-                return is_any(given);
+                return !given.is_read_only();
             }
             (Requirement::Configure(name) | Requirement::Read(name) | Requirement::Recall(name), _)
                 if !self.is_administrator && is_reply_queue_of(self.user, name) == Some(false) =>
@@ -103,10 +117,6 @@ impl<'a> Permissions<'a> {
         };
         compiled.get_or_init(|| self.patterns.get(text)).as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
-}
-
-fn is_any(Permission { configure, write, read, recall }: &Permission) -> bool {
-    [configure, write, read].into_iter().chain(recall).any(|pattern| !pattern.is_empty())
 }
 
 #[cfg(test)]

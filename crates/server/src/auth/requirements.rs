@@ -8,7 +8,7 @@ use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 
-use self::Requirement::{Administrator, Configure, DeclareReplyQueue, Enqueue, Read, Recall, User, Write};
+use self::Requirement::{Administrator, Configure, DeclareReplyQueue, Enqueue, List, Read, Recall, User, Write};
 use crate::status::truncate;
 
 /// The longest idle TTL of a reply queue that is declared without configure permission.
@@ -22,7 +22,7 @@ pub enum Requirement<'a> {
     /// Requires at least one permission in the namespace, or the administrator role. Every user meets this requirement
     /// in the `default` namespace.
     Admitted,
-    /// Requires at least one permission in the namespace, even in `default`.
+    /// Requires at least one permission other than view and browse in the namespace, even in `default`.
     AnyPermission,
     /// The administrator role. The string names the target of the request in the audit log.
     Administrator(&'a str),
@@ -42,7 +42,12 @@ pub enum Requirement<'a> {
     DeclareReplyQueue(&'a str),
     /// Any permission on a queue, an exchange or a schedule, or the administrator role.
     List(&'a str),
-    /// The read pattern `.*` or the administrator role. Totals require this, because they describe every queue.
+    /// Browse or read permission on a queue or a schedule. Anything that reveals the content of messages requires this.
+    Browse(&'a str),
+    /// Like `List`, but not met by view and browse, because restarting a queue's idle TTL is a change.
+    Renew(&'a str),
+    /// The view, browse or read pattern `.*`, or the administrator role. Totals require this, because they describe
+    /// every queue.
     ListAll,
 }
 
@@ -67,7 +72,8 @@ impl fmt::Display for Requirement<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Requirement::User => write!(formatter, "a login"),
-            Requirement::Admitted | Requirement::AnyPermission => write!(formatter, "any permission"),
+            Requirement::Admitted => write!(formatter, "any permission"),
+            Requirement::AnyPermission => write!(formatter, "any permission other than view and browse"),
             Requirement::Administrator(_) => write!(formatter, "the administrator role"),
             Requirement::Configure(name) | Requirement::DeclareReplyQueue(name) => {
                 write!(formatter, "the permission to configure `{}`", shown(name))
@@ -76,7 +82,9 @@ impl fmt::Display for Requirement<'_> {
                 write!(formatter, "the permission to write to `{}`", shown(name))
             }
             Requirement::List(name) => write!(formatter, "any permission on `{}`", shown(name)),
-            Requirement::ListAll => write!(formatter, "the permission to read from all queues"),
+            Requirement::ListAll => write!(formatter, "the permission to view all queues"),
+            Requirement::Browse(name) => write!(formatter, "the permission to browse `{}`", shown(name)),
+            Requirement::Renew(name) => write!(formatter, "the permission to use `{}`", shown(name)),
             Requirement::Read(name) => write!(formatter, "the permission to read from `{}`", shown(name)),
             Requirement::Purge(name) => write!(formatter, "the permission to read or recall from `{}`", shown(name)),
             Requirement::Recall(name) => write!(formatter, "the permission to recall from `{}`", shown(name)),
@@ -176,7 +184,7 @@ impl PermissionRule for externalscaler::ScaledObjectRef {
         // KEDA uses the key `queueFromEnv` when the queue names come from an environment variable of the workers.
         let given = ["queue", "queueFromEnv"].into_iter().filter_map(|key| self.scaler_metadata.get(key));
         let needs: Requirements<'_> =
-            given.flat_map(|queues| queues.split(',')).map(|queue| Read(queue.trim())).collect();
+            given.flat_map(|queues| queues.split(',')).map(|queue| List(queue.trim())).collect();
         if needs.is_empty() { vec![User] } else { needs }
     }
 }
@@ -199,14 +207,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scaler_needs_to_read_every_queue_however_it_is_named() {
+    fn a_scaler_needs_to_view_every_queue_however_it_is_named() {
         let of = |given: &[(&str, &str)]| {
             let scaler_metadata = given.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
             let object = ScaledObjectRef { scaler_metadata, ..ScaledObjectRef::default() };
             object.requirements().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         };
-        assert_eq!(of(&[("queue", "a, b c")]), "the permission to read from `a`; the permission to read from `b c`");
-        assert_eq!(of(&[("queueFromEnv", "a")]), "the permission to read from `a`");
+        assert_eq!(of(&[("queue", "a, b c")]), "any permission on `a`; any permission on `b c`");
+        assert_eq!(of(&[("queueFromEnv", "a")]), "any permission on `a`");
         assert_eq!(of(&[("leadTime", "1m")]), "a login");
     }
 

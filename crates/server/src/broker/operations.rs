@@ -7,7 +7,9 @@ use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
 use dwell_api::{MessageStream, Operation as _};
 use dwell_proto::v1;
 
-use crate::auth::Requirement::{Administrator, Admitted, AnyPermission, Configure, List, Purge, Read, User, Write};
+use crate::auth::Requirement::{
+    Administrator, Admitted, AnyPermission, Browse, Configure, List, Purge, Read, User, Write,
+};
 use crate::auth::requirements::{
     PermissionRule, Requirements, binding, declared, is_purge, recalled, restored, selected, targets, targets_of,
     updated,
@@ -145,9 +147,9 @@ operations! {
             }
             needs
         };
-        GetMessageRequest => inventory.get_message, |it| vec![Read(&it.queue)];
-        GetHistoryRequest => inventory.get_history, |it| vec![Read(&it.queue)];
-        BrowseMessagesRequest => inventory.browse_messages, |it| vec![Read(&it.queue)];
+        GetMessageRequest => inventory.get_message, |it| vec![Browse(&it.queue)];
+        GetHistoryRequest => inventory.get_history, |it| vec![Browse(&it.queue)];
+        BrowseMessagesRequest => inventory.browse_messages, |it| vec![Browse(&it.queue)];
         ForecastRequest => inventory.forecast, |it| vec![Read(&it.queue)];
         GetTimelineRequest => inventory.get_timeline,
             |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];

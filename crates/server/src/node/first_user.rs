@@ -42,7 +42,12 @@ impl FirstUser {
             when: PutUserWhen::First.into(),
             password_hash: Some(password_hash),
             administrator: Some(true),
-            permission: Some(Permission { configure: ALL.into(), write: ALL.into(), read: ALL.into(), recall: None }),
+            permission: Some(Permission {
+                configure: ALL.into(),
+                write: ALL.into(),
+                read: ALL.into(),
+                ..Default::default()
+            }),
             // Allow only password login, so that a token or certificate with the same name does not grant administrator
             // access.
             auth_methods: Some(AuthMethods { password: true, ..AuthMethods::default() }),

@@ -160,7 +160,7 @@ async fn nodes(directory: &Path) -> (Cluster, SocketAddr) {
 
 async fn add_user(root: &Caller, user: &str, administrator: bool, patterns: [&str; 3]) {
     let [configure, write, read] = patterns.map(str::to_owned);
-    let permission = v1::Permission { configure, write, read, recall: None };
+    let permission = v1::Permission { configure, write, read, ..Default::default() };
     add_user_with(root, user, administrator, permission).await;
 }
 

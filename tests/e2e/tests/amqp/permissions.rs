@@ -65,7 +65,7 @@ fn log_in(cluster: &TestCluster, user: &str) -> Client {
 
 fn permission(patterns: [&str; 3]) -> Permission {
     let [configure, write, read] = patterns.map(str::to_owned);
-    Permission { configure, write, read, recall: Some(String::new()) }
+    Permission { configure, write, read, recall: Some(String::new()), ..Permission::default() }
 }
 
 #[track_caller]

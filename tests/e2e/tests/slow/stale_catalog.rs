@@ -82,7 +82,7 @@ async fn a_confirmed_revocation_survives_a_crash_and_the_other_nodes_are_named()
     let admin = users::client(&cluster, "admin", users::PASSWORD);
     known(&admin).await;
     let host = create(&cluster, &admin).await;
-    let all = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), recall: None };
+    let all = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), ..Default::default() };
     let shop = admin.with_namespace(SHOP);
     shop.add_user("ann", Some("old password".into()), false, all, None).await.unwrap();
     let leader = leader_status(&admin).await.node_id;

@@ -120,7 +120,7 @@ async fn enabling_tls_and_authentication_with_a_full_restart_keeps_messages() {
 async fn admin_and_shop(cluster: &TestCluster) -> (Client, Client) {
     let (admin, shop) = (client(cluster, "admin", PASSWORD), client(cluster, "shop", PASSWORD));
     known(&admin).await;
-    let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), recall: None };
+    let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), ..Default::default() };
     admin.add_user("shop", Some(PASSWORD.into()), false, permission, None).await.unwrap();
     known(&shop).await;
     (admin, shop)

@@ -55,6 +55,7 @@ impl World {
                 write: write.join("|"),
                 read: read.join("|"),
                 recall: Some(recall.join("|")),
+                ..Permission::default()
             },
             ..UserRecord::default()
         };

@@ -149,8 +149,8 @@ impl UsersHandler {
     }
 }
 
-fn permission_to_proto(Permission { configure, write, read, recall }: Permission) -> v1::Permission {
-    v1::Permission { configure, write, read, recall }
+fn permission_to_proto(Permission { configure, write, read, recall, view, browse }: Permission) -> v1::Permission {
+    v1::Permission { configure, write, read, recall, view, browse }
 }
 
 fn user_of(user: UserRecord) -> v1::User {
