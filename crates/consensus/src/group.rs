@@ -316,11 +316,13 @@ impl Group {
             network: network.clone(),
             recovery: recovery.clone(),
             health: health.clone(),
+            proposer: self.proposer.clone(),
+            leadership: self.leadership.clone(),
             reports: self.reports.clone(),
         };
         let sync = CatalogSync::new(system, reload);
         self.spawn(sync.clone().start());
-        self.spawn(sync.clone().monitor(self.leadership.clone()));
+        self.spawn(sync.clone().monitor());
         sync
     }
 

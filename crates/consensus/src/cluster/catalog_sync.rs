@@ -13,17 +13,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dwell_machine::{Batch, Command, Reply};
 use dwell_proto::peer as wire;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
-use crate::peer::convert::{log_id_to_wire, stopped};
+use crate::peer::convert::{log_id_to_wire, optional_log_id, stopped};
 use crate::peer::member_health::MemberHealth;
 use crate::peer::reports::Reports;
 use crate::peer::{CatalogService, PeerNetwork};
+use crate::proposer::Proposer;
 use crate::raft::handle::{Raft, members, with_state};
 use crate::raft::leadership::{Leadership, leader_timeout};
 use crate::raft::log_store::LogStore;
@@ -32,6 +34,8 @@ use crate::types::{LogId, NodeAddress, NodeId};
 
 /// How long a node has to confirm a change.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the leader has to commit a command of this node.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a call waits for a starting node to catch up. After that, the client must try another node.
 const ADMIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval at which a node asks the leader for its commit index.
@@ -58,6 +62,8 @@ pub(crate) struct SystemReplica {
     pub network: PeerNetwork,
     pub recovery: Recovery,
     pub health: MemberHealth,
+    pub proposer: Proposer,
+    pub leadership: watch::Receiver<Leadership>,
     pub reports: Reports,
 }
 
@@ -118,6 +124,15 @@ impl CatalogSync {
         self.has_caught_up() && self.0.system.health.has_leader_contact().await
     }
 
+    /// Briefly waits for the entries that the leader had committed when it was last asked. Returns whether this node has
+    /// applied them and [is current](Self::is_current).
+    pub async fn await_recent(&self) -> bool {
+        let wait = self.0.system.raft.wait(Some(ADMIT_TIMEOUT));
+        self.admit().await.is_ok()
+            && self.is_current().await
+            && wait.applied_index_at_least(self.leader_commit(), "catalog").await.is_ok()
+    }
+
     /// Returns the commit index of the system group's leader, or `None` if the last request for it failed.
     pub fn leader_commit(&self) -> Option<u64> {
         *self.0.leader_commit.lock()
@@ -150,7 +165,8 @@ impl CatalogSync {
     }
 
     /// Tracks the leader's commit index and this node's membership until the system group stops.
-    pub(crate) async fn monitor(self, mut leadership: watch::Receiver<Leadership>) {
+    pub(crate) async fn monitor(self) {
+        let mut leadership = self.0.system.leadership.clone();
         let SystemReplica { recovery, health, reports, .. } = &self.0.system;
         let mut removed_by = reports.removed_by();
         loop {
@@ -172,6 +188,33 @@ impl CatalogSync {
                 () = polling => {}
             }
         }
+    }
+
+    /// Commits a command in the system group from any node, and loads the change on this node. Makes one attempt, and
+    /// checks no permissions.
+    ///
+    /// # Errors
+    /// Fails with `FAILED_PRECONDITION` if the command is refused, and with `UNAVAILABLE` if its outcome is unknown.
+    pub async fn commit(&self, command: Command) -> Result<(), Status> {
+        match timeout(COMMIT_TIMEOUT, self.propose_at_leader(command)).await {
+            Ok(Ok(entry)) => self.sync(entry).await,
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err(status),
+            Ok(Err(status)) => Err(Status::unavailable(status.message())),
+            Err(_) => Err(Status::unavailable("no majority answered")),
+        }
+    }
+
+    async fn propose_at_leader(&self, command: Command) -> Result<LogId, Status> {
+        let SystemReplica { raft, network, leadership, .. } = &self.0.system;
+        let leader = leadership.borrow().leader.clone();
+        let (node_id, address) = leader.ok_or_else(|| Status::unavailable("there is no leader at the moment"))?;
+        if node_id == *raft.node_id() {
+            return self.propose(command).await;
+        }
+        let request =
+            wire::ProposeRequest { route: Some(network.route_to(node_id)), payload: Batch::encode(0_u64, [command]) };
+        let response = network.links().calls(&address.peer)?.propose(request).await?.into_inner();
+        optional_log_id(response.entry, "entry")?.ok_or_else(|| Status::unavailable("`entry` is missing"))
     }
 
     /// Asks the members that match `is_asked` to load every change that this node has applied. Returns those that have
@@ -215,5 +258,15 @@ impl CatalogService for CatalogSync {
         // This comes last, because the reload has no effect if the state machine has stopped.
         let has_diverged = with_state(raft, move |state_machine| state_machine.contradicts(entry));
         if has_diverged.await.map_err(stopped)? { Err(missing()) } else { Ok(()) }
+    }
+
+    async fn propose(&self, command: Command) -> Result<LogId, Status> {
+        let SystemReplica { raft, proposer, .. } = &self.0.system;
+        let reply = proposer.propose(command).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        if let Reply::Refused(refusal) = reply {
+            return Err(Status::failed_precondition(refusal.to_string()));
+        }
+        let applied = with_state(raft, |state_machine| state_machine.last_applied()).await.map_err(stopped)?;
+        applied.ok_or_else(|| Status::unavailable("no log entry has been applied"))
     }
 }

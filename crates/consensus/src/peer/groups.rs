@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use dwell_machine::Command;
 use dwell_proto::peer::{AnnounceResponse, AppendEntries, Route};
 use dwell_transport::{Tcp, Transport};
 use openraft::RaftState;
@@ -29,7 +30,7 @@ use crate::raft::recovery_gate::RecoveryGate;
 use crate::raft::timers::RaftTimers;
 use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeId, TypeConfig};
 
-/// Handles peer requests to load a change to the namespaces or users.
+/// Handles peer requests to commit or load a change to the namespaces or users.
 #[tonic::async_trait]
 pub trait CatalogService: Send + Sync {
     /// Waits until this node has durably applied `entry` of the system group, and has reloaded its caches.
@@ -38,6 +39,13 @@ pub trait CatalogService: Send + Sync {
     ///
     /// Fails on timeout, or if this node's log has diverged.
     async fn sync(&self, entry: LogId) -> Result<(), Status>;
+
+    /// Commits a command in the system group, and returns its log entry or a later one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not the leader, or if the command is refused.
+    async fn propose(&self, command: Command) -> Result<LogId, Status>;
 }
 
 /// Returns whether this node's copy of the catalog says that a group is deleted.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dwell_machine::Batch;
 use dwell_proto::peer as wire;
 use dwell_proto::peer::raft_server::Raft as RaftService;
 use futures::StreamExt;
@@ -9,8 +10,8 @@ use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::convert::{
-    optional_log_id, stopped, transfer_request_from_wire, transfer_response_to_wire, vote_request_from_wire,
-    vote_response_to_wire,
+    log_id_to_wire, optional_log_id, stopped, transfer_request_from_wire, transfer_response_to_wire,
+    vote_request_from_wire, vote_response_to_wire,
 };
 use super::groups::{PeerGroup, PeerGroups};
 use super::{log_position, replication, snapshot_transfer};
@@ -109,6 +110,16 @@ impl RaftService for PeerService {
         let entry = optional_log_id(entry, "entry")?.ok_or_else(|| Status::invalid_argument("`entry` is missing"))?;
         self.groups.catalog()?.sync(entry).await?;
         Ok(Response::new(wire::SyncCatalogResponse {}))
+    }
+
+    async fn propose(&self, request: Request<wire::ProposeRequest>) -> Result<Response<wire::ProposeResponse>, Status> {
+        let wire::ProposeRequest { route, payload } = request.into_inner();
+        self.groups.route(route.as_ref(), Purpose::Other)?;
+        let (_, commands) = Batch::decode(payload).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let [command] =
+            <[_; 1]>::try_from(commands).map_err(|_| Status::invalid_argument("`payload` must contain one command"))?;
+        let entry = self.groups.catalog()?.propose(command).await?;
+        Ok(Response::new(wire::ProposeResponse { entry: Some(log_id_to_wire(&entry)) }))
     }
 
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
