@@ -24,7 +24,7 @@ use crate::reply::Applied;
 use crate::state::State;
 use crate::store::{Store, StoreResult};
 use admin::namespace::NamespaceHandler;
-use admin::{cluster_time, ids, tzdb_update, user};
+use admin::{cluster_time, console_session, ids, tzdb_update, user};
 use consume::{receive, session, settle};
 use error::{ApplyError, ApplyResult};
 use message::{follow_up, retention};
@@ -93,6 +93,9 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::AdvanceIds(command) => Ok(ids::advance(step, &command)),
         Command::PutUser(command) => user::put(step, command),
         Command::RemoveUser(command) => user::remove(step, &command.user),
+        Command::OpenConsoleSession(command) => Ok(console_session::open(step, *command)),
+        Command::TouchConsoleSessions(command) => Ok(console_session::touch(step, &command)),
+        Command::EndConsoleSessions(command) => console_session::end(step, command),
         Command::SetWriteGrants(command) => Ok(user::set_write_grants(step, command)),
         Command::SetClusterTime(command) => cluster_time::set(step, command),
         Command::RenewTimeZones(command) => tzdb_update::update(step, command),

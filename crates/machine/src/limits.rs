@@ -213,6 +213,8 @@ pub const BROWSE_STEP_MAX: usize = 2000;
 pub const QUERY_READ_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Maximum number of users. Each is held in memory with its compiled permission patterns.
 pub const USERS_MAX: usize = 1000;
+/// Maximum number of console sessions. It exceeds [`USERS_MAX`], so a user's only session is never evicted.
+pub const CONSOLE_SESSIONS_MAX: usize = 2000;
 /// Maximum number of policies per namespace, including operator policies. Each is held in memory with its compiled
 /// pattern.
 pub const POLICIES_MAX: usize = 1000;

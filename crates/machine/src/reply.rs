@@ -168,6 +168,11 @@ pub enum Reply {
         /// The number of schedules that the user owned. These schedules no longer fire.
         schedules: usize,
     },
+    /// The reply to a command that ends console sessions.
+    ConsoleSessionsEnded {
+        /// The number of those sessions that had not expired.
+        count: usize,
+    },
     /// The reply to a `SetClusterTime` command.
     ClusterTimeSet(TimeSet),
     /// The reply to a command that updates the time zone database.
@@ -510,7 +515,7 @@ pub enum Effect {
     Unroutable { exchange: String, routing_key: String },
     /// Report that a schedule reached a due time or was triggered manually.
     Fired { outcome: FiringOutcome },
-    /// The users or their permissions changed. Every node handles this effect, not only the leader.
+    /// The users or their console sessions changed. Every node handles this effect, not only the leader.
     UsersChanged,
     /// The namespace catalog changed. Every node handles this effect, not only the leader.
     CatalogChanged,

@@ -31,6 +31,7 @@ mod schedule;
 mod schedules;
 pub(crate) mod catalog;
 mod users;
+mod console_sessions;
 mod write_grants;
 mod recall_patterns;
 pub(crate) mod versions;
@@ -46,6 +47,7 @@ use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, decode, key, m
 pub(crate) use active_tzdb::ActiveTzdb;
 pub(crate) use catalog::{Catalog, read_catalog};
 pub(crate) use clock::Clock;
+pub(crate) use console_sessions::ConsoleSessions;
 pub(crate) use consumer::Consumer;
 pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
@@ -93,6 +95,7 @@ pub(crate) struct State {
     pub schedules: Schedules,
     pub catalog: Catalog,
     pub users: Users,
+    pub console_sessions: ConsoleSessions,
     pub write_grants: WriteGrants,
     pub recall_patterns: RecallPatterns,
 }
@@ -134,6 +137,7 @@ impl State {
             policies: Policies::load(store)?,
             catalog: read_catalog(store)?,
             users: Users::load(store)?,
+            console_sessions: ConsoleSessions::load(store)?,
             write_grants: WriteGrants::load(store)?,
             due: DueIndex::load(store, queues.unordered().filter(|it| it.counts().scheduled > 0))?,
             ids: IdIndex::default(),

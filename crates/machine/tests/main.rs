@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod catalog;
+mod console_sessions;
 mod declarations;
 mod documented_rules;
 mod formats;

@@ -8,9 +8,9 @@ use super::lease_handler::LeaseHandler;
 use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::{Applied, Effect};
 use crate::state::{
-    ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, IdIndex, Leases, Meta, OrderingGroups,
-    OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler, Schedules, State, Timers,
-    Topology, Upstream, UserQuotas, Users, WriteGrants,
+    ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, DueIndex, IdIndex, Leases, Meta,
+    OrderingGroups, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler, Schedules,
+    State, Timers, Topology, Upstream, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -33,6 +33,7 @@ pub(crate) struct Step<'a, S> {
     pub schedules: &'a mut Schedules,
     pub catalog: &'a mut Catalog,
     pub users: &'a mut Users,
+    pub console_sessions: &'a mut ConsoleSessions,
     pub write_grants: &'a mut WriteGrants,
     pub recall_patterns: &'a mut RecallPatterns,
     pub applied: Applied,
@@ -80,6 +81,7 @@ impl<'a, S> Step<'a, S> {
             schedules: &mut state.schedules,
             catalog: &mut state.catalog,
             users: &mut state.users,
+            console_sessions: &mut state.console_sessions,
             write_grants: &mut state.write_grants,
             recall_patterns: &mut state.recall_patterns,
             applied: Applied::default(),

@@ -1,6 +1,7 @@
 //! The enum of all commands.
 
 use super::cluster::{AdvanceIds, Identify};
+use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
 use super::exchange::{Binding, DeclareExchange, DeleteExchange, Unbind};
 use super::message::{Publish, Transact};
@@ -110,6 +111,12 @@ pub enum Command {
     Demand(Demand),
     #[prost(message, tag = "70")]
     SetStorageLimits(StorageLimits),
+    #[prost(message, boxed, tag = "80")]
+    OpenConsoleSession(Box<ConsoleSession>),
+    #[prost(message, tag = "81")]
+    TouchConsoleSessions(TouchConsoleSessions),
+    #[prost(message, tag = "82")]
+    EndConsoleSessions(EndConsoleSessions),
 }
 
 impl Command {

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::HOLDERS_MAX;
 use crate::record::{MetaRecord, RestoreRecord};
-use crate::state::{Leases, Users, WriteGrants, read_catalog, read_meta};
+use crate::state::{ConsoleSessions, Leases, Users, WriteGrants, read_catalog, read_meta};
 use crate::store::{Store, StoreResult, Table, WriteExt, key};
 
 /// Prepares an old cluster's data for use by a new cluster. `holders` lists the nodes that store the new cluster's
 /// data.
 ///
 /// `placed` maps the Raft group ID of each namespace to its new nodes. Namespaces that are not listed are treated as
-/// deleted, and permissions for them are revoked. All replica moves and node drains are cancelled. All leases are
-/// lost. Everything else is preserved, including cluster time.
+/// deleted, and permissions for them are revoked. All replica moves and node drains are cancelled. All leases and
+/// console sessions are lost. Everything else is preserved, including cluster time.
 ///
 /// # Errors
 /// Fails if the data cannot be read, or if a node that supports the formats up to `newest_format` cannot use it.
@@ -59,13 +59,15 @@ pub fn bootstrap_namespace(store: &mut impl Store, newest_format: u32, time_chan
     Ok(())
 }
 
-/// Invalidates all leases, and stores `meta` with a record of the restore.
+/// Invalidates all leases and console sessions, and stores `meta` with a record of the restore.
 ///
 /// The ID counters cannot be advanced here: each member restores on its own and must get the same data, so the result
 /// would also be the same each time a backup is restored. The first leader does it with [`crate::AdvanceIds`].
 fn mark_restored(store: &mut impl Store, meta: MetaRecord) -> StoreResult<()> {
     let restore = Some(RestoreRecord { last_producer: meta.last_producer, ..RestoreRecord::default() });
     store.put_record(Table::Meta, key::META, &MetaRecord { restore, ..meta });
+    // A session may have been ended after the backup was taken.
+    ConsoleSessions::load(store)?.end(store, |_| true);
     Leases::invalidate_all(store)
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::core::Machine;
 use crate::apply::admin::cluster_time;
 use crate::apply::storage_limits;
-use crate::command::{Policy, QueueType, StorageLimits, TimeZoneSource};
+use crate::command::{ConsoleSessionsById, Policy, QueueType, StorageLimits, TimeZoneSource};
 use crate::record::{MovedSchedule, TimeZonesRecord, UserRecord};
 use crate::recurrence::TimeZoneDatabase;
 use crate::state::Catalog;
@@ -98,6 +98,11 @@ impl Machine {
     /// Returns a user by name.
     pub fn user(&self, name: &str) -> Option<&UserRecord> {
         self.state.users.by_name().get(name)
+    }
+
+    /// Returns the console sessions, which may include expired ones.
+    pub fn console_sessions(&self) -> Arc<ConsoleSessionsById> {
+        self.state.console_sessions.by_id().clone()
     }
 
     /// Returns up to `limit` users whose names sort after `after`, in name order.

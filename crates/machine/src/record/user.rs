@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::command::{AuthMethods, Permission};
+use crate::command::{AuthMethods, CredentialsVersion, Permission};
 
 /// A row of [`crate::Table::Users`].
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -34,6 +34,17 @@ pub struct UserRecord {
     /// unlisted namespaces.
     #[prost(btree_map = "string, message", tag = "8")]
     pub namespaces: BTreeMap<String, Permission>,
+}
+
+impl UserRecord {
+    /// Returns the current version of the user's credentials.
+    pub fn credentials_version(&self) -> CredentialsVersion {
+        CredentialsVersion {
+            created_at_ms: self.created_at_ms,
+            passwords: self.passwords,
+            auth_methods: self.auth_methods,
+        }
+    }
 }
 
 /// A row of [`crate::Table::WriteGrants`].

@@ -92,11 +92,13 @@ pub enum Table {
     Overdue = 39,
     /// Lists of rows that await a sweep, keyed by queue and page number.
     Garbage = 40,
+    /// The sessions of the web console, keyed by session ID.
+    ConsoleSessions = 41,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 40] = [
+    pub const ALL: [Table; 41] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -137,10 +139,11 @@ impl Table {
         Table::Exclusions,
         Table::Overdue,
         Table::Garbage,
+        Table::ConsoleSessions,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 41;
+    pub const TAGS_END: usize = 42;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

@@ -5,7 +5,7 @@ use dwell_test_support::golden;
 
 use crate::formats::scenario::{START_MS, check_log, message, orders};
 
-/// Returns a log that creates, updates and removes users.
+/// Returns a log that creates, updates and removes users and console sessions.
 fn users_log() -> Vec<(u64, Vec<Command>)> {
     let put = |user: &str, when: PutUserWhen| PutUser { user: user.into(), when: when.into(), ..PutUser::default() };
     let permission = |read: &str| Permission {
@@ -22,9 +22,27 @@ fn users_log() -> Vec<(u64, Vec<Command>)> {
         permission: Some(permission("")),
         ..put("reader", PutUserWhen::Existing)
     };
+    let open = |id: &str| {
+        Command::OpenConsoleSession(Box::new(ConsoleSession {
+            id: id.into(),
+            user: "root".into(),
+            credentials: CredentialsVersion { created_at_ms: START_MS, passwords: 1, auth_methods: None },
+            method: "token".into(),
+            token_key: vec![7],
+            address: "192.0.2.1".into(),
+            created_at_ms: START_MS,
+            used_at_ms: START_MS,
+            idle_timeout_ms: 1000,
+            lifetime_ms: 5000,
+        }))
+    };
+    let touch =
+        Command::TouchConsoleSessions(TouchConsoleSessions { used_at_ms: [("a".to_owned(), START_MS + 2)].into() });
+    let end = Command::EndConsoleSessions(EndConsoleSessions { ids: vec!["b".into()], user: "reader".into() });
     vec![
         (START_MS, vec![Command::PutUser(root), Command::PutUser(reader), Command::PutUser(other)]),
         (START_MS + 1, vec![Command::PutUser(changed), Command::RemoveUser(RemoveUser { user: "other".into() })]),
+        (START_MS + 2, vec![open("a"), open("b"), touch, end]),
     ]
 }
 

@@ -314,6 +314,9 @@ impl Reference {
             Command::Identify(_) => Ok(Reply::Done),
             Command::AdvanceIds(_) => panic!("advancing IDs is tested separately"),
             Command::FireSchedules(_) => panic!("workloads have too few schedules to leave firings pending"),
+            Command::OpenConsoleSession(_) | Command::TouchConsoleSessions(_) | Command::EndConsoleSessions(_) => {
+                panic!("console sessions are tested separately")
+            }
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),
             Command::RenewTimeZones(_) => panic!("workloads contain no cron schedules or tzdb updates"),
             Command::CreateNamespace(_)

@@ -152,6 +152,7 @@ impl Runner {
             Reply::UserRemoved { queues, exchanges, schedules } => {
                 format!("removed, with {queues} queues, {exchanges} exchanges and {schedules} schedules left")
             }
+            Reply::ConsoleSessionsEnded { count } => format!("ended {count} console sessions"),
             Reply::ClusterTimeSet(set) => {
                 let TimeSet { before_ms, after_ms, leases, sessions, dedupe_ids, schedules } = set;
                 format!(

@@ -63,6 +63,7 @@ impl Family {
             | Table::Dedupe
             | Table::Schedules
             | Table::Users
+| Table::ConsoleSessions
             | Table::Zones
             | Table::Catalog
             | Table::Policies

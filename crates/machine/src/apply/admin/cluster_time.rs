@@ -8,7 +8,7 @@ use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::SetClusterTime;
 use crate::limits::{DEDUPE_WINDOW_MS_MAX, REPLAN_STEP_MAX, SCHEDULE_KEPT_MS, SET_TIME_MS_MAX, SET_TIME_TOLERANCE_MS};
-use crate::reply::{Refusal, Reply, TimeSet};
+use crate::reply::{Effect, Refusal, Reply, TimeSet};
 use crate::state::{Clock, Queue, Queues, Schedules, Timers};
 use crate::store::{Store, StoreResult, Timer, TimerKind};
 
@@ -83,6 +83,10 @@ fn change(step: &mut Step<'_, impl Store>, after_ms: u64, changes: u64) {
     if after_ms < before_ms {
         step.clock.replan_from((!step.schedules.by_id().is_empty()).then_some(1));
         step.timers.rewind(after_ms);
+        // Otherwise, expired console sessions would become valid again.
+        if !step.console_sessions.end(step.store, |_| true).is_empty() {
+            step.emit(Effect::UsersChanged);
+        }
     }
 }
 

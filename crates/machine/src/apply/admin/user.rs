@@ -1,5 +1,6 @@
 //! Creating, updating and removing users.
 
+use super::console_session;
 use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::{PutUser, SetWriteGrants};
@@ -10,7 +11,9 @@ use crate::store::Store;
 
 /// Creates or updates a user.
 pub fn put(step: &mut Step<'_, impl Store>, command: PutUser) -> ApplyResult {
+    let name = command.user.clone();
     step.users.put(step.store, step.catalog, step.clock.now_ms(), command)?;
+    console_session::end_outdated(step, &name);
     step.emit(Effect::UsersChanged);
     Ok(Reply::Done)
 }
@@ -26,6 +29,7 @@ pub fn set_write_grants(step: &mut Step<'_, impl Store>, command: SetWriteGrants
 /// Removes a user and revokes their sessions. Their queues, exchanges and schedules are kept.
 pub fn remove(step: &mut Step<'_, impl Store>, name: &str) -> ApplyResult {
     step.users.remove(step.store, name)?;
+    console_session::end_outdated(step, name);
     let sessions = step.consumers.iter().filter(|consumer| consumer.row.user == name).take(CONSUMERS_ENDED_MAX);
     for (queue_id, key) in sessions.map(|it| (it.row.queue, it.key)).collect::<Vec<_>>() {
         step.consumer_handler(queue_id).revoke(key);
