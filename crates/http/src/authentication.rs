@@ -1,31 +1,24 @@
 //! Identifies the user of a request, and charges the response to that user's memory limit.
 
-use std::time::Instant;
-
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use cookie::{Cookie, SameSite};
 use dwell_transport::Remote;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, COOKIE, WWW_AUTHENTICATE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, WWW_AUTHENTICATE};
+use http::{HeaderValue, StatusCode};
 use http_body::Body as _;
-use tonic::Code;
 
 use crate::backend::Account;
-use crate::browser_policy::authority;
 use crate::caller::Caller;
 use crate::extract::SMALL_BYTES;
 use crate::problem::{ErrorCode, Problem, Result};
-use crate::sessions::Session;
+use crate::sessions;
 use crate::state::{App, AppState};
 use crate::transit::LeasesInTransit;
 
-const CSRF_HEADER: &str = "x-csrf-token";
-
-/// Middleware that adds a [`Caller`] to the request, and its [`Session`] if it has one.
+/// Middleware that adds a [`Caller`] to the request, and the secret of its session if it has one.
 pub async fn require(
     State(app): State<AppState>,
     Extension(client): Extension<Remote>,
@@ -43,22 +36,14 @@ pub async fn require(
 }
 
 async fn run(app: &App, mut client: Remote, mut request: Request, next: Next) -> Result<Response> {
-    let (mut credentials, is_read) = (request.headers().get(AUTHORIZATION).cloned(), request.method().is_safe());
-    let session = find_session(app, request.headers()).filter(|_| credentials.is_none());
-    if let Some(session) = &session {
-        if !is_read && !request.headers().get(CSRF_HEADER).is_some_and(|it| session.has_csrf_token(it.as_bytes())) {
-            let detail = "the `X-CSRF-Token` header must contain the session's `csrf_token`; reload the page";
-            return Err(Problem::new(ErrorCode::CrossOrigin, detail));
-        }
-        credentials = Some(session.credentials.clone());
-        client.verified_password = session.verified_password.clone();
-        request.extensions_mut().insert(session.clone());
+    let (credentials, is_read) = (request.headers().get(AUTHORIZATION).cloned(), request.method().is_safe());
+    let (method, headers) = (request.method(), request.headers());
+    let session = if credentials.is_none() { sessions::resume(app, method, headers).await? } else { None };
+    if let Some(secret) = session {
+        client.session_id = Some(secret.id());
+        request.extensions_mut().insert(secret);
     }
-    let account = app.backend.authenticate(client, credentials.clone()).await.inspect_err(|status| {
-        if let Some(session) = session.filter(|_| status.code() == Code::Unauthenticated) {
-            app.sessions.close(&session);
-        }
-    })?;
+    let account = app.backend.authenticate(client, credentials.clone()).await?;
     request.extensions_mut().insert(Caller::new(account.clone(), credentials));
     let metered = meter(&*account, next.run(request).await).await;
     metered.map_err(|problem| if is_read { problem } else { Problem::outcome_unknown(&problem.detail) })
@@ -78,21 +63,4 @@ async fn meter(account: &dyn Account, response: Response) -> Result<Response> {
         None => Body::from(data),
     };
     Ok(Response::from_parts(head, body))
-}
-
-/// Returns the open session that a request's cookie identifies.
-pub fn find_session(app: &App, headers: &HeaderMap) -> Option<Session> {
-    let expected = session_cookie(app, headers, "");
-    let lines = headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
-    let mut cookies = lines.flat_map(Cookie::split_parse).flatten().filter(|cookie| cookie.name() == expected.name());
-    cookies.find_map(|cookie| app.sessions.find(cookie.value(), Instant::now()))
-}
-
-/// Returns the cookie for a session. Its name includes the port, because the nodes on one host share their cookies.
-pub fn session_cookie(app: &App, headers: &HeaderMap, id: &str) -> Cookie<'static> {
-    let port = authority(headers).and_then(|host| host.port_u16()).map(|port| format!("-{port}")).unwrap_or_default();
-    // Browsers do not let a sibling domain set a cookie with this prefix, and require the root path for it.
-    let (prefix, path) = if app.options.uses_tls { ("__Host-", "/") } else { ("", "/api/v1") };
-    let cookie = Cookie::build((format!("{prefix}dwell-session{port}"), id.to_owned()));
-    cookie.path(path).http_only(true).secure(app.options.uses_tls).same_site(SameSite::Strict).build()
 }

@@ -8,12 +8,14 @@ use futures::future::BoxFuture;
 use http::HeaderValue;
 use tonic::Status;
 
+use crate::session_store::SessionStore;
+
 /// Memory that counts toward a user's limit until it is dropped.
 pub type Reservation = Box<dyn Send + Sync>;
 
 /// The node behind the API.
 pub trait Backend: Send + Sync {
-    /// Authenticates a client by the value of an `Authorization` header, or else by its certificate.
+    /// Authenticates a client by the value of an `Authorization` header, or else by its session or certificate.
     ///
     /// # Errors
     /// Fails with `UNAUTHENTICATED` if authentication is enabled and the credentials are missing or invalid.
@@ -22,6 +24,9 @@ pub trait Backend: Send + Sync {
         client: Remote,
         credentials: Option<HeaderValue>,
     ) -> BoxFuture<'_, Result<Arc<dyn Account>, Status>>;
+
+    /// Returns the console sessions, or `None` if authentication is disabled.
+    fn sessions(&self) -> Option<&dyn SessionStore>;
 }
 
 /// An authenticated client, for the duration of one request.

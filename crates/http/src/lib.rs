@@ -8,12 +8,13 @@
 //! 3. `authentication` identifies the user by credentials or by a session cookie, before the body is read.
 //! 4. A handler in `v1` or `management` calls the broker through a `Caller`.
 
+mod session_store;
 mod backend;
 mod problem;
 mod json;
-mod sessions;
 mod rates;
 mod state;
+mod sessions;
 mod caller;
 mod transit;
 mod node_status;
@@ -29,5 +30,6 @@ mod server;
 
 pub use self::backend::{Account, Backend, Reservation};
 pub use self::server::{DEFAULT_PORT, Server};
+pub use self::session_store::{Proof, SessionSecret, SessionStore};
 pub use self::state::Options;
 pub use self::v1::resources;

@@ -1,15 +1,10 @@
 //! The metrics of the HTTP API.
 
-use std::sync::Arc;
-use std::time::Instant;
-
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use dwell_metrics::RegistryExt as _;
 use prometheus::{Histogram, IntCounterVec, Registry, exponential_buckets};
-
-use crate::sessions::Sessions;
 
 #[derive(Clone)]
 pub struct Metrics {
@@ -18,9 +13,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub fn register(registry: &Registry, sessions: Arc<Sessions>) -> prometheus::Result<Metrics> {
-        let help = "Open sessions of the web console.";
-        registry.gauge_fn("dwell_api_sessions", help, move || sessions.count(Instant::now()) as f64)?;
+    pub fn register(registry: &Registry) -> prometheus::Result<Metrics> {
         let help = "Requests to the HTTP API and the web console, by status code.";
         let requests = registry.counter_by("dwell_api_requests_total", help, "status", &["200", "500", "503"])?;
         let help = "Time from the headers of an HTTP API request to those of its response, including long polling.";

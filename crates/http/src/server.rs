@@ -20,7 +20,6 @@ use tower::ServiceExt as _;
 use crate::backend::Backend;
 use crate::metrics::{self, Metrics};
 use crate::rates::RateTracker;
-use crate::sessions::Sessions;
 use crate::state::{App, Options};
 use crate::{browser_policy, console, management, proxies, v1};
 
@@ -35,7 +34,6 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// The server for the HTTP API and the web console.
 pub struct Server {
     options: Options,
-    sessions: Arc<Sessions>,
     metrics: Metrics,
 }
 
@@ -45,8 +43,7 @@ impl Server {
     /// # Errors
     /// Fails if its metrics are already registered.
     pub fn new(options: Options, registry: &Registry) -> prometheus::Result<Server> {
-        let sessions = Arc::new(Sessions::default());
-        Ok(Server { options, metrics: Metrics::register(registry, sessions.clone())?, sessions })
+        Ok(Server { options, metrics: Metrics::register(registry)? })
     }
 
     /// Serves connections until `shutdown` is cancelled and the requests in flight have been answered.
@@ -77,13 +74,7 @@ impl Server {
     fn routes(self, backend: Arc<dyn Backend>) -> Router {
         // Like any other address, a proxy gets at most half of the port's connections.
         let proxied = ConnectionLimiter::new(self.options.connections_max.div_ceil(2));
-        let app = Arc::new(App {
-            options: self.options,
-            backend,
-            sessions: self.sessions,
-            rates: RateTracker::default(),
-            proxied,
-        });
+        let app = Arc::new(App { options: self.options, backend, rates: RateTracker::default(), proxied });
         Router::new()
             .merge(v1::routes(&app))
             .merge(management::routes(&app))

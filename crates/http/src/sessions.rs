@@ -1,124 +1,72 @@
-//! Browser sessions, which are kept in the memory of one node.
-//!
-//! A session holds the credentials that it was opened with, and every request authenticates with them again. Changing
-//! a password, removing a user or a token's expiry therefore ends a session, as it ends an AMQP connection.
+//! The cookie and the headers of a console session.
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use cookie::{Cookie, SameSite};
+use dwell_transport::Remote;
+use http::header::COOKIE;
+use http::{HeaderMap, Method};
 
-use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use dwell_transport::VerifiedPassword;
-use http::HeaderValue;
-use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
+use crate::problem::{ErrorCode, Problem, Result};
+use crate::session_store::{Proof, SessionSecret};
+use crate::state::App;
 
-const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
-/// The maximum number of sessions. Credentials are limited to 16 KiB, and are usually far smaller.
-const SESSIONS_MAX: usize = 1000;
+const CSRF_HEADER: &str = "x-csrf-token";
+/// The header of a request that no person caused, and that must not keep the session open.
+const BACKGROUND_HEADER: &str = "x-dwell-background";
 
-/// An open session.
-#[derive(Clone)]
-pub struct Session {
-    /// The secret in the cookie.
-    pub id: String,
-    /// The secret that requests must repeat in a header if they change anything.
-    pub csrf_token: String,
-    /// The value of an `Authorization` header.
-    pub credentials: HeaderValue,
-    /// The proof that the password has been verified, which keeps the session's requests out of the login queue.
-    pub verified_password: VerifiedPassword,
-    user: String,
-    expires_at: Instant,
+/// Opens a session, and ends the browser's previous one. Returns `None` if authentication is disabled.
+pub async fn open(app: &App, headers: &HeaderMap, client: Remote, proof: Proof) -> Result<Option<SessionSecret>> {
+    let Some(store) = app.backend.sessions() else { return Ok(None) };
+    let secret = store.open(&client, proof).await?;
+    // A login must also work without a quorum. The node keeps trying to end the previous session.
+    let _ = end(app, headers, &client).await;
+    Ok(Some(secret))
 }
 
-impl Session {
-    pub fn has_csrf_token(&self, token: &[u8]) -> bool {
-        digest(token) == digest(&self.csrf_token)
+/// Returns the open session that a request's cookie identifies, and records the activity.
+///
+/// # Errors
+/// Fails if the request can change something, and lacks the session's CSRF token.
+pub async fn resume(app: &App, method: &Method, headers: &HeaderMap) -> Result<Option<SessionSecret>> {
+    let (Some(store), Some(secret)) = (app.backend.sessions(), secret_of(app, headers)) else { return Ok(None) };
+    let id = secret.id();
+    if !store.is_open(&id).await {
+        return Ok(None);
     }
+    if !method.is_safe() && !headers.get(CSRF_HEADER).is_some_and(|token| secret.has_csrf_token(token.as_bytes())) {
+        let detail = "the `X-CSRF-Token` header must contain the session's `csrf_token`; reload the page";
+        return Err(Problem::new(ErrorCode::CrossOrigin, detail));
+    }
+    if !headers.contains_key(BACKGROUND_HEADER) {
+        store.touch(&id);
+    }
+    Ok(Some(secret))
 }
 
-/// The open sessions, keyed by the digest of their ID.
-#[derive(Default)]
-pub struct Sessions(Mutex<HashMap<[u8; 32], Session>>);
-
-impl Sessions {
-    /// Opens a session. At the limit, the user with the most sessions loses the oldest one.
-    pub fn open(
-        &self,
-        user: &str,
-        credentials: HeaderValue,
-        verified_password: VerifiedPassword,
-        now: Instant,
-    ) -> Session {
-        let (id, csrf_token) = (secret(), secret());
-        let session = Session {
-            id,
-            csrf_token,
-            credentials,
-            verified_password,
-            user: user.to_owned(),
-            expires_at: now + LIFETIME,
-        };
-        let mut sessions = self.0.lock();
-        sessions.retain(|_, session| session.expires_at > now);
-        if sessions.len() >= SESSIONS_MAX {
-            let mut counts = HashMap::<&str, isize>::new();
-            sessions.values().for_each(|session| *counts.entry(&session.user).or_default() += 1);
-            if let Some((&evicted, _)) = sessions.iter().min_by_key(|(_, it)| (-counts[&*it.user], it.expires_at)) {
-                sessions.remove(&evicted);
-            }
-        }
-        sessions.insert(digest(&session.id), session.clone());
-        session
-    }
-
-    pub fn find(&self, id: &str, now: Instant) -> Option<Session> {
-        self.0.lock().get(&digest(id)).filter(|session| session.expires_at > now).cloned()
-    }
-
-    pub fn close(&self, session: &Session) {
-        self.0.lock().remove(&digest(&session.id));
-    }
-
-    pub fn count(&self, now: Instant) -> usize {
-        self.0.lock().values().filter(|session| session.expires_at > now).count()
-    }
+/// Ends the session that a request's cookie identifies, if any.
+pub async fn end(app: &App, headers: &HeaderMap, client: &Remote) -> Result<()> {
+    let (Some(store), Some(secret)) = (app.backend.sessions(), secret_of(app, headers)) else { return Ok(()) };
+    store.end(client, &secret.id()).await.map_err(Problem::of_write)
 }
 
-fn secret() -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
+/// Returns the cookie for a session. Its name includes the cluster's ID, because all ports of a host share their cookies.
+pub fn cookie(app: &App, secret: &SessionSecret) -> Cookie<'static> {
+    let cluster_id = app.backend.sessions().map_or(0, |store| store.cluster_id());
+    // Browsers do not let a sibling domain set a cookie with this prefix, and require the root path for it.
+    let (prefix, path) = if app.options.uses_tls { ("__Host-", "/") } else { ("", "/api/v1") };
+    let cookie = Cookie::build((format!("{prefix}dwell-session-{cluster_id:x}"), secret.0.clone()));
+    cookie.path(path).http_only(true).secure(app.options.uses_tls).same_site(SameSite::Strict).build()
 }
 
-/// Hashes a secret, so that the time taken to compare it reveals nothing.
-fn digest(secret: impl AsRef<[u8]>) -> [u8; 32] {
-    Sha256::digest(secret).into()
+/// Returns the cookie that makes a browser forget its session.
+pub fn removal_cookie(app: &App) -> Cookie<'static> {
+    let mut removal = cookie(app, &SessionSecret(String::new()));
+    removal.make_removal();
+    removal
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn open(sessions: &Sessions, user: &str, now: Instant) -> String {
-        sessions.open(user, HeaderValue::from_static("Bearer token"), VerifiedPassword::default(), now).id
-    }
-
-    #[test]
-    fn a_session_expires() {
-        let (sessions, now) = (Sessions::default(), Instant::now());
-        let id = open(&sessions, "ada", now);
-        assert!(sessions.find(&id, now + LIFETIME / 2).is_some());
-        assert!(sessions.find(&id, now + LIFETIME).is_none());
-    }
-
-    #[test]
-    fn one_user_cannot_evict_the_session_of_another() {
-        let (sessions, now) = (Sessions::default(), Instant::now());
-        let id = open(&sessions, "ada", now);
-        for _ in 0..=SESSIONS_MAX {
-            open(&sessions, "eve", now + Duration::from_secs(1));
-        }
-        assert_eq!(sessions.count(now), SESSIONS_MAX);
-        assert!(sessions.find(&id, now).is_some());
-    }
+fn secret_of(app: &App, headers: &HeaderMap) -> Option<SessionSecret> {
+    let expected = cookie(app, &SessionSecret(String::new()));
+    let lines = headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+    let found = lines.flat_map(Cookie::split_parse).flatten().find(|cookie| cookie.name() == expected.name())?;
+    Some(SessionSecret(found.value().to_owned()))
 }

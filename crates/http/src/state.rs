@@ -6,7 +6,6 @@ use dwell_transport::{ConnectionLimiter, TrustedProxies};
 
 use crate::backend::Backend;
 use crate::rates::RateTracker;
-use crate::sessions::Sessions;
 
 /// The settings of the HTTP API.
 #[derive(Debug, Clone)]
@@ -28,7 +27,6 @@ pub type AppState = Arc<App>;
 pub struct App {
     pub options: Options,
     pub backend: Arc<dyn Backend>,
-    pub sessions: Arc<Sessions>,
     pub rates: RateTracker,
     /// The connections of trusted proxies, shared among the clients whose requests they carry.
     pub proxied: ConnectionLimiter,

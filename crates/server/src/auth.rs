@@ -4,11 +4,13 @@
 //!   account is modified.
 //! - A [`Caller`] checks each request against its [`requirements`], on the node that executes the request.
 //! - [`UserDirectory`] caches this node's copy of the users.
+//! - [`ConsoleSessions`] opens and ends the sessions of the web console.
 //! - [`Patterns`] caches the compiled permission patterns.
 
 mod node_identity;
 mod audit;
 mod caller;
+mod session_cache;
 mod directory;
 mod login;
 mod metrics;
@@ -20,6 +22,7 @@ mod login_throttle;
 mod permissions;
 mod token;
 mod hashing_limiter;
+mod console_sessions;
 #[cfg(test)]
 mod indirect_access_tests;
 
@@ -37,6 +40,7 @@ use tokio::sync::{Notify, watch};
 use tonic::Status;
 
 pub use self::caller::Caller;
+pub use self::console_sessions::ConsoleSessions;
 pub use self::hashing_limiter::PasswordError;
 pub use self::login::Login;
 pub use self::metrics::AccessMetrics;
@@ -234,6 +238,9 @@ impl Guard {
     /// Verifies a call's credentials. The `authorization` header takes precedence over the client certificate, because
     /// the certificate may belong to a proxy.
     async fn identify(&self, headers: &HeaderMap, remote: &Remote) -> Result<Identified, Status> {
+        if let Some(id) = &remote.session_id {
+            return self.by_session(id);
+        }
         if !headers.contains_key(AUTHORIZATION)
             && let Some(certificate) = &remote.node_certificate
             && certificate.until >= SystemTime::now()
@@ -281,6 +288,18 @@ impl Guard {
         Ok(Identified { user, until: None, key: None })
     }
 
+    fn by_session(&self, id: &str) -> Result<Identified, Status> {
+        let now_ms = self.group.clock.now_ms();
+        let session = self.directory.sessions.borrow().find(id, now_ms).ok_or_else(session_ended)?;
+        let user =
+            self.directory.find(&session.user).filter(|it| it.record.credentials_version() == session.credentials);
+        let key = match session.token_key.as_slice() {
+            [] => None,
+            digest => Some(self.tokens.as_ref().and_then(|tokens| tokens.key(digest)).ok_or_else(session_ended)?),
+        };
+        Ok(Identified { user: user.ok_or_else(session_ended)?, until: None, key })
+    }
+
     fn by_token(&self, token: &str) -> Result<Identified, Status> {
         let tokens =
             self.tokens.as_ref().ok_or_else(|| unauthenticated("token authentication is not enabled on this node"))?;
@@ -293,6 +312,10 @@ impl Guard {
         }
         Ok(Identified { user, until: Some(proven.expires_at), key: Some(proven.key) })
     }
+}
+
+fn session_ended() -> Status {
+    unauthenticated("the session has ended; log in again")
 }
 
 fn unauthenticated(problem: impl std::fmt::Display) -> Status {

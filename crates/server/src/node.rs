@@ -269,7 +269,7 @@ impl Node {
             .http2_max_pending_accept_reset_streams(Some(peer::CANCELLED_CALLS_MAX))
             .add_routes(grpc.clone().routes(Port::Client))
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
-        let api_server = api.serve(router.clone(), &resources).map(Ok);
+        let api_server = api.serve(router.clone(), &resources, &config).map(Ok);
         // Wait for the AMQP gateway too, so that the unacknowledged messages of AMQP clients are requeued before the
         // node exits.
         let client_servers = futures::future::try_join3(client_server, api_server, amqp.serve(router).map(Ok));

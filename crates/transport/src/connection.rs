@@ -53,6 +53,8 @@ pub struct Remote {
     pub node_certificate: Option<NodeCertificate>,
     /// The password that the peer has proved on this connection.
     pub verified_password: VerifiedPassword,
+    /// The ID of the console session whose cookie the peer sent with this request. Only the HTTP API sets it.
+    pub session_id: Option<String>,
     /// A handle for delaying or failing writes to the peer.
     pub write_gate: WriteGate,
 }

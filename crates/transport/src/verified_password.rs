@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// A keyed digest of a user's name and password.
 pub type PasswordDigest = [u8; 32];
 
-/// The password that was last verified on a connection or in a session. Clones refer to the same cell.
+/// The password that was last verified on a connection. Clones refer to the same cell.
 ///
 /// Anyone who can send requests on the connection can test a guess against it. The first different password therefore
 /// disables it for good, because the connection may belong to a proxy.

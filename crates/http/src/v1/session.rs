@@ -1,7 +1,5 @@
 //! Logging in and out of the web console.
 
-use std::time::Instant;
-
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::IntoResponse;
@@ -9,27 +7,27 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use dwell_transport::Remote;
 use http::header::SET_COOKIE;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::authentication::{find_session, session_cookie};
 use crate::backend::Account;
 use crate::caller::Caller;
 use crate::extract::{Json, JsonBody};
 use crate::problem::{Problem, Result};
-use crate::sessions::Session;
+use crate::session_store::{Proof, SessionSecret};
+use crate::sessions;
 use crate::state::AppState;
 
 pub fn routes() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(get_session, log_out))
+    OpenApiRouter::default().routes(routes!(get_session))
 }
 
-/// Returns the only route that does its own authentication.
+/// Returns the routes that do their own authentication.
 pub fn login_route() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(log_in))
+    OpenApiRouter::default().routes(routes!(log_in, log_out))
 }
 
 /// The authenticated user.
@@ -42,8 +40,8 @@ struct Identity {
     csrf_token: Option<String>,
 }
 
-fn identity(account: &dyn Account, session: Option<Session>) -> Json<Identity> {
-    let (user, csrf_token) = (account.user().map(str::to_owned), session.map(|session| session.csrf_token));
+fn identity(account: &dyn Account, session: Option<SessionSecret>) -> Json<Identity> {
+    let (user, csrf_token) = (account.user().map(str::to_owned), session.map(|session| session.csrf_token()));
     Json(Identity { user, administrator: account.is_administrator(), csrf_token })
 }
 
@@ -76,8 +74,8 @@ impl Credentials {
 
 /// Log in
 ///
-/// Opens a session for 12 hours, and sets its cookie. The session is valid only on the responding node. Programs should
-/// send an `Authorization` header with each request instead.
+/// Opens a session that is valid on every node, and sets its cookie. By default, it ends after 30 minutes without
+/// activity, or after 12 hours. Programs should send an `Authorization` header with each request instead.
 #[utoipa::path(
     post, path = "/session", tag = "Sessions", security(()), request_body = Credentials,
     responses((status = 200, body = Identity))
@@ -90,30 +88,30 @@ async fn log_in(
 ) -> Result<impl IntoResponse> {
     let credentials =
         JsonBody::receive(request, crate::extract::SMALL_BYTES).await?.parse::<Credentials>()?.into_header()?;
-    let account = app.backend.authenticate(client.clone(), Some(credentials.clone())).await?;
-    if let Some(previous) = find_session(&app, &headers) {
-        app.sessions.close(&previous);
-    }
-    let session = account
-        .user()
-        .map(|user| app.sessions.open(user, credentials, client.verified_password.fork(), Instant::now()));
-    let cookie = session.as_ref().map(|it| [(SET_COOKIE, session_cookie(&app, &headers, &it.id).to_string())]);
+    let session = sessions::open(&app, &headers, client.clone(), Proof::Credentials(credentials)).await?;
+    let session_id = session.as_ref().map(SessionSecret::id);
+    let account = app.backend.authenticate(Remote { session_id, ..client }, None).await?;
+    let cookie = session.as_ref().map(|secret| [(SET_COOKIE, sessions::cookie(&app, secret).to_string())]);
     Ok((cookie, identity(&*account, session)))
 }
 
 /// Get the authenticated user
 #[utoipa::path(get, path = "/session", tag = "Sessions", responses((status = 200, body = Identity)))]
-async fn get_session(caller: Caller, session: Option<Extension<Session>>) -> Json<Identity> {
+async fn get_session(caller: Caller, session: Option<Extension<SessionSecret>>) -> Json<Identity> {
     identity(&*caller.account, session.map(|session| session.0))
 }
 
 /// Log out
-#[utoipa::path(delete, path = "/session", tag = "Sessions", responses((status = 204)))]
-async fn log_out(State(app): State<AppState>, headers: HeaderMap) -> impl IntoResponse {
-    if let Some(session) = find_session(&app, &headers) {
-        app.sessions.close(&session);
-    }
-    let mut cookie = session_cookie(&app, &headers, "");
-    cookie.make_removal();
-    (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie.to_string())])
+///
+/// Ends the session on every node, and removes its cookie. Succeeds if the session has already ended. Without a quorum,
+/// it fails with `outcome_unknown`, but still removes the cookie and ends the session on the responding node.
+#[utoipa::path(delete, path = "/session", tag = "Sessions", security(()), responses((status = 204)))]
+async fn log_out(
+    State(app): State<AppState>,
+    Extension(client): Extension<Remote>,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse> {
+    sessions::resume(&app, &Method::DELETE, &headers).await?;
+    let ended = sessions::end(&app, &headers, &client).await;
+    Ok(([(SET_COOKIE, sessions::removal_cookie(&app).to_string())], ended.map(|()| StatusCode::NO_CONTENT)))
 }

@@ -1,14 +1,15 @@
-//! A local cache of the replicated user records.
+//! A local cache of the replicated user records and console sessions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_machine::limits::USERS_MAX;
-use dwell_machine::{AuthMethods, UserRecord};
+use dwell_machine::{AuthMethods, Machine, UserRecord};
 use tokio::sync::{Mutex, watch};
 
 use super::node_identity::{NODE_USER, node_record};
+use super::session_cache::SessionCache;
 
 /// A cached user.
 #[derive(Debug)]
@@ -36,18 +37,21 @@ type Users = BTreeMap<String, Arc<User>>;
 pub struct UserDirectory {
     users: watch::Sender<Arc<Users>>,
     changes: watch::Sender<()>,
+    pub sessions: watch::Sender<SessionCache>,
     /// A lock that allows only one refresh at a time, so that older data cannot overwrite newer data.
     refreshing: Mutex<()>,
 }
 
 impl UserDirectory {
-    /// Reloads the users from the local state machine.
+    /// Reloads the users and their sessions from the local state machine.
     pub async fn refresh(&self, group: &Group) {
         let _refreshing = self.refreshing.lock().await;
-        let records = match group.read(Consistency::Stale, |machine| machine.users(None, USERS_MAX)).await {
-            Ok(records) => records,
+        let read = |machine: &Machine| (machine.users(None, USERS_MAX), machine.console_sessions());
+        let (records, sessions) = match group.read(Consistency::Stale, read).await {
+            Ok(loaded) => loaded,
             Err(error) => return tracing::warn!(%error, "failed to load user accounts"),
         };
+        self.sessions.send_modify(|cache| cache.load(sessions));
         let known = self.users.borrow().clone();
         let users: Users = records
             .into_iter()
@@ -126,6 +130,8 @@ pub enum Revocation {
     Login,
     /// The user is unchanged, but the token or certificate is no longer valid.
     Expired,
+    /// The console session has ended.
+    Session,
 }
 
 #[cfg(test)]

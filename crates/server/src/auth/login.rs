@@ -1,7 +1,7 @@
 //! Authenticates calls, and detects when a login is no longer valid.
 
 use std::sync::{Arc, Once};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use dwell_proto::metadata;
 use dwell_proto::v1::ErrorReason;
@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::directory::Revocation;
 use super::token::KeyInUse;
-use super::{Access, Guard, Identified};
+use super::{Access, Guard, Identified, session_ended};
 use crate::admission::principal::set_address_header;
 use crate::status::unavailable;
 
@@ -32,6 +32,7 @@ fn status_of(changed: Revocation) -> Status {
         Revocation::Login => {
             ErrorReason::Unauthenticated.status("credentials revoked: user removed or password changed")
         }
+        Revocation::Session => session_ended(),
         // Return UNAVAILABLE to make the client retry. The retry is rejected unless the client has renewed its token.
         Revocation::Expired => unavailable("the token or certificate is no longer valid; retry with a new one"),
         // Let the client retry. If the user has lost a required permission, the retry fails with a permission error.
@@ -57,6 +58,7 @@ async fn end_of(
 pub struct Login {
     guard: Arc<Guard>,
     identified: Identified,
+    session_id: Option<String>,
     counted: Once,
 }
 
@@ -67,7 +69,7 @@ impl Login {
         let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
         let identified = guard.authenticate(request.headers(), &remote).await?;
         set_caller_header(request, &identified.user.record.name)?;
-        Ok(Some(Login { guard, identified, counted: Once::new() }))
+        Ok(Some(Login { guard, identified, session_id: remote.session_id, counted: Once::new() }))
     }
 
     fn end(&self, changed: Revocation) -> Status {
@@ -78,6 +80,9 @@ impl Login {
     /// Returns an error if the login has been revoked.
     pub fn check(&self) -> Result<(), Status> {
         let Identified { user, until, key } = &self.identified;
+        if self.session_id.as_ref().is_some_and(|id| self.session_time_left(id).is_none()) {
+            return Err(self.end(Revocation::Session));
+        }
         let has_expired =
             until.is_some_and(|until| until <= SystemTime::now()) || key.as_ref().is_some_and(KeyInUse::is_removed);
         let changed = self.guard.directory.change_of(user).or(has_expired.then_some(Revocation::Expired));
@@ -87,7 +92,26 @@ impl Login {
     /// Waits until the login is revoked.
     pub async fn revoked(&self) -> Status {
         let Identified { user, until, key } = &self.identified;
-        self.end(end_of(self.guard.directory.changed(user), *until, key.clone()).await)
+        let session_end = OptionFuture::from(self.session_id.as_ref().map(|id| Box::pin(self.session_end(id))));
+        let changed = tokio::select! {
+            changed = end_of(self.guard.directory.changed(user), *until, key.clone()) => changed,
+            Some(()) = session_end => Revocation::Session,
+        };
+        self.end(changed)
+    }
+
+    /// Returns how long a console session stays open without more activity, or `None` if it is not open.
+    fn session_time_left(&self, id: &str) -> Option<Duration> {
+        let now_ms = self.guard.group.clock.now_ms();
+        let session = self.guard.directory.sessions.borrow().find(id, now_ms)?;
+        Some(Duration::from_millis(session.expires_at_ms() - now_ms))
+    }
+
+    async fn session_end(&self, id: &str) {
+        let mut changes = self.guard.directory.sessions.subscribe();
+        while let Some(left) = self.session_time_left(id) {
+            let _ = tokio::time::timeout(left, changes.changed()).await;
+        }
     }
 }
 

@@ -18,6 +18,8 @@ pub struct AccessMetrics {
     pub ended: IntCounter,
     /// The number of cached password verifications.
     pub verified: IntGauge,
+    /// The number of open console sessions.
+    pub sessions: IntGauge,
 }
 
 impl AccessMetrics {
@@ -48,8 +50,9 @@ impl AccessMetrics {
             ended: registry.counter(
                 "dwell_revoked_calls_total",
                 "Calls and streams terminated because their user was removed or changed, or because their token or \
-                 certificate was no longer valid.",
+                 certificate was no longer valid, or their console session ended.",
             )?,
+            sessions: registry.gauge("dwell_api_sessions", "Open sessions of the web console in the whole cluster.")?,
             verified: registry.gauge(
                 "dwell_verified_logins",
                 "Recently verified logins, cached so that their passwords are not hashed again. At most 10,000.",

@@ -15,6 +15,7 @@ use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
 use crate::config::Config;
@@ -100,6 +101,11 @@ pub struct KeyInUse {
 }
 
 impl KeyInUse {
+    /// Returns a digest that identifies the key on every node.
+    pub fn digest(&self) -> Vec<u8> {
+        digest_of(&self.jwk)
+    }
+
     /// Returns whether the signing key has been removed from the JWKS.
     pub fn is_removed(&self) -> bool {
         self.keys.borrow().keys.iter().all(|key| key.jwk != self.jwk)
@@ -177,6 +183,12 @@ impl Tokens {
         keys.log_ignored();
         self.current.send_replace(Arc::new(keys));
         Ok(true)
+    }
+
+    /// Returns the key with this [digest](KeyInUse::digest), unless it has been removed.
+    pub fn key(&self, digest: &[u8]) -> Option<KeyInUse> {
+        let jwk = self.current.borrow().keys.iter().find(|key| digest_of(&key.jwk) == digest)?.jwk.clone();
+        Some(KeyInUse { jwk, keys: self.current.subscribe() })
     }
 
     /// Verifies a token's signature, issuer, audience and validity period, and returns its claims.
@@ -277,6 +289,11 @@ impl Key {
         let key = DecodingKey::from_jwk(&parsed).map_err(|error| error.to_string())?;
         Ok(Some(Key { jwk: Arc::new(jwk.clone()), id: parsed.common.key_id, key, algorithms }))
     }
+}
+
+/// Hashes the members that define a public key (RFC 7638), so that the file's formatting does not matter.
+fn digest_of(jwk: &Value) -> Vec<u8> {
+    Sha256::digest(["kty", "crv", "n", "e", "x", "y"].map(|name| jwk[name].to_string()).join(",")).to_vec()
 }
 
 /// Returns the key's ID for use in errors and logs.

@@ -97,6 +97,11 @@ settings! {
     /// The host names that the HTTP API accepts in the `Host` header, in addition to `localhost` and IP addresses. If
     /// the list is empty, a node with TLS and `authentication` accepts any name.
     api_allowed_hosts: Vec<String> = Vec::new(), example = r#"["dwell.example.com"]"#;
+    /// How long a console session that this node opens lasts without activity. The console's automatic refreshes are not
+    /// activity.
+    console_idle_timeout_ms: u64 = 1_800_000, limits = 1000..=30 * 24 * HOUR_MS;
+    /// How long a console session that this node opens lasts at most.
+    console_session_lifetime_ms: u64 = 12 * HOUR_MS, limits = 1000..=30 * 24 * HOUR_MS;
     /// The IP addresses or CIDR ranges of the reverse proxies in front of the HTTP API and the gRPC port. A request
     /// from one of them is throttled, limited and audited under the last address in `X-Forwarded-For` that is not
     /// listed here. Anyone at a listed address can claim any other address. See docs/operations/security.md.

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use dwell_api::Broker;
-use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Reservation, Server};
+use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Reservation, Server, SessionStore};
 use dwell_transport::{Incoming, Remote, Transport};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request};
 use prometheus::Registry;
@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::admission::connection_limits::api_connections_max;
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::Principal;
-use crate::auth::{Access, Caller, Login, Requirement};
+use crate::auth::{Access, Caller, ConsoleSessions, Login, Requirement};
 use crate::broker::resources::Resources;
 use crate::config::Config;
 use crate::node::error::ServerError;
@@ -55,11 +55,16 @@ impl HttpApi {
     }
 
     /// Serves clients until the node drains and all responses have been sent.
-    pub async fn serve(self, router: Arc<Router>, system: &Resources) {
+    pub async fn serve(self, router: Arc<Router>, system: &Resources, config: &Config) {
         let Some(incoming) = self.incoming else { return };
         let Resources { access, in_flight, .. } = system.clone();
-        let backend = NodeBackend { router, access, limits: in_flight };
-        self.server.serve(incoming, Arc::new(backend), system.stopping.drain_token()).await;
+        let sessions = ConsoleSessions::new(&access, &system.catalog_sync, config);
+        let replication = OptionFuture::from(sessions.clone().map(ConsoleSessions::replicate));
+        let backend = NodeBackend { router, access, limits: in_flight, sessions };
+        tokio::select! {
+            () = self.server.serve(incoming, Arc::new(backend), system.stopping.drain_token()) => {}
+            Some(()) = replication => {}
+        }
     }
 }
 
@@ -87,6 +92,7 @@ struct NodeBackend {
     router: Arc<Router>,
     access: Access,
     limits: PerUserLimits,
+    sessions: Option<ConsoleSessions>,
 }
 
 impl Backend for NodeBackend {
@@ -111,6 +117,10 @@ impl Backend for NodeBackend {
                 limits: self.limits.clone(),
             }) as _)
         })
+    }
+
+    fn sessions(&self) -> Option<&dyn SessionStore> {
+        self.sessions.as_ref().map(|sessions| sessions as _)
     }
 }
 

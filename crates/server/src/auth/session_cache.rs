@@ -1,0 +1,128 @@
+//! This node's copy of the console sessions, and its changes to them that are not yet committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dwell_machine::{Command, ConsoleSession, ConsoleSessionsById, EndConsoleSessions, TouchConsoleSessions};
+
+/// How often a session's activity is committed per idle timeout. Other nodes may see it expire one interval early.
+const TOUCHES_PER_TIMEOUT: u64 = 30;
+
+/// The console sessions as this node sees them. Each collection is bounded by the limit on sessions.
+#[derive(Default)]
+pub struct SessionCache {
+    replicated: Arc<ConsoleSessionsById>,
+    /// The last activity on this node in replicated sessions.
+    used_at_ms: BTreeMap<String, u64>,
+    /// The replicated sessions whose logout is not yet committed.
+    ended: BTreeSet<String>,
+    /// The sessions that were opened without a quorum, and that no other node knows.
+    local: ConsoleSessionsById,
+}
+
+impl SessionCache {
+    /// Replaces the copy of the replicated sessions.
+    pub fn load(&mut self, replicated: Arc<ConsoleSessionsById>) {
+        self.used_at_ms.retain(|id, at_ms| replicated.get(id).is_some_and(|session| session.used_at_ms < *at_ms));
+        self.ended.retain(|id| replicated.contains_key(id));
+        self.replicated = replicated;
+    }
+
+    /// Returns a session that has neither ended nor expired.
+    pub fn find(&self, id: &str, now_ms: u64) -> Option<ConsoleSession> {
+        let mut session = self.replicated.get(id).or_else(|| self.local.get(id))?.clone();
+        session.used_at_ms = self.used_at_ms.get(id).copied().unwrap_or(session.used_at_ms);
+        (session.expires_at_ms() > now_ms && !self.ended.contains(id)).then_some(session)
+    }
+
+    /// Returns the number of open sessions.
+    pub fn count(&self, now_ms: u64) -> usize {
+        self.replicated.keys().chain(self.local.keys()).filter_map(|id| self.find(id, now_ms)).count()
+    }
+
+    /// Records activity in a session, if it is open.
+    pub fn touch(&mut self, id: &str, now_ms: u64) {
+        if self.find(id, now_ms).is_none() {
+            return;
+        }
+        if let Some(session) = self.local.get_mut(id) {
+            session.used_at_ms = now_ms;
+        } else {
+            self.used_at_ms.insert(id.to_owned(), now_ms);
+        }
+    }
+
+    /// Ends a session on this node. Returns its user, or `None` if it is unknown or had already been ended.
+    pub fn end(&mut self, id: &str) -> Option<String> {
+        match self.replicated.get(id) {
+            Some(session) => self.ended.insert(id.to_owned()).then(|| session.user.clone()),
+            None => self.local.remove(id).map(|session| session.user),
+        }
+    }
+
+    /// Returns whether other nodes know a session.
+    pub fn is_replicated(&self, id: &str) -> bool {
+        self.replicated.contains_key(id)
+    }
+
+    /// Opens a session that only this node knows.
+    pub fn open_local(&mut self, session: ConsoleSession) {
+        if let Some(evicted) = ConsoleSession::next_evicted(&self.local) {
+            self.local.remove(&evicted);
+        }
+        self.local.insert(session.id.clone(), session);
+    }
+
+    /// Ends the sessions that only this node knows.
+    pub fn end_local(&mut self) {
+        self.local.clear();
+    }
+
+    /// Returns the next command to commit. There always is one while local sessions exist, to detect a quorum.
+    pub fn pending(&self) -> Option<Command> {
+        if !self.ended.is_empty() {
+            let ids = self.ended.iter().cloned().collect();
+            return Some(Command::EndConsoleSessions(EndConsoleSessions { ids, user: String::new() }));
+        }
+        let is_due = self.used_at_ms.iter().any(|(id, at_ms)| {
+            self.replicated.get(id).is_some_and(|it| *at_ms > it.used_at_ms + it.idle_timeout_ms / TOUCHES_PER_TIMEOUT)
+        });
+        (is_due || !self.local.is_empty())
+            .then(|| Command::TouchConsoleSessions(TouchConsoleSessions { used_at_ms: self.used_at_ms.clone() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replicated(used_at_ms: u64) -> Arc<ConsoleSessionsById> {
+        let session = ConsoleSession { used_at_ms, idle_timeout_ms: 300, lifetime_ms: 1000, ..Default::default() };
+        Arc::new([("id".to_owned(), session)].into())
+    }
+
+    #[test]
+    fn activity_counts_at_once_and_is_committed_coarsely() {
+        let mut cache = SessionCache::default();
+        cache.load(replicated(0));
+        cache.touch("id", 10);
+        assert!(cache.find("id", 309).is_some() && cache.pending().is_none());
+        cache.touch("id", 11);
+        assert!(matches!(cache.pending(), Some(Command::TouchConsoleSessions(_))));
+        cache.load(replicated(11));
+        cache.touch("id", 311);
+        assert!(cache.find("id", 311).is_none() && cache.pending().is_none(), "an idle session stays expired");
+    }
+
+    #[test]
+    fn a_logout_is_pending_until_it_is_committed() {
+        let mut cache = SessionCache::default();
+        cache.load(replicated(0));
+        cache.end("id");
+        cache.load(replicated(5));
+        assert!(cache.find("id", 5).is_none());
+        assert!(matches!(cache.pending(), Some(Command::EndConsoleSessions(_))));
+        cache.load(Arc::default());
+        assert!(cache.end("id").is_none() && cache.pending().is_none());
+    }
+}
