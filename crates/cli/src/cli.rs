@@ -6,8 +6,8 @@ use futures::future::LocalBoxFuture;
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
     amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, get, import, man, mutate,
-    namespace, permission, pod, policy, publish, queue, receive, schedule, server, test_server, time_zones, timeline,
-    user, version,
+    namespace, permission, pod, policy, publish, queue, receive, schedule, server, session, test_server, time_zones,
+    timeline, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -119,6 +119,9 @@ pub enum Command {
     /// Manage user permissions (administrators only)
     #[command(subcommand)]
     Permission(permission::PermissionCommand),
+    /// Manage console sessions (administrators only)
+    #[command(subcommand)]
+    Session(session::SessionCommand),
     /// Import definitions and messages from another broker
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -178,6 +181,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::User(command) => Box::pin(user::run(global, command)),
         Command::TimeZones(command) => Box::pin(time_zones::run(global, command)),
         Command::Permission(command) => Box::pin(permission::run(global, command)),
+        Command::Session(command) => Box::pin(session::run(global, command)),
         Command::Import(arguments) => Box::pin(import::run(global, arguments)),
         Command::Backup(arguments) => Box::pin(backup::run(global, arguments)),
         Command::Bench(arguments) => Box::pin(bench::run(global, arguments)),

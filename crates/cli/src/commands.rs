@@ -23,6 +23,7 @@ pub mod queue;
 pub mod receive;
 pub mod schedule;
 pub mod server;
+pub mod session;
 pub mod test_server;
 pub mod timeline;
 pub mod user;

@@ -88,16 +88,17 @@ pub use dwell_proto::limits;
 pub use dwell_proto::rate;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, AuthMethods, BackupBegin, BackupChunk, BrowseMessagesResponse as BrowsePage,
-    ClockStatus, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,
-    DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, Exchange, ExchangeKind, ExclusiveOwner,
-    Firing, FiringOutcome, ForecastResponse as Forecast, GetClusterStatusResponse as ClusterStatus,
-    GetPlacementResponse as Placement, GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest,
-    GetTimeZonesResponse as TimeZones, Handle, HashProperty, HeaderType, LoadTimeZonesResponse as TimeZonesLoaded,
-    Member, Message, MessageState, Misfire, Move, MovedSchedule, MutationProgress, Namespace, OriginalState,
-    Permission, PlacedNode, PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts,
-    QueueSettings as DeclaredQueueSettings, QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved,
-    Schedule, ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules,
-    TimeZoneSource, User, clock_status, schedule_definition::Recurrence,
+    ClockStatus, ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,
+    DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, EndSessionsResponse as SessionsEnded,
+    Exchange, ExchangeKind, ExclusiveOwner, Firing, FiringOutcome, ForecastResponse as Forecast,
+    GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,
+    GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest, GetTimeZonesResponse as TimeZones,
+    Handle, HashProperty, HeaderType, LoadTimeZonesResponse as TimeZonesLoaded, Member, Message, MessageState, Misfire,
+    Move, MovedSchedule, MutationProgress, Namespace, OriginalState, Permission, PlacedNode,
+    PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts, QueueSettings as DeclaredQueueSettings,
+    QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved, Schedule,
+    ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules, TimeZoneSource,
+    User, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,

@@ -53,7 +53,7 @@ pub enum UserCommand {
         #[command(flatten)]
         confirm: ConfirmArguments,
     },
-    /// Change a user's password and close their streams
+    /// Change a user's password, and end their streams and console sessions
     ///
     /// Exits with status 3 if a node has not confirmed the change.
     SetPassword {

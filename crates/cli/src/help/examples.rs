@@ -172,6 +172,9 @@ pub const EXAMPLES: &[Example] = &[
     ),
     ("List the permissions of all users", "dwell permission list"),
     ("Revoke access to a namespace", "dwell permission clear ada --namespace shop"),
+    ("See who is logged in to the console", "dwell session list"),
+    ("End one session", "dwell session end 5f0c1d7be2a94c6e8b3a90d1f47e6c25"),
+    ("Log a user out of every browser", "dwell session end-all ada"),
     ("Preview an import", "dwell import rabbitmq --definitions definitions.json --dry-run"),
     ("Import the definitions", "dwell import rabbitmq --definitions definitions.json"),
     (

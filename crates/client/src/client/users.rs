@@ -131,4 +131,26 @@ impl Client {
         let request = |page_token| v1::ListUsersRequest { page_size: PAGE, page_token };
         self.read_pages(request, |page| (page.users, page.next_page_token)).await
     }
+
+    /// Returns the open console sessions of a user, or of all users if `user` is empty.
+    pub async fn list_sessions(&self, user: &str) -> Result<Vec<v1::ConsoleSession>, Error> {
+        let request = |page_token| v1::ListSessionsRequest { user: user.to_owned(), page_size: PAGE, page_token };
+        self.read_pages(request, |page| (page.sessions, page.next_page_token)).await
+    }
+
+    /// Ends a console session. The response counts 0 sessions if it was not open, or if an earlier attempt ended it.
+    pub async fn end_session(&self, session_id: impl Into<String>) -> Result<v1::EndSessionsResponse, Error> {
+        let message = v1::EndSessionsRequest { session_id: session_id.into(), ..Default::default() };
+        self.core.call(Policy::REVOKE, message).await.result
+    }
+
+    /// Ends all console sessions of a user.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the user does not exist.
+    pub async fn end_user_sessions(&self, user: impl Into<String>) -> Result<v1::EndSessionsResponse, Error> {
+        let message = v1::EndSessionsRequest { user: user.into(), ..Default::default() };
+        self.core.call(Policy::REVOKE, message).await.result
+    }
 }

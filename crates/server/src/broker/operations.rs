@@ -202,5 +202,7 @@ operations! {
         SetPermissionRequest => users.set_permission, |it| vec![Administrator(&it.user)];
         SetAuthMethodsRequest => users.set_auth_methods, |it| vec![Administrator(&it.user)];
         ListUsersRequest => users.list_users, |_| vec![Administrator("")];
+        ListSessionsRequest => users.list_sessions, |_| vec![Administrator("")];
+        EndSessionsRequest => users.end_sessions, |it| vec![Administrator(&it.user)];
     }
 }

@@ -357,6 +357,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Users/SetPermission", list(), "a"),
         ("Users/SetAuthMethods", list(), "a"),
         ("Users/ListUsers", list(), "a"),
+        ("Users/ListSessions", list(), "a"),
+        ("Users/EndSessions", list(), "a"),
     ]
 }
 

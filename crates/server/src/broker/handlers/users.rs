@@ -2,7 +2,7 @@
 
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::types::NodeId;
-use dwell_machine::{AuthMethods, Command, Permission, PutUser, RemoveUser, Reply, UserRecord};
+use dwell_machine::{AuthMethods, Command, ConsoleSession, Permission, PutUser, RemoveUser, Reply, UserRecord};
 use dwell_proto::v1;
 use prost::Message as _;
 
@@ -128,6 +128,39 @@ impl UsersHandler {
         Ok(v1::ListUsersResponse { users, next_page_token })
     }
 
+    #[tracing::instrument(skip_all)]
+    pub async fn list_sessions(
+        &self,
+        call: &CallContext,
+        request: v1::ListSessionsRequest,
+    ) -> Result<v1::ListSessionsResponse, RequestError> {
+        let (page_size, group) = (validate::page_size(request.page_size)?, self.executor.group());
+        let sessions = group.read(call.consistency(), |machine| machine.console_sessions()).await?;
+        let now_ms = group.clock.now_ms();
+        let listed = sessions.values().filter(|it| {
+            it.id > request.page_token
+                && it.expires_at_ms() > now_ms
+                && (request.user.is_empty() || it.user == request.user)
+        });
+        let page = Page::new(listed.take(page_size + 1).cloned().map(session_of).collect(), page_size);
+        let next_page_token =
+            page.last().map(|session: &v1::ConsoleSession| session.session_id.clone()).unwrap_or_default();
+        Ok(v1::ListSessionsResponse { sessions: page.items, next_page_token })
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn end_sessions(
+        &self,
+        _: &CallContext,
+        request: v1::EndSessionsRequest,
+    ) -> Result<v1::EndSessionsResponse, RequestError> {
+        let command = Command::EndConsoleSessions(validate::end_sessions(request)?);
+        let (Reply::ConsoleSessionsEnded { count }, unconfirmed_node_ids) = self.change(command).await? else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        Ok(v1::EndSessionsResponse { ended: u32::try_from(count).unwrap_or(u32::MAX), unconfirmed_node_ids })
+    }
+
     /// Creates or changes a user. Returns the nodes that have not confirmed the change.
     async fn put_user(&self, mut put: PutUser, secret: Option<Secret>) -> Result<Vec<NodeId>, RequestError> {
         if let Some(secret) = secret {
@@ -151,6 +184,18 @@ impl UsersHandler {
 
 fn permission_to_proto(Permission { configure, write, read, recall, view, browse }: Permission) -> v1::Permission {
     v1::Permission { configure, write, read, recall, view, browse }
+}
+
+fn session_of(session: ConsoleSession) -> v1::ConsoleSession {
+    v1::ConsoleSession {
+        created_at_ms: signed(session.created_at_ms),
+        used_at_ms: signed(session.used_at_ms),
+        expires_at_ms: signed(session.expires_at_ms()),
+        session_id: session.id,
+        user: session.user,
+        method: session.method,
+        address: session.address,
+    }
 }
 
 fn user_of(user: UserRecord) -> v1::User {

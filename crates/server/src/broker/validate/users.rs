@@ -1,6 +1,6 @@
 //! Validation of user management requests.
 
-use dwell_machine::{AuthMethods, Permission, PutUser, PutUserWhen};
+use dwell_machine::{AuthMethods, EndConsoleSessions, Permission, PutUser, PutUserWhen};
 use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
 
 use super::{Checked, invalid, namespace_name, under};
@@ -40,6 +40,19 @@ pub fn password(field: &str, password: &str) -> Checked<()> {
         );
     }
     Ok(())
+}
+
+/// Validates a request to end console sessions.
+pub fn end_sessions(request: v1::EndSessionsRequest) -> Checked<EndConsoleSessions> {
+    let v1::EndSessionsRequest { user, session_id } = request;
+    match (user.is_empty(), session_id.is_empty()) {
+        (true, true) => invalid("user", "must be set unless `session_id` is"),
+        (false, false) => invalid("user", "must be empty if `session_id` is set"),
+        (false, true) => user_name("user", &user).map(|()| EndConsoleSessions { ids: Vec::new(), user }),
+        (true, false) => {
+            super::name("session_id", &session_id).map(|()| EndConsoleSessions { ids: vec![session_id], user })
+        }
+    }
 }
 
 /// Validates a request to add a user. Returns the command and the password, if any, which the caller must hash.
