@@ -3,6 +3,7 @@
 mod error;
 mod scope;
 mod queue;
+mod worker;
 mod name_filter;
 mod page;
 mod queues;

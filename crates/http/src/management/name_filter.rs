@@ -1,14 +1,15 @@
 //! Filters queues by an untrusted pattern, at a bounded cost and off the async runtime.
 
+use std::collections::VecDeque;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use fancy_regex::{BytesMode, Expr, Regex, RegexBuilder};
-use tokio::sync::Semaphore;
 
 use super::scope::Entry;
-use crate::problem::{ErrorCode, Problem, Result};
+use super::worker::Worker;
+use crate::problem::{Problem, Result};
 
 const PATTERN_BYTES_MAX: usize = 1024;
 const AUTOMATON_BYTES_MAX: usize = 256 * 1024;
@@ -20,47 +21,67 @@ const COMPLEXITY_MAX: usize = 2048;
 const LOOKAROUND_COMPLEXITY: usize = 100;
 /// The total time that one request may spend matching names.
 const TIME_BUDGET: Duration = Duration::from_secs(2);
+/// How long a request matches names before it lets another user in.
+const TURN: Duration = Duration::from_millis(5);
 
 /// Limits the filters of all requests to one core.
-static WORKER: Semaphore = Semaphore::const_new(1);
+static WORKER: LazyLock<Worker> = LazyLock::new(Worker::default);
 
 /// A pattern that matches any part of a name and ignores ASCII case, as in RabbitMQ.
 pub struct NameFilter {
+    user: String,
     regex: Option<Arc<Regex>>,
     time_left: Duration,
 }
 
 impl NameFilter {
-    pub async fn new(name: &str, is_regex: bool) -> Result<NameFilter> {
+    pub async fn new(user: &str, name: &str, is_regex: bool) -> Result<NameFilter> {
         if name.len() > PATTERN_BYTES_MAX {
             return Err(invalid(format!("must be at most {PATTERN_BYTES_MAX} bytes (got {})", name.len())));
         }
         let pattern = if is_regex { name.to_owned() } else { fancy_regex::escape(name).into_owned() };
-        let regex = if name.is_empty() { None } else { Some(Arc::new(offload(move || compile(&pattern)).await?)) };
-        Ok(NameFilter { regex, time_left: TIME_BUDGET })
+        let regex =
+            if name.is_empty() { None } else { Some(Arc::new(WORKER.run(user, move || compile(&pattern)).await?)) };
+        Ok(NameFilter { user: user.to_owned(), regex, time_left: TIME_BUDGET })
     }
 
     /// Returns the matching entries. Reaching a limit is an error, since a partial result would mislead an autoscaler.
     pub async fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Entry>> {
-        let Some(regex) = self.regex.clone() else { return Ok(entries) };
-        let budget = self.time_left;
-        let (matching, elapsed) = offload(move || select(&regex, entries, budget)).await?;
-        self.time_left = budget.saturating_sub(elapsed);
-        Ok(matching)
+        let Some(regex) = &self.regex else { return Ok(entries) };
+        let mut scan =
+            Scan { regex: regex.clone(), rest: entries.into(), matching: Vec::new(), time_left: self.time_left };
+        while !scan.rest.is_empty() {
+            scan = WORKER.run(&self.user, move || scan.advance()).await?;
+        }
+        self.time_left = scan.time_left;
+        Ok(scan.matching)
     }
 }
 
-fn select(regex: &Regex, entries: Vec<Entry>, budget: Duration) -> Result<(Vec<Entry>, Duration)> {
-    let (started, mut matching) = (Instant::now(), Vec::new());
-    for entry in entries {
-        if started.elapsed() >= budget {
+/// The progress of matching a list of queues.
+struct Scan {
+    regex: Arc<Regex>,
+    rest: VecDeque<Entry>,
+    matching: Vec<Entry>,
+    time_left: Duration,
+}
+
+impl Scan {
+    /// Matches names for one turn.
+    fn advance(mut self) -> Result<Scan> {
+        if self.time_left.is_zero() {
             return Err(invalid(format!("matching took more than {TIME_BUDGET:?}; simplify the pattern")));
         }
-        if regex.is_match(entry.queue.name.as_bytes()).map_err(invalid)? {
-            matching.push(entry);
+        let started = Instant::now();
+        while started.elapsed() < TURN
+            && let Some(entry) = self.rest.pop_front()
+        {
+            if self.regex.is_match(entry.queue.name.as_bytes()).map_err(invalid)? {
+                self.matching.push(entry);
+            }
         }
+        Ok(Scan { time_left: self.time_left.saturating_sub(started.elapsed()), ..self })
     }
-    Ok((matching, started.elapsed()))
 }
 
 fn compile(pattern: &str) -> Result<Regex> {
@@ -90,16 +111,6 @@ fn complexity(expr: &Expr) -> usize {
     }
 }
 
-async fn offload<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let permit = WORKER.acquire().await;
-    let task = tokio::task::spawn_blocking(move || {
-        // The task holds the permit, because it continues if the client disconnects.
-        let _permit = permit;
-        work()
-    });
-    task.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
-}
-
 fn invalid(reason: impl Display) -> Problem {
     Problem::invalid(format!("invalid `name`: {reason}"))
 }
@@ -108,13 +119,12 @@ fn invalid(reason: impl Display) -> Problem {
 mod tests {
     use super::*;
 
-    #[test]
-    fn matching_fails_when_the_time_budget_is_used_up() {
-        let run = |budget| {
-            let entry = Entry { namespace: String::new(), queue: Default::default() };
-            select(&compile("^").unwrap(), vec![entry], budget).map(|(matching, _)| matching.len())
-        };
-        assert_eq!(run(Duration::MAX).unwrap(), 1);
-        assert!(run(Duration::ZERO).unwrap_err().detail.contains("took more than"));
+    #[tokio::test]
+    async fn matching_fails_when_the_time_budget_is_used_up() {
+        let entries = || vec![Entry { namespace: String::new(), queue: Default::default() }];
+        let mut filter = NameFilter::new("ada", "^", true).await.unwrap();
+        assert_eq!(filter.apply(entries()).await.unwrap().len(), 1);
+        filter.time_left = Duration::ZERO;
+        assert!(filter.apply(entries()).await.is_err_and(|problem| problem.detail.contains("took more than")));
     }
 }

@@ -72,7 +72,8 @@ pub async fn list_in_vhost(
 async fn list(caller: &Caller, scope: Scope, query: ListQuery, tracker: &RateTracker) -> Result<Response> {
     let Some(number) = query.page else { return list_unpaged(caller, &scope, tracker).await };
     let size = query.page_size.unwrap_or(PAGE_SIZE_DEFAULT);
-    let mut filter = NameFilter::new(&query.name, query.use_regex.eq_ignore_ascii_case("true")).await?;
+    let user = caller.account.user().unwrap_or_default();
+    let mut filter = NameFilter::new(user, &query.name, query.use_regex.eq_ignore_ascii_case("true")).await?;
     let mut page = Page::read(&scope, &mut filter, tracker, number, size).await?;
     if wait_if_rates_missing(&page.items).await {
         page = Page::read(&scope, &mut filter, tracker, number, size).await?;
