@@ -14,6 +14,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus::Registry;
 use tokio::task::JoinSet;
+use tokio_io_timeout::TimeoutWriter;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
@@ -28,6 +29,8 @@ pub const DEFAULT_PORT: u16 = 7604;
 /// The time that a connection may wait for the headers of its next request. It exceeds the 60 seconds for which common
 /// proxies reuse an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// The time that a client may go without reading any of a response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of a connection's read buffer, which also limits the request line and headers.
 const BUFFER_BYTES: usize = 32 * 1024;
 
@@ -92,10 +95,12 @@ async fn serve_connection(connection: Connection, routes: Router, shutdown: Canc
         request.extensions_mut().insert(client.clone());
         routes.clone().oneshot(request)
     });
+    let mut connection = TimeoutWriter::new(connection);
+    connection.set_timeout(Some(WRITE_TIMEOUT));
     let mut builder = http1::Builder::new();
     // Without `writev`, hyper would copy each response into a buffer that no memory reservation covers.
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(BUFFER_BYTES).writev(true);
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(Box::pin(connection)), service));
     let result = match shutdown.run_until_cancelled(&mut serving).await {
         Some(result) => result,
         None => {
@@ -105,5 +110,21 @@ async fn serve_connection(connection: Connection, routes: Router, shutdown: Canc
     };
     if let Err(error) = result {
         tracing::debug!(%error, "an HTTP connection ended with an error");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_reads_nothing_is_disconnected() {
+        let (mut client, server) = tokio::io::duplex(1024);
+        client.write_all(&b"GET / HTTP/1.1\r\n\r\n".repeat(10)).await.unwrap();
+        let routes = Router::new().route("/", get(async || vec![0_u8; 100_000]));
+        let serving = serve_connection(Connection::new(server), routes, CancellationToken::new());
+        tokio::time::timeout(WRITE_TIMEOUT + Duration::from_secs(1), serving).await.unwrap();
     }
 }

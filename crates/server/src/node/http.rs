@@ -20,6 +20,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus::Registry;
 use tokio::net::TcpListener;
+use tokio_io_timeout::TimeoutWriter;
 
 use crate::broker::replicas::{self, Replicas};
 use crate::broker::resources::Resources;
@@ -47,6 +48,8 @@ pub const ENROLMENT_STARTED: &str = "started\n";
 /// The timeout for receiving a request's headers, measured from the start of the connection or from the previous
 /// response.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that a client may go without reading any of a response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Serves `routes` on `listener`. Never completes.
 pub async fn serve(listener: TcpListener, limiter: ConnectionLimiter, routes: Router) {
@@ -56,8 +59,10 @@ pub async fn serve(listener: TcpListener, limiter: ConnectionLimiter, routes: Ro
     let connections = Tcp::with_limiter(limiter).connections(listener);
     connections
         .for_each(|connection| {
+            let mut connection = TimeoutWriter::new(connection);
+            connection.set_timeout(Some(WRITE_TIMEOUT));
             // Errors are ignored, because a client that disconnects or times out needs no response.
-            let serving = server.serve_connection(TokioIo::new(connection), service.clone()).map(drop);
+            let serving = server.serve_connection(TokioIo::new(Box::pin(connection)), service.clone()).map(drop);
             tokio::spawn(serving);
             std::future::ready(())
         })
