@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use http::header::{HOST, ORIGIN};
+use http::header::{HOST, ORIGIN, STRICT_TRANSPORT_SECURITY};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue};
 
@@ -33,12 +33,17 @@ pub async fn enforce(State(app): State<AppState>, request: Request, next: Next) 
         let is_page = request.method().is_safe() && !request.uri().path().starts_with("/api");
         if is_page { Ok(()) } else { check_origin(&app.options, &host, request.headers()) }
     });
+    // The policy covers every port of a name, so on `localhost` it would lock a browser out of unrelated servers.
+    let is_localhost = authority(request.headers()).is_some_and(|it| it.host().eq_ignore_ascii_case("localhost"));
     let mut response = match checked {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
     for (name, value) in RESPONSE_HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    if app.options.uses_tls && !is_localhost {
+        response.headers_mut().insert(STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000"));
     }
     response
 }
@@ -48,14 +53,18 @@ pub fn authority(headers: &HeaderMap) -> Option<Authority> {
     headers.get(HOST)?.to_str().ok().filter(|host| !host.contains('@'))?.parse().ok()
 }
 
+/// Returns whether `host` is `localhost`, an IP address or one of `names`. Any other name may belong to an attacker.
+pub fn is_own_host(host: &str, names: &[String]) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.iter().any(|name| name.eq_ignore_ascii_case(host))
+}
+
 /// Prevents DNS rebinding, in which a site points its own name at this node to become same-origin with it.
 fn check_host(options: &Options, headers: &HeaderMap) -> Result<Authority> {
     let authority = authority(headers).ok_or_else(|| Problem::invalid("the request needs a valid `Host` header"))?;
     let host = authority.host();
-    let is_allowed = host.eq_ignore_ascii_case("localhost")
-        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || options.allowed_hosts.as_ref().is_none_or(|names| names.iter().any(|name| name.eq_ignore_ascii_case(host)));
-    if !is_allowed {
+    if options.allowed_hosts.as_ref().is_some_and(|names| !is_own_host(host, names)) {
         let detail =
             format!("the host name `{host}` is not allowed; use `localhost`, or add it to `api_allowed_hosts`");
         return Err(Problem::new(ErrorCode::UnknownHost, detail));

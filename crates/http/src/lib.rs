@@ -29,6 +29,7 @@ mod metrics;
 mod server;
 
 pub use self::backend::{Account, Backend, Reservation};
+pub use self::browser_policy::{authority, is_own_host};
 pub use self::server::{DEFAULT_PORT, Server};
 pub use self::session_store::{Proof, SessionSecret, SessionStore};
 pub use self::state::Options;

@@ -95,7 +95,8 @@ settings! {
     /// `client_address`. A non-loopback address requires TLS and `authentication`, even with `allow_insecure`.
     api_address: Option<SocketAddr> = None, example = r#""127.0.0.1:7604""#;
     /// The host names that the HTTP API accepts in the `Host` header, in addition to `localhost` and IP addresses. If
-    /// the list is empty, a node with TLS and `authentication` accepts any name.
+    /// the list is empty, a node with TLS and `authentication` accepts any name. A loopback `http_address` accepts only
+    /// these names, `localhost` and IP addresses.
     api_allowed_hosts: Vec<String> = Vec::new(), example = r#"["dwell.example.com"]"#;
     /// How long a console session that this node opens lasts without activity. The console's automatic refreshes are not
     /// activity.

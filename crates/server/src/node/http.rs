@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, HOST};
+use axum::middleware::map_request_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use dwell_consensus::clock::{ClockMode, ClockStatus};
 use dwell_consensus::cluster::catalog_sync::{CatalogSync, NotServing};
 use dwell_consensus::group::Group;
 use dwell_consensus::types::NodeId;
+use dwell_http::{authority, is_own_host};
 use dwell_transport::{ConnectionLimiter, Tcp};
 use futures::{FutureExt, StreamExt};
 use hyper::server::conn::http1;
@@ -24,6 +26,7 @@ use tokio_io_timeout::TimeoutWriter;
 
 use crate::broker::replicas::{self, Replicas};
 use crate::broker::resources::Resources;
+use crate::config::Config;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::{LAG_MAX, ReplicaHealth};
@@ -89,7 +92,9 @@ pub struct Node {
 }
 
 /// Returns a router for `/metrics`, `/healthz`, `/readyz` and `/enrolment`.
-pub fn router(node: Node) -> Router {
+pub fn router(node: Node, config: &Config) -> Router {
+    // On a network, Prometheus may use any name for this node.
+    let allowed_hosts = config.http_address.ip().is_loopback().then(|| config.api_allowed_hosts.clone());
     let scraper = Arc::new(Scraper::default());
     Router::new()
         .route("/", get(async || INDEX))
@@ -97,10 +102,23 @@ pub fn router(node: Node) -> Router {
         .route("/healthz", get(healthz))
         .route("/readyz", get(|node| readyz(node, false)))
         .route(READY_FOR_DEFAULT_PATH, get(|node| readyz(node, true)))
+        .route_layer(map_request_with_state(allowed_hosts, check_host))
         // Other nodes query this path while they bootstrap or join the cluster. It always reports that this node has
         // started, because these routes are not served until then.
         .route(ENROLMENT_PATH, get(async || ENROLMENT_STARTED))
         .with_state(node)
+}
+
+/// Prevents DNS rebinding, by which a web page could read this port through a browser on the same machine.
+async fn check_host(
+    State(allowed): State<Option<Vec<String>>>,
+    request: Request,
+) -> Result<Request, (StatusCode, &'static str)> {
+    let Some(names) = allowed.filter(|_| request.headers().contains_key(HOST)) else { return Ok(request) };
+    if authority(request.headers()).is_some_and(|it| is_own_host(it.host(), &names)) {
+        return Ok(request);
+    }
+    Err((StatusCode::FORBIDDEN, "the host name is not allowed; use `localhost`, or add it to `api_allowed_hosts`\n"))
 }
 
 async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {

@@ -80,7 +80,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
     let (interval, scrubbed) = (Duration::from_millis(node.config.scrub_interval_ms), replicas.clone());
     group.spawn(node.resources.scrubber.clone().run_periodically(interval, move || scrubbed.groups()));
     node.monitor_resources(ResourceMeter::system(data_directory));
-    let routes = http::router(http::Node {
+    let monitored = http::Node {
         group: group.clone(),
         registry,
         queue_latency: node.resources.dispatcher.queue_latency(),
@@ -88,7 +88,8 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
         replica_health: node.resources.replica_health.clone(),
         replicas: replicas.clone(),
         stopping: stopping.clone(),
-    });
+    };
+    let routes = http::router(monitored, &node.config);
     let outcome = tokio::select! {
         served = node.serve() => served,
         () = http::serve(http_listener, limits.http, routes) => Ok(()),
