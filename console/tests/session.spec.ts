@@ -1,3 +1,4 @@
+import type { Request } from "@playwright/test";
 import { repeat } from "./support/broker";
 import { expect, test } from "./support/fixtures";
 import type { ConsoleUi } from "./support/ui";
@@ -47,4 +48,34 @@ test("after a session expires, a user limited to one queue sees no other", async
   await ui.button("Publish message").click();
   await ui.submit();
   await expect(ui.dialog.getByRole("alert")).toContainText("permission");
+});
+
+test("only the user's input counts as activity", async ({ page, cluster, ui }) => {
+  await page.clock.install();
+  await page.goto("/cluster");
+  await logIn(ui, "admin", cluster.adminPassword);
+  await ui.expectText("Healthy");
+  await ui.loaded();
+  const isActivity = (request: Request) => !request.headers()["x-dwell-background"];
+  const [poll] = await Promise.all([page.waitForRequest("**/api/**"), page.clock.fastForward("02:00")]);
+  expect(isActivity(poll)).toBe(false);
+  await Promise.all([page.waitForRequest(isActivity), ui.link("Schedules").click()]);
+});
+
+test.describe("on three nodes", () => {
+  test.use({ clusterOptions: { users: true, nodes: 3 } });
+
+  test("a session outlives its node, and logins work without a quorum", async ({ page, cluster, ui }) => {
+    await page.goto("/cluster");
+    await logIn(ui, "admin", cluster.adminPassword);
+    await expect(ui.heading).toHaveText("Cluster");
+    cluster.kill(1);
+    cluster.kill(2);
+    await page.goto(`${cluster.url(3)}/cluster`);
+    await ui.button("Log out").click();
+    await ui.expectText("the cluster did not confirm it");
+    expect(await page.context().cookies()).toEqual([]);
+    await logIn(ui, "admin", cluster.adminPassword);
+    await expect(ui.heading).toHaveText("Cluster");
+  });
 });

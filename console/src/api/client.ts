@@ -1,13 +1,16 @@
 import { signal } from "@preact/signals";
 import createClient, { createQuerySerializer, type Middleware } from "openapi-fetch";
 import { namespace } from "../lib/navigation";
+import { markIfBackground } from "./activity";
 import { ApiError } from "./errors";
 import type { Identity, Problem, paths } from "./schema";
 
 const READ_TIMEOUT_MS = 30_000;
 
+export type NoSession = "missing" | "expired" | "logout_unconfirmed";
+
 /** The current user, or the reason that there is none. */
-export const session = signal<Identity | "missing" | "expired">("missing");
+export const session = signal<Identity | NoSession>("missing");
 
 const middleware: Middleware = {
   onRequest({ request, params }) {
@@ -15,6 +18,7 @@ const middleware: Middleware = {
     if (Object.values(params.path ?? {}).some((name) => name === "." || name === "..")) {
       throw new ApiError("invalid_argument", "a browser cannot address the names `.` and `..`; use the CLI");
     }
+    markIfBackground(request);
     if (request.method === "GET") return new Request(request, { signal: AbortSignal.timeout(READ_TIMEOUT_MS) });
     const token = typeof session.value === "object" && session.value.csrf_token;
     if (token) request.headers.set("X-CSRF-Token", token);

@@ -34,7 +34,7 @@ export function App() {
         <Routes />
       </Shell>
     );
-  return <Loaded resource={restored}>{() => <LoginPage expired={identity === "expired"} />}</Loaded>;
+  return <Loaded resource={restored}>{() => <LoginPage reason={identity} />}</Loaded>;
 }
 
 function Routes() {

@@ -1,6 +1,6 @@
 import { useMutation } from "@tanstack/preact-query";
 import { useState } from "preact/hooks";
-import { clusterApi, read, session } from "../api/client";
+import { clusterApi, type NoSession, read, session } from "../api/client";
 import type { Credentials } from "../api/schema";
 import { submitTo } from "../lib/forms";
 import { Field } from "../ui/controls";
@@ -11,7 +11,7 @@ async function logIn(body: Credentials) {
   session.value = await read(clusterApi.POST("/api/v1/session", { body }));
 }
 
-export function LoginPage({ expired }: { expired: boolean }) {
+export function LoginPage({ reason }: { reason: NoSession }) {
   const [usesToken, setUsesToken] = useState(false);
   const { mutate, error, isPending } = useMutation({ mutationFn: logIn });
   return (
@@ -19,7 +19,13 @@ export function LoginPage({ expired }: { expired: boolean }) {
       <form class="card stack" onSubmit={submitTo(mutate)}>
         <img src="/favicon.svg" alt="" width={40} height={40} />
         <Page title="Log in" subtitle="Use your Dwell account on this cluster.">
-          {expired && <Notice tone="info">Your session has expired. Log in again to continue.</Notice>}
+          {reason === "expired" && <Notice tone="info">Your session has expired. Log in again to continue.</Notice>}
+          {reason === "logout_unconfirmed" && (
+            <Notice tone="warning">
+              This browser is logged out, but the cluster did not confirm it. If the session may have been copied, ask
+              an administrator to end it.
+            </Notice>
+          )}
           {usesToken ? (
             <Field label="Token" hint="A JSON Web Token from your identity provider.">
               <input name="token" type="password" autocomplete="off" required />

@@ -1,6 +1,5 @@
 import { LogOut, Moon, Sun } from "lucide-preact";
-import { clusterApi, session, write } from "../api/client";
-import { nullIf } from "../api/errors";
+import { clusterApi, session } from "../api/client";
 import { isStale, SLOW_POLL_MS, useResource } from "../api/queries";
 import { getCluster, listNamespaces } from "../api/resources";
 import { href, namespace } from "../lib/navigation";
@@ -12,13 +11,15 @@ import { showToast } from "../ui/toast";
 const NAMESPACES_MAX = 1000;
 
 async function logOut() {
-  try {
-    await write(clusterApi.DELETE("/api/v1/session")).catch(nullIf("unauthenticated"));
+  const result = await clusterApi.DELETE("/api/v1/session").catch(() => null);
+  if (result?.response.ok) {
     // The Back button can restore this document, so it must not keep the user's data.
     session.value = "missing";
     location.assign("/");
-  } catch {
-    showToast("warning", "The node did not confirm the logout, so you may still be logged in.");
+  } else if (result?.error?.code === "outcome_unknown") {
+    session.value = "logout_unconfirmed";
+  } else {
+    showToast("warning", "The logout failed, so you may still be logged in. Reload the page and try again.");
   }
 }
 
