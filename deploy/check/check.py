@@ -427,7 +427,7 @@ def check_api_exposed(cases, findings):
     containers = {component(pod): pod["spec"]["containers"][0] for each in cases["console"] for pod in pods(each)}
     environment = {variable["name"]: variable.get("value") for variable in containers["server"]["env"]}
     findings.expect(environment["DWELL_API_ADDRESS"] == "0.0.0.0:7604", "the API does not listen on the pod's address")
-    findings.expect(objects["Service dwell-api"]["spec"]["sessionAffinity"] == "ClientIP", "sessions are not sticky")
+    findings.expect("Service dwell-api" in objects, "the API has no Service")
     findings.expect(json.loads(environment["DWELL_TRUSTED_PROXIES"]) == ["10.244.0.0/16"], "the proxy is not trusted")
     annotations = objects["Ingress dwell-api"]["metadata"]["annotations"]
     findings.expect({"HTTPS", "cookie", "public"} <= set(annotations.values()), f"Ingress annotations: {annotations}")

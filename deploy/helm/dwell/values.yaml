@@ -43,7 +43,7 @@ api:
     host: ""
     # The Secret with the certificate for `host`. If empty, the controller uses its default certificate.
     tlsSecret: ""
-    # The controller must connect with HTTPS, use sticky sessions and preserve the Host header. The chart adds the
+    # The controller must connect with HTTPS and preserve the Host header. The chart adds the
     # annotations that ingress-nginx needs.
     annotations: {}
 

@@ -26,9 +26,6 @@
 {{/* Annotations for ingress-nginx, which preserves the Host header by default. */}}
 {{- define "dwell.apiIngressAnnotations" -}}
 nginx.ingress.kubernetes.io/backend-protocol: HTTPS
-# Ingress controllers connect to pods directly, which bypasses the Service's affinity.
-nginx.ingress.kubernetes.io/affinity: cookie
-nginx.ingress.kubernetes.io/affinity-mode: persistent
 # The largest value of request_bytes_max.
 nginx.ingress.kubernetes.io/proxy-body-size: 48m
 # A receive request can wait for 60 seconds, which is also the default timeout.

@@ -13,11 +13,6 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.api.service.type }}
-  # A console session is valid for 12 hours, and only on the node that opened it.
-  sessionAffinity: ClientIP
-  sessionAffinityConfig:
-    clientIP:
-      timeoutSeconds: 43200
   selector:
     {{- include "dwell.selector" . | nindent 4 }}
     app.kubernetes.io/component: server
