@@ -29,9 +29,10 @@ def own_node(tmp_path):
 
 
 @pytest.fixture
-def cluster(tmp_path):
-    """Three nodes by ID, which the test may stop."""
-    nodes = {node_id: Node(tmp_path / str(node_id), node_id=node_id) for node_id in [1, 2, 3]}
+def cluster(tmp_path, request):
+    """Three nodes by ID, which the test may stop. An indirect parameter holds their settings."""
+    settings = getattr(request, "param", {})
+    nodes = {node_id: Node(tmp_path / str(node_id), node_id=node_id, **settings) for node_id in [1, 2, 3]}
     members = [f"--member={key}={node.address('peer')},{node.address('client')}" for key, node in nodes.items()]
     with ExitStack() as stack:
         for node in nodes.values():

@@ -36,6 +36,7 @@ def test_every_operation_requires_authentication(secure_node):
     api = secure_node.client()
     operations = api.operations()
     operations.remove(("POST", "/session"))
+    operations.remove(("DELETE", "/session"))
     for method, path in operations:
         api.fails(401, "unauthenticated", method, re.sub(r"{\w+}", "1", path))
     assert api.request("HEAD", "/queues").status_code == 401
@@ -88,6 +89,12 @@ def test_a_token_authenticates_requests_and_sessions(tmp_path):
         api.fails(401, "unauthenticated", "POST", "/session", {"token": issue_token(key, -3600)})
         assert api.post("/session", {"token": token})["user"] == "worker"
         assert api.counts(queue) == {"ready": 1}
+        session = json.loads(node.cli("session", "list", "--output=json"))
+        api.post("/session", {"token": issue_token(key, 300)})
+        assert json.loads(node.cli("session", "list", "--output=json"))["expires_at_ms"] < session["expires_at_ms"]
+        public_key["x"] = base64url(Ed25519PrivateKey.generate().public_key().public_bytes_raw())
+        jwks_file.write_text(json.dumps({"keys": [public_key]}))
+        eventually(lambda: api.request("GET", "/session").status_code == 401)
 
 
 def test_cookie_flags(secure_node):

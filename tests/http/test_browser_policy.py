@@ -54,3 +54,17 @@ def test_security_headers(node, path):
     assert headers["X-Content-Type-Options"] == "nosniff"
     assert headers["Cache-Control"] == ("no-store" if path.startswith("/api") else "no-cache")
     assert "Access-Control-Allow-Origin" not in headers
+
+
+@pytest.mark.parametrize(("host", "status"), [("other.example", 403), ("dwell.example", 200), ("localhost:1", 200)])
+def test_a_local_metrics_port_checks_the_host(node, host, status):
+    assert node.monitoring.request("GET", "/metrics", headers={"Host": host}).status_code == status
+
+
+def test_tls_responses_require_https(node, secure_node):
+    def policy(node, host):
+        return node.client().request("GET", "/queues", headers={"Host": host}).headers.get("Strict-Transport-Security")
+
+    assert policy(secure_node, "dwell.example") == "max-age=31536000"
+    assert not policy(secure_node, "localhost")
+    assert not policy(node, "dwell.example")
