@@ -3,7 +3,7 @@
 #
 # The TriggerAuthentication must come first, because KEDA 2.20 ignores one that is created after the ScaledObject.
 # The Helm chart creates its Secret. Copy it if the workers run in another Kubernetes namespace, and add the user:
-#   dwell user add keda --no-password --read renderings
+#   dwell user add keda --no-password --view renderings
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:

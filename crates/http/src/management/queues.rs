@@ -49,7 +49,7 @@ pub async fn get(
     Ok(Json(queue))
 }
 
-/// Looks up a queue on which the user has any permission. `DescribeQueue` would require the permission to consume.
+/// Looks up a queue by name. Unlike with `DescribeQueue`, a queue that the user may not see is not found.
 async fn find(caller: &Caller, name: &str) -> Result<Entry> {
     let request = v1::ListQueuesRequest { prefix: name.to_owned(), page_size: 1, ..Default::default() };
     let queue = caller.read(request).await?.queues.pop().filter(|queue| queue.name == name).ok_or_else(not_found)?;

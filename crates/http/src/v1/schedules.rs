@@ -32,6 +32,8 @@ pub fn routes() -> OpenApiRouter<AppState> {
 pub struct Schedule {
     name: String,
     definition: ScheduleDefinition,
+    /// True if `definition.message` contains only its destination, because the user may not browse the schedule.
+    content_hidden: bool,
     paused: bool,
     /// Null if the schedule is paused or finished.
     next_due_at: Option<Timestamp>,
@@ -50,6 +52,7 @@ impl From<v1::Schedule> for Schedule {
         Schedule {
             name: schedule.name,
             definition: schedule.definition.unwrap_or_default().into(),
+            content_hidden: schedule.content_hidden,
             paused: schedule.paused,
             next_due_at: Timestamp::nonzero(schedule.next_due_at_ms),
             fired: schedule.fired,
@@ -120,7 +123,7 @@ struct SchedulePage {
 
 /// List schedules
 ///
-/// Returns the schedules that the user may read, ordered by name.
+/// Returns the schedules on which the user has a permission, ordered by name.
 #[utoipa::path(
     get, path = "/schedules", tag = "Schedules", params(ScheduleSearch, Paging),
     responses((status = 200, body = SchedulePage))

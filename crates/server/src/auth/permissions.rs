@@ -86,6 +86,9 @@ impl<'a> Permissions<'a> {
             (Requirement::Browse(name), _) if self.allow(&Requirement::Read(name)) => return true,
             (Requirement::Browse(name), _) if name.starts_with(REPLY_QUEUE_PREFIX) => return false,
             (Requirement::Browse(name), Some(given)) => (&self.browse, &*given.browse, name),
+            (Requirement::Renew(name), Some(given)) if name.starts_with(REPLY_QUEUE_PREFIX) => {
+                return !given.is_read_only();
+            }
             (Requirement::Renew(name), _) => {
                 let kinds = [Requirement::Read, Requirement::Write, Requirement::Configure, Requirement::Recall];
                 return kinds.iter().any(|kind| self.allow(&kind(name)));
@@ -137,6 +140,18 @@ mod tests {
         let may = |need| may(&user, "default", need);
         assert!(may(Requirement::Administrator("")) && may(Requirement::User) && may(Requirement::Write("w")));
         assert!(!may(Requirement::Write("v")) && !may(Requirement::Read("w")) && !may(Requirement::Configure("w")));
+    }
+
+    #[test]
+    fn a_viewer_has_no_access_to_reply_queues() {
+        let permission = Permission { view: ".*".into(), browse: ".*".into(), ..Permission::default() };
+        let user = UserRecord { name: "ada".into(), permission, ..UserRecord::default() };
+        for owner in ["ada", "bob"] {
+            let name = dwell_api::reserved_names::reply_queue(owner, "1");
+            for kind in [Requirement::DeclareReplyQueue, Requirement::Read, Requirement::Browse, Requirement::List] {
+                assert!(!may(&user, "default", kind(&name)), "{}", kind(&name));
+            }
+        }
     }
 
     #[test]

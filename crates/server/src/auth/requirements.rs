@@ -136,6 +136,11 @@ pub fn targets(messages: &[v1::PublishMessage]) -> Requirements<'_> {
     needs
 }
 
+/// Returns the permission needed to see a queue's settings and counts. Reply queues are not listed, even to their users.
+pub fn viewed(queue: &str) -> Requirement<'_> {
+    if queue.starts_with(REPLY_QUEUE_PREFIX) { Read(queue) } else { List(queue) }
+}
+
 pub fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
     // Without these conditions, a user who lacks configure permission could create permanent queues.
     let is_temporary = |settings: &v1::QueueSettings| {

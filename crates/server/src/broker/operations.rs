@@ -12,7 +12,7 @@ use crate::auth::Requirement::{
 };
 use crate::auth::requirements::{
     PermissionRule, Requirements, binding, declared, is_purge, recalled, restored, selected, targets, targets_of,
-    updated,
+    updated, viewed,
 };
 use crate::broker::context::CallContext;
 use crate::broker::local::{Handler, Handling, LocalBroker};
@@ -69,7 +69,7 @@ operations! {
         // Any user may read a producer's sequence numbers, which reveal nothing about the messages or their
         // destinations.
         GetProducerRequest => publish.get_producer, |_| vec![User];
-        GetQueueCountsRequest => queues.get_queue_counts, |it| vec![Read(&it.queue)];
+        GetQueueCountsRequest => queues.get_queue_counts, |it| vec![viewed(&it.queue)];
         // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
         DeclareScheduleRequest => schedules.declare_schedule, |it| {
             let message = it.definition.as_ref().and_then(|it| it.message.as_ref());
@@ -79,7 +79,7 @@ operations! {
         PauseScheduleRequest => schedules.pause_schedule, |it| vec![Configure(&it.schedule)];
         ResumeScheduleRequest => schedules.resume_schedule, |it| vec![Configure(&it.schedule)];
         TriggerScheduleRequest => schedules.trigger_schedule, |it| vec![Write(&it.schedule)];
-        DescribeScheduleRequest => schedules.describe_schedule, |it| vec![Read(&it.schedule)];
+        DescribeScheduleRequest => schedules.describe_schedule, |it| vec![List(&it.schedule)];
         ListSchedulesRequest => schedules.list_schedules, |_| vec![Admitted];
         PreviewScheduleRequest => schedules.preview_schedule, |_| vec![User];
     }
@@ -107,12 +107,11 @@ operations! {
         DescribeQueueRequest => queues.describe_queue, |it| match it.renew {
             // A responder checks whether a requester is still waiting. The queue's random name is its authorization.
             true if it.queue.starts_with(REPLY_QUEUE_PREFIX) => vec![AnyPermission],
-            true => vec![List(&it.queue)],
-            false => vec![Read(&it.queue)],
+            _ => vec![viewed(&it.queue)],
         };
         // Exchange requests. A binding requires read permission on its source and write permission on its destination.
         DeclareExchangeRequest => exchanges.declare_exchange, |it| {
-            // Standard exchanges are created on first use, by any user. The handler checks the alternate exchange.
+            // Standard exchanges are created on first use. The handler checks the alternate exchange.
             vec![if is_standard_declaration(it) { Admitted } else { Configure(&it.exchange) }]
         };
         DeleteExchangeRequest => exchanges.delete_exchange, |it| vec![Configure(&it.exchange)];
@@ -150,7 +149,7 @@ operations! {
         GetMessageRequest => inventory.get_message, |it| vec![Browse(&it.queue)];
         GetHistoryRequest => inventory.get_history, |it| vec![Browse(&it.queue)];
         BrowseMessagesRequest => inventory.browse_messages, |it| vec![Browse(&it.queue)];
-        ForecastRequest => inventory.forecast, |it| vec![Read(&it.queue)];
+        ForecastRequest => inventory.forecast, |it| vec![viewed(&it.queue)];
         GetTimelineRequest => inventory.get_timeline,
             |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];
         GetTimeZonesRequest => zones.get_time_zones, |_| vec![User];

@@ -187,8 +187,8 @@ async fn add_user_with(root: &Caller, user: &str, administrator: bool, permissio
 }
 
 /// Lists every RPC with a sample request and its required permissions. Each permission is a letter: `r` (read), `w`
-/// (write), `c` (configure), `m` (recall) or `a` (administrator). An empty string means that any authenticated user may
-/// call the RPC.
+/// (write), `c` (configure), `m` (recall), `v` (view), `b` (browse) or `a` (administrator). An empty string means that
+/// any authenticated user may call the RPC.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let q = || "q".to_owned();
     let settings = v1::QueueSettings {
@@ -230,11 +230,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Messages/Extend", v1::ExtendRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Transact", transact.encode_to_vec(), "rw"),
         ("Messages/GetProducer", v1::GetProducerRequest { producer_id: "p".into() }.encode_to_vec(), ""),
-        ("Messages/GetQueueCounts", v1::GetQueueCountsRequest { queue: q() }.encode_to_vec(), "r"),
+        ("Messages/GetQueueCounts", v1::GetQueueCountsRequest { queue: q() }.encode_to_vec(), "v"),
         ("Queues/DeclareQueue", declare(None), "c"),
         ("Queues/DeclareQueue", declare(Some(settings)), "crw"),
         ("Queues/UpdateQueue", v1::UpdateQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "c"),
-        ("Queues/DescribeQueue", v1::DescribeQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
+        ("Queues/DescribeQueue", v1::DescribeQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
         ("Queues/ListQueues", list(), ""),
         ("Exchanges/DeclareExchange", exchange.encode_to_vec(), "c"),
         (
@@ -289,14 +289,14 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::RedriveMatchingRequest { selection, to_queue: "other".into(), ..Default::default() }.encode_to_vec(),
             "rwm",
         ),
-        ("Inventory/GetMessage", v1::GetMessageRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
+        ("Inventory/GetMessage", v1::GetMessageRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
         (
             "Inventory/BrowseMessages",
             v1::BrowseMessagesRequest { queue: q(), ..Default::default() }.encode_to_vec(),
-            "r",
+            "b",
         ),
-        ("Inventory/GetHistory", v1::GetHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
-        ("Inventory/Forecast", v1::ForecastRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
+        ("Inventory/GetHistory", v1::GetHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
+        ("Inventory/Forecast", v1::ForecastRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
         (
             "Schedules/DeclareSchedule",
             v1::DeclareScheduleRequest { schedule: "s".into(), definition, ..Default::default() }.encode_to_vec(),
@@ -305,7 +305,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Schedules/PauseSchedule", schedule.clone(), "c"),
         ("Schedules/ResumeSchedule", schedule.clone(), "c"),
         ("Schedules/TriggerSchedule", schedule.clone(), "w"),
-        ("Schedules/DescribeSchedule", schedule.clone(), "r"),
+        ("Schedules/DescribeSchedule", schedule.clone(), "v"),
         ("Schedules/DeleteSchedule", schedule, "c"),
         ("Schedules/ListSchedules", list(), ""),
         ("Inventory/GetTimeline", list(), ""),
@@ -329,13 +329,13 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::TransferLeaderRequest { node_id: Some(0), ..Default::default() }.encode_to_vec(),
             "a",
         ),
-        ("externalscaler.ExternalScaler/IsActive", scaled.encode_to_vec(), "r"),
-        ("externalscaler.ExternalScaler/StreamIsActive", scaled.encode_to_vec(), "r"),
-        ("externalscaler.ExternalScaler/GetMetricSpec", scaled.encode_to_vec(), "r"),
+        ("externalscaler.ExternalScaler/IsActive", scaled.encode_to_vec(), "v"),
+        ("externalscaler.ExternalScaler/StreamIsActive", scaled.encode_to_vec(), "v"),
+        ("externalscaler.ExternalScaler/GetMetricSpec", scaled.encode_to_vec(), "v"),
         (
             "externalscaler.ExternalScaler/GetMetrics",
             GetMetricsRequest { scaled_object_ref: Some(scaled), ..Default::default() }.encode_to_vec(),
-            "r",
+            "v",
         ),
         ("Namespaces/CreateNamespace", list(), "a"),
         ("Namespaces/RestoreNamespace", list(), "a"),
@@ -380,6 +380,15 @@ fn the_permission_table_covers_every_rpc() {
     assert_eq!(named, calls);
 }
 
+#[test]
+fn a_viewer_may_call_only_reads() {
+    let reads = ["/Get", "/List", "/Describe", "/Browse", "/Search", "/Preview", "/Forecast", "ExternalScaler/"];
+    for (call, _, needed) in table() {
+        let is_allowed = needed.chars().all(|need| "vb".contains(need));
+        assert!(!is_allowed || reads.iter().any(|verb| call.contains(verb)), "{call}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn permissions_match_the_table() {
     let directory = tempfile::tempdir().unwrap();
@@ -393,15 +402,19 @@ async fn permissions_match_the_table() {
     let publishes = v1::Permission { write: anywhere(), recall: Some(String::new()), ..Default::default() };
     add_user_with(&root, "publisher", false, publishes).await;
     add_user_with(&root, "mover", false, v1::Permission { recall: Some(anywhere()), ..Default::default() }).await;
+    add_user_with(&root, "viewer", false, v1::Permission { view: anywhere(), ..Default::default() }).await;
+    add_user_with(&root, "browser", false, v1::Permission { browse: anywhere(), ..Default::default() }).await;
     let users = [
-        ("reader", "r"),
+        ("viewer", "v"),
+        ("browser", "vb"),
+        ("reader", "vbr"),
         // The recall permission defaults to the write permission.
-        ("writer", "wm"),
-        ("publisher", "w"),
-        ("mover", "m"),
-        ("configurer", "c"),
-        ("administrator", "a"),
-        ("root", "rwmca"),
+        ("writer", "vwm"),
+        ("publisher", "vw"),
+        ("mover", "vm"),
+        ("configurer", "vc"),
+        ("administrator", "va"),
+        ("root", "vbrwmca"),
     ];
 
     let nobody = Caller { authorization: None, ..root.clone() };

@@ -23,11 +23,10 @@ class UserInfo:
     """The pattern for queues that the user can consume and browse."""
     recall: str
     """A pattern selecting the queues in which the user can recall, reschedule, expire and redrive messages."""
-
-
-def permission(configure: str, write: str, read: str, recall: str) -> users_pb2.Permission:
-    """Builds a protobuf permission."""
-    return users_pb2.Permission(configure=configure, write=write, read=read, recall=recall)
+    view: str
+    """The pattern for resources whose settings and counts the user can see."""
+    browse: str
+    """The pattern for resources whose messages the user can inspect without changing them."""
 
 
 def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
@@ -42,4 +41,6 @@ def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
         read=may.read,
         # An unset recall permission defaults to the write permission.
         recall=may.recall if may.HasField("recall") else may.write,
+        view=may.view,
+        browse=may.browse,
     )

@@ -118,8 +118,8 @@ async fn other_credentials_never_authenticate_as_a_node() {
     let fixture = Fixture::start(1).await;
     let node = fixture.client(fixture.with_node_certificate());
     node.declare_queue("jobs", QueueSettings::default()).await.unwrap();
-    let read = Permission { read: "jobs".into(), ..Permission::default() };
-    node.add_user("keda", Some(PASSWORD.into()), false, read, None).await.unwrap();
+    let view = Permission { view: "jobs".into(), ..Permission::default() };
+    node.add_user("keda", Some(PASSWORD.into()), false, view, None).await.unwrap();
     for options in [fixture.with_certificate("keda"), fixture.with_node_certificate().login("keda", PASSWORD)] {
         let keda = fixture.client(options);
         keda.queue_counts("jobs").await.unwrap();

@@ -51,6 +51,10 @@ impl ExchangesHandler {
     ) -> Result<v1::DeclareExchangeResponse, RequestError> {
         // Create a standard exchange with its standard settings first, so that no declaration can redefine it.
         if let Some(standard) = standard_exchange(&request.exchange) {
+            // AMQP clients expect these exchanges to exist, so a viewer gets no error, but creates nothing.
+            if ![Requirement::AnyPermission, Requirement::Administrator("")].iter().any(|it| call.caller.meets(it)) {
+                return Ok(v1::DeclareExchangeResponse::default());
+            }
             let mut command = validate::declare_exchange(standard)?;
             if matches!(call.principal, Principal::User(_)) {
                 STANDARD_EXCHANGE_OWNER.clone_into(&mut command.owner);

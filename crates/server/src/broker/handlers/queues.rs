@@ -142,7 +142,7 @@ impl QueuesHandler {
         request: v1::DescribeQueueRequest,
     ) -> Result<v1::DescribeQueueResponse, RequestError> {
         let queue = self.describe(call.consistency(), request.queue).await?;
-        if request.renew {
+        if request.renew && call.caller.meets(&Requirement::Renew(&queue.name)) {
             self.renew(&queue).await?;
         }
         let permit = self.executor.read_permit(Consistency::Stale).await;

@@ -171,9 +171,11 @@ impl SchedulesHandler {
         let history = std::mem::take(&mut view.history);
         let shown = view.clone();
         let problems = self.executor.warnings(move |_, inspector| Some(inspector.schedule(&shown))).await?;
+        let may_browse = call.caller.meets(&Requirement::Browse(&view.name));
         Ok(v1::DescribeScheduleResponse {
-            revision: Some(view.definition.revision()),
-            schedule: Some(schedule_to_proto((view, problems))),
+            // The hash would confirm a guess of the body.
+            revision: may_browse.then(|| view.definition.revision()),
+            schedule: Some(schedule_to_proto(view, problems, may_browse)),
             history: history.into_iter().map(firing_to_proto).collect(),
             next_due_ms,
             next_due,
@@ -195,18 +197,20 @@ impl SchedulesHandler {
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let schedules = caller.with_permissions(|meets| {
-                    // Other permissions are not sufficient, because the list includes each schedule's message.
-                    let is_listed =
-                        |name: &str| meets(&Requirement::Administrator(name)) || meets(&Requirement::Read(name));
+                    let is_listed = |name: &str| meets(&Requirement::List(name));
                     machine.schedules_where(&request.prefix, after.as_deref(), page_size + 1, is_listed)
                 });
                 inspected(schedules, |schedule| inspector.schedule(schedule))
             })
             .await?;
         let page = Page::limited_by_size(schedules, page_size, |(schedule, _)| schedule.definition.encoded_len());
+        let convert = |(view, warnings): (ScheduleView, _)| {
+            let may_browse = call.caller.meets(&Requirement::Browse(&view.name));
+            schedule_to_proto(view, warnings, may_browse)
+        };
         Ok(v1::ListSchedulesResponse {
             next_page_token: page.last().map(|(schedule, _)| schedule.name.clone()).unwrap_or_default(),
-            schedules: page.items.into_iter().map(schedule_to_proto).collect(),
+            schedules: page.items.into_iter().map(convert).collect(),
         })
     }
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing_extensions import Self
 
-from dwell.users import permission
 from dwell.v1 import users_pb2
 from dwell.wire import methods
 from dwell.wire.cluster import Idempotency
@@ -42,6 +41,8 @@ class User:
         write: str = "",
         read: str = "",
         recall: str = "",
+        view: str = "",
+        browse: str = "",
     ) -> Self:
         """Creates the user.
 
@@ -50,20 +51,32 @@ class User:
 
         Raises `AlreadyExists` if the user exists.
         """
+        allowed = users_pb2.Permission(
+            configure=configure, write=write, read=read, recall=recall, view=view, browse=browse
+        )
         request = users_pb2.AddUserRequest(
             user=self.name,
             password=password,
             administrator=administrator,
-            permission=permission(configure, write, read, recall),
+            permission=allowed,
         )
         await self._session.cluster.call(methods.ADD_USER, request, Idempotency.NOT_IDEMPOTENT)
         return self
 
     async def set_permission(
-        self, *, configure: str = "", write: str = "", read: str = "", recall: str = ""
+        self,
+        *,
+        configure: str = "",
+        write: str = "",
+        read: str = "",
+        recall: str = "",
+        view: str = "",
+        browse: str = "",
     ) -> list[int]:
         """Replaces the user's permissions. Raises `NotFound` if the user does not exist."""
-        allowed = permission(configure, write, read, recall)
+        allowed = users_pb2.Permission(
+            configure=configure, write=write, read=read, recall=recall, view=view, browse=browse
+        )
         request = users_pb2.SetPermissionRequest(user=self.name, permission=allowed)
         result = await self._session.cluster.call(methods.SET_PERMISSION, request, Idempotency.IDEMPOTENT)
         return list(result.response.unconfirmed_node_ids)

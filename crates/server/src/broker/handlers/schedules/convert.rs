@@ -7,10 +7,16 @@ use dwell_proto::v1::timing::Visible;
 
 use crate::broker::convert::{MachineEnum as _, signed};
 
-pub(super) fn schedule_to_proto((view, warnings): (ScheduleView, Vec<String>)) -> v1::Schedule {
+/// Converts a schedule. Without `may_browse`, only the destination of its message remains.
+pub(super) fn schedule_to_proto(view: ScheduleView, warnings: Vec<String>, may_browse: bool) -> v1::Schedule {
+    let mut definition = definition_to_proto(view.definition);
+    if !may_browse && let Some(v1::PublishMessage { exchange, routing_key, queue, .. }) = definition.message.take() {
+        definition.message = Some(v1::PublishMessage { exchange, routing_key, queue, ..Default::default() });
+    }
     v1::Schedule {
         name: view.name,
-        definition: Some(definition_to_proto(view.definition)),
+        definition: Some(definition),
+        content_hidden: !may_browse,
         paused: view.paused,
         next_due_at_ms: signed(view.held_due_ms.iter().copied().min().unwrap_or(view.next_due_ms)),
         fired: view.fired,
