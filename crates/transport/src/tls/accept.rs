@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dwell_pools::Shares;
 use futures::StreamExt;
+use futures::future::OptionFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::client_auth::Issuers;
 use super::files::{Material, common_name, expiry, has_alternative_names};
-use super::trust::until_untrusted;
+use super::trust::{until_removed, until_untrusted};
 use crate::connection::PREFACE_BYTES;
 use crate::node_certificate::{KnownHosts, NodeCertificate, matches_any_host};
 use crate::{Connection, ConnectionLimiter, ConnectionSlot, Incoming, LogThrottle, Remote, source_network, tcp};
@@ -163,7 +164,14 @@ async fn negotiate(mut stream: TcpStream, tls: &Acceptor) -> io::Result<Connecti
     let Some(leaf) = chain.first() else { return Ok(connection.with(Remote { address, ..Remote::default() })) };
     let issuers = material.verifiers.issuers(&chain);
     let remote = Remote { address, ..tls.identify(leaf, issuers, material.verifiers.is_required)? };
-    Ok(connection.with(remote).until(until_untrusted(chain, issuers, current)))
+    let hosts = tls.known_hosts.clone().or_else(|| Some(remote.node_certificate.as_ref()?.hosts.clone()));
+    let removed = OptionFuture::from(hosts.map(|hosts| until_removed(leaf.clone(), hosts)));
+    Ok(connection.with(remote).until(async move {
+        tokio::select! {
+            () = until_untrusted(chain, issuers, current) => {}
+            Some(()) = removed => {}
+        }
+    }))
 }
 
 /// Rejects a plaintext connection with an HTTP error, so that the client can report the reason.

@@ -113,6 +113,37 @@ async fn a_listener_can_require_a_known_host() {
 }
 
 #[tokio::test]
+async fn only_the_connections_of_a_removed_host_are_closed() {
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let open = |host: &str| Tls::open(authority.sign(host, &directory.path().join(host))).unwrap();
+    let known = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let hosts = known.clone();
+    let address = echo(&open("127.0.0.1").with_known_hosts(Arc::new(move || hosts.lock().clone()))).await;
+    let is_open = async |connection: &mut Connection| {
+        connection.write_all(&[0; 64]).await.is_ok()
+            && connection.flush().await.is_ok()
+            && connection.read_exact(&mut [0; 64]).await.is_ok()
+    };
+    let mut connections = Vec::new();
+    // The first host connects while the node is joining, and is not in the membership that the node has replayed.
+    for host in ["leader", "kept", "removed"] {
+        let mut connection = open(host).connect(address.clone()).await.unwrap();
+        assert!(is_open(&mut connection).await);
+        connections.push(connection);
+        *known.lock() = vec!["kept".to_owned(), "removed".to_owned()];
+    }
+
+    known.lock().pop();
+    tokio::time::pause();
+    tokio::time::sleep(trust::MEMBERSHIP_INTERVAL * 3).await;
+    tokio::time::resume();
+    for (connection, expected) in connections.iter_mut().zip([true, true, false]) {
+        assert_eq!(is_open(connection).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn new_files_are_used_for_new_connections_and_bad_ones_are_not() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new) = (Authority::new(), Authority::new());
