@@ -1,9 +1,10 @@
 # A three-node cluster on one machine, for evaluation:
 #   docker compose --file deploy/compose.yaml up --build
+# The web console and the HTTP API are then at http://127.0.0.1:7604. To use the CLI:
 #   docker compose --file deploy/compose.yaml exec dwell-1 /usr/local/bin/dwell cluster status
 # For production, use deploy/helm or deploy/kubernetes. This setup does not survive the loss of the machine. It has no
-# TLS or authentication, so its ports are published on loopback only. The web console is not published, because it
-# requires both to listen on a container's address. To try the console, run `dwell dev`.
+# TLS or authentication, so its ports are published on loopback only. Use Docker 28 or later, because older
+# versions let hosts on the same network segment reach such ports.
 name: dwell
 
 x-node: &node
@@ -22,7 +23,9 @@ x-node: &node
     DWELL_CLIENT_ADDRESS: 0.0.0.0:7600
     DWELL_PEER_ADDRESS: 0.0.0.0:7601
     DWELL_HTTP_ADDRESS: 0.0.0.0:7602
+    DWELL_API_ADDRESS: 0.0.0.0:7604
     DWELL_ALLOW_INSECURE: "true"
+    DWELL_API_ALLOW_INSECURE: "true"
     DWELL_STATE_MEMORY_BYTES: "134217728"
   healthcheck:
     test: [CMD, /usr/local/bin/dwell, cluster, status, --timeout=2s]
@@ -42,7 +45,7 @@ services:
       - --member=2=dwell-2:7601,dwell-2:7600
       - --member=3=dwell-3:7601,dwell-3:7600
       - --log-format=json
-    ports: ["127.0.0.1:7600:7600", "127.0.0.1:7602:7602"]
+    ports: ["127.0.0.1:7600:7600", "127.0.0.1:7602:7602", "127.0.0.1:7604:7604"]
     volumes: ["dwell-1:/var/lib/dwell", "cluster:/var/lib/dwell-cluster"]
   dwell-2:
     <<: *node
@@ -54,7 +57,7 @@ services:
       - --member=2=dwell-2:7601,dwell-2:7600
       - --member=3=dwell-3:7601,dwell-3:7600
       - --log-format=json
-    ports: ["127.0.0.1:7610:7600", "127.0.0.1:7612:7602"]
+    ports: ["127.0.0.1:7610:7600", "127.0.0.1:7612:7602", "127.0.0.1:7614:7604"]
     volumes: ["dwell-2:/var/lib/dwell", "cluster:/var/lib/dwell-cluster"]
   dwell-3:
     <<: *node
@@ -66,7 +69,7 @@ services:
       - --member=2=dwell-2:7601,dwell-2:7600
       - --member=3=dwell-3:7601,dwell-3:7600
       - --log-format=json
-    ports: ["127.0.0.1:7620:7600", "127.0.0.1:7622:7602"]
+    ports: ["127.0.0.1:7620:7600", "127.0.0.1:7622:7602", "127.0.0.1:7624:7604"]
     volumes: ["dwell-3:/var/lib/dwell", "cluster:/var/lib/dwell-cluster"]
 
 volumes:

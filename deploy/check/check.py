@@ -457,6 +457,10 @@ def check_compose(findings):
         findings.expect(wanted in members[0], f"compose.yaml: {wanted} is missing")
         findings.expect(service.get("read_only") is True and service.get("cap_drop") == ["ALL"],
                         f"compose.yaml: {name} must be read-only and drop all capabilities")
+        findings.expect(all(port.startswith("127.0.0.1:") for port in service["ports"]),
+                        f"compose.yaml: {name} must publish its ports on loopback only")
+        findings.expect(any(port.endswith(":7604") for port in service["ports"]),
+                        f"compose.yaml: {name} must publish the console")
 
 
 def check_container(findings, server):

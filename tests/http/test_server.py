@@ -102,6 +102,12 @@ def test_listening_beyond_loopback_requires_tls_and_users(tmp_path, protection):
         assert "api_address" in node.log()
 
 
+def test_a_development_container_can_listen_beyond_loopback(tmp_path):
+    with Node(tmp_path, api_address="0.0.0.0:0", api_allow_insecure=True) as node:
+        eventually(lambda: "serving the web console" in node.log())
+        assert "publish this port only on 127.0.0.1" in node.log()
+
+
 def test_the_api_can_be_disabled(tmp_path):
     with Node(tmp_path, api_enabled=False) as node, pytest.raises(ConnectionRefusedError):
         connect(node.wait_until_ready())

@@ -96,13 +96,19 @@ impl Config {
         }
     }
 
+    /// Returns the address of the HTTP API if other machines can reach it without TLS or without authentication.
+    fn unprotected_api_address(&self) -> Option<std::net::SocketAddr> {
+        let is_protected = self.authentication && self.client_tls().is_some();
+        self.api_address.filter(|address| self.api_enabled && !address.ip().is_loopback() && !is_protected)
+    }
+
     /// Ignores `allow_insecure`, because any web page can make a browser send requests into a trusted network.
     fn check_api(&self, problems: &mut Vec<Problem>) {
-        let exposed = self.api_address.filter(|address| self.api_enabled && !address.ip().is_loopback());
-        if let Some(address) = exposed.filter(|_| !self.authentication || self.client_tls().is_none()) {
+        if let Some(address) = self.unprotected_api_address().filter(|_| !self.api_allow_insecure) {
             let problem = format!(
                 "{address} can be reached from other machines; set `authentication` and \
-                 `client_tls_certificate_file`, or use a loopback address"
+                 `client_tls_certificate_file`, use a loopback address, or, in a development container, set \
+                 `api_allow_insecure`"
             );
             problems.push(Problem::new("api_address", problem));
         }
@@ -230,6 +236,9 @@ impl Config {
         let secrets = self.world_readable_secrets().into_iter().map(|file| {
             format!("the secret in {0} is accessible to all local users; run `chmod o= {0}`", file.display())
         });
+        let api = self.unprotected_api_address().map(|address| {
+            format!("`api_address` {address} lacks TLS or authentication; publish this port only on 127.0.0.1")
+        });
         let is_open = !self.http_address.ip().is_loopback() && !self.allow_insecure;
         let http = is_open.then(|| {
             format!(
@@ -238,7 +247,7 @@ impl Config {
                 self.http_address
             )
         });
-        secrets.chain(http).collect()
+        secrets.chain(api).chain(http).collect()
     }
 
     /// Returns the files that contain secrets but are accessible to all local users.

@@ -92,8 +92,11 @@ settings! {
     api_enabled: bool = true;
     /// The address to listen on for the HTTP API and the web console. If unset, the node listens on 127.0.0.1:7604, or
     /// logs a warning and runs without them if that port is in use. This port uses the same TLS settings as
-    /// `client_address`. A non-loopback address requires TLS and `authentication`, even with `allow_insecure`.
+    /// `client_address`. A non-loopback address requires TLS and `authentication`, or `api_allow_insecure`.
     api_address: Option<SocketAddr> = None, example = r#""127.0.0.1:7604""#;
+    /// Whether to allow a non-loopback `api_address` without TLS or without `authentication`, which `allow_insecure`
+    /// does not. Enable this only in a development container whose port is published on the host's loopback address.
+    api_allow_insecure: bool = false;
     /// The host names that the HTTP API accepts in the `Host` header, in addition to `localhost` and IP addresses. If
     /// the list is empty, a node with TLS and `authentication` accepts any name. A loopback `http_address` accepts only
     /// these names, `localhost` and IP addresses.
