@@ -49,7 +49,9 @@ def user(shared):
     return shared.client(shared.add_user(configure="mine", write="mine", read="mine", recall="mine"))
 
 
-@pytest.mark.parametrize("path", ["/queues", "/exchanges", "/schedules", "/exchanges/mine/bindings", "/namespaces"])
+@pytest.mark.parametrize(
+    "path", ["/queues", "/exchanges", "/schedules", "/exchanges/mine/bindings", "/queues/mine/bindings", "/namespaces"]
+)
 def test_lists_and_page_tokens_omit_other_resources(shared, user, path):
     assert "secret" in str(shared.api.items(path))
     [page] = user.pages(path, page_size=1)

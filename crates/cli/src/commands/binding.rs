@@ -30,6 +30,9 @@ pub enum BindingCommand {
         /// List only the bindings of this exchange
         #[arg(default_value = "", hide_default_value = true)]
         exchange: String,
+        /// List only the bindings to this queue
+        #[arg(long, conflicts_with = "exchange")]
+        queue: Option<String>,
         #[command(flatten)]
         read: ReadArguments,
     },
@@ -96,7 +99,10 @@ pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::R
             value["existed"] = json!(existed);
             output::print(global.output, format!("binding {route}: {state}"), value)
         }
-        BindingCommand::List { exchange, read } => {
+        BindingCommand::List { queue: Some(queue), read, .. } => {
+            output::list(global.output, &read.client(global)?.list_queue_bindings(queue).await?)
+        }
+        BindingCommand::List { exchange, queue: None, read } => {
             output::list(global.output, &read.client(global)?.list_bindings(exchange).await?)
         }
     }

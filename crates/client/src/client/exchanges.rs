@@ -285,8 +285,16 @@ impl Client {
 
     /// Returns the bindings of an exchange in creation order. An empty name selects all exchanges.
     pub async fn list_bindings(&self, exchange: impl Into<String>) -> Result<Vec<Binding>, Error> {
-        let exchange: String = exchange.into();
-        let request = |page_token| v1::ListBindingsRequest { exchange: exchange.clone(), page_size: PAGE, page_token };
+        self.read_bindings(v1::ListBindingsRequest { exchange: exchange.into(), ..Default::default() }).await
+    }
+
+    /// Returns the bindings to a queue in creation order.
+    pub async fn list_queue_bindings(&self, queue: impl Into<String>) -> Result<Vec<Binding>, Error> {
+        self.read_bindings(v1::ListBindingsRequest { queue: queue.into(), ..Default::default() }).await
+    }
+
+    async fn read_bindings(&self, filter: v1::ListBindingsRequest) -> Result<Vec<Binding>, Error> {
+        let request = |page_token| v1::ListBindingsRequest { page_size: PAGE, page_token, ..filter.clone() };
         let bindings = self.read_pages(request, |page| (page.bindings, page.next_page_token)).await?;
         Ok(bindings.into_iter().map(Binding::from).collect())
     }

@@ -93,7 +93,12 @@ impl Destinations {
         }
         for _ in 0..BINDING_PAGES_MAX {
             let Some((exchange, page_token)) = found.pending.pop() else { break };
-            let request = v1::ListBindingsRequest { exchange: exchange.clone(), page_size: PAGE_SIZE, page_token };
+            let request = v1::ListBindingsRequest {
+                exchange: exchange.clone(),
+                page_size: PAGE_SIZE,
+                page_token,
+                ..Default::default()
+            };
             let page = match caller.read(request).await {
                 Err(problem) if problem.code == ErrorCode::NotFound => continue,
                 page => page?,

@@ -21,6 +21,7 @@ pub fn routes() -> OpenApiRouter<AppState> {
         .routes(routes!(get_exchange, declare_exchange, delete_exchange))
         .routes(routes!(list_bindings, bind))
         .routes(routes!(unbind))
+        .routes(routes!(list_queue_bindings))
 }
 
 proto_enum! {
@@ -198,12 +199,56 @@ struct BindingPage {
 async fn list_bindings(
     caller: Caller,
     Path(exchange): Path<String>,
-    Query(Paging { page_size, page_token }): Query<Paging>,
+    Query(paging): Query<Paging>,
 ) -> Result<Json<BindingPage>> {
+    let page = caller.read(v1::ListBindingsRequest { exchange, ..page_request(paging)? }).await?;
+    Ok(Json(BindingPage { next_page_token: next_token(&page), bindings: convert_all(page.bindings) }))
+}
+
+fn page_request(Paging { page_size, page_token }: Paging) -> Result<v1::ListBindingsRequest> {
     let page_token = present(page_token).map_or(Ok(0), |token| token.parse()).map_err(invalid_page_token)?;
-    let page = caller.read(v1::ListBindingsRequest { exchange, page_size, page_token }).await?;
-    let next_page_token = present(page.next_page_token).map(|token| token.to_string());
-    Ok(Json(BindingPage { bindings: convert_all(page.bindings), next_page_token }))
+    Ok(v1::ListBindingsRequest { page_size, page_token, ..Default::default() })
+}
+
+fn next_token(page: &v1::ListBindingsResponse) -> Option<String> {
+    present(page.next_page_token).map(|token| token.to_string())
+}
+
+/// A rule that routes messages from `exchange` to a queue. The other fields are those of `Binding`.
+#[derive(Serialize, ToSchema)]
+struct QueueBinding {
+    exchange: String,
+    routing_key: String,
+    headers: Headers,
+    match_any: bool,
+}
+
+impl From<v1::Binding> for QueueBinding {
+    fn from(v1::Binding { exchange, routing_key, headers, match_any, .. }: v1::Binding) -> QueueBinding {
+        QueueBinding { exchange, routing_key, headers: Headers(headers), match_any }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct QueueBindingPage {
+    bindings: Vec<QueueBinding>,
+    next_page_token: Option<String>,
+}
+
+/// List the bindings to a queue
+///
+/// Returns the bindings from the exchanges on which the user has a permission, in creation order.
+#[utoipa::path(
+    get, path = "/queues/{queue}/bindings", tag = "Exchanges", params(Paging),
+    responses((status = 200, body = QueueBindingPage))
+)]
+async fn list_queue_bindings(
+    caller: Caller,
+    Path(queue): Path<String>,
+    Query(paging): Query<Paging>,
+) -> Result<Json<QueueBindingPage>> {
+    let page = caller.read(v1::ListBindingsRequest { queue, ..page_request(paging)? }).await?;
+    Ok(Json(QueueBindingPage { next_page_token: next_token(&page), bindings: convert_all(page.bindings) }))
 }
 
 /// Add a binding

@@ -305,6 +305,16 @@ impl Machine {
         Some(ids.filter_map(|id| Some((*id, &topology.bindings().get(id)?.binding))))
     }
 
+    /// Returns the bindings to a queue whose IDs are greater than `after`, or `None` if the queue does not exist.
+    pub fn bindings_to<'m>(
+        &'m self,
+        queue: &str,
+        after: u64,
+    ) -> Option<impl Iterator<Item = (u64, &'m Binding)> + use<'m>> {
+        let queue = self.state.queues.resolve(queue).ok()?;
+        Some(self.state.topology.bindings_to_queue(queue, after.saturating_add(1)))
+    }
+
     /// Returns a schedule by name, including its history and up to `upcoming_max` upcoming due times.
     pub fn schedule(&self, name: &str, upcoming_max: usize) -> Option<ScheduleView> {
         let schedule = &self.state.schedules[*self.state.schedules.names().get(name)?];

@@ -85,6 +85,12 @@ impl Topology {
         &self.bindings
     }
 
+    /// Returns the bindings to a queue, starting at the binding ID `from`.
+    pub fn bindings_to_queue(&self, queue: u64, from: u64) -> impl Iterator<Item = (u64, &Binding)> {
+        let ids = self.to.get(&Destination::Queue(queue)).into_iter().flat_map(move |ids| ids.range(from..));
+        ids.filter_map(|id| Some((*id, &self.bindings.get(id)?.binding)))
+    }
+
     /// Returns the declaration of the exchange with this name.
     pub fn declaration(&self, name: &str) -> Option<&DeclareExchange> {
         Some(&self.exchanges.get(&self.find(name)?)?.record.declaration)

@@ -162,31 +162,48 @@ impl ExchangesHandler {
         request: v1::ListBindingsRequest,
     ) -> Result<v1::ListBindingsResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
-        let exchange = (!request.exchange.is_empty()).then_some(request.exchange);
-        if let Some(exchange) = &exchange {
-            validate::name("exchange", exchange)?;
-            if !call.caller.meets(&Requirement::List(exchange)) {
+        let v1::ListBindingsRequest { exchange, queue, page_token, .. } = request;
+        for (field, name) in [("exchange", &exchange), ("queue", &queue)].into_iter().filter(|it| !it.1.is_empty()) {
+            validate::name(field, name)?;
+            if !call.caller.meets(&Requirement::List(name)) {
                 return Ok(v1::ListBindingsResponse::default());
             }
         }
-        let (name, caller) = (exchange.clone(), call.caller.clone());
+        let caller = call.caller.clone();
         let page = self.executor.read_permit(call.consistency()).await.read(move |machine, _| {
-            let bindings = machine.bindings(name.as_deref(), request.page_token)?;
+            let bindings = bindings_between(machine, &exchange, &queue, page_token)?;
             caller.with_permissions(|meets| {
                 let is_listed = |it: &Binding| {
                     meets(&Requirement::List(&it.exchange)) && meets(&Requirement::List(&it.destination))
                 };
                 let bindings =
                     bindings.filter(|(_, binding)| is_listed(binding)).map(|(id, binding)| (id, binding.clone()));
-                Some(Page::limited_by_size(bindings, page_size, |(_, binding)| binding.encoded_len()))
+                Ok::<_, Refusal>(Page::limited_by_size(bindings, page_size, |(_, binding)| binding.encoded_len()))
             })
         });
-        let page = page.await?.ok_or_else(|| Refusal::ExchangeNotFound { exchange: exchange.unwrap_or_default() })?;
+        let page = page.await??;
         Ok(v1::ListBindingsResponse {
             next_page_token: page.last().map_or(0, |(id, _)| *id),
             bindings: page.items.into_iter().map(|(_, binding)| binding_to_proto(binding)).collect(),
         })
     }
+}
+
+/// Returns the bindings from `exchange` to `queue` whose IDs are greater than `after`. An empty name matches any.
+fn bindings_between<'a>(
+    machine: &'a Machine,
+    exchange: &'a str,
+    queue: &str,
+    after: u64,
+) -> Result<Box<dyn Iterator<Item = (u64, &'a Binding)> + 'a>, Refusal> {
+    let source = Some(exchange).filter(|name| !name.is_empty());
+    let from =
+        machine.bindings(source, after).ok_or_else(|| Refusal::ExchangeNotFound { exchange: exchange.into() })?;
+    if queue.is_empty() {
+        return Ok(Box::new(from));
+    }
+    let to = machine.bindings_to(queue, after).ok_or_else(|| Refusal::QueueNotFound { queue: queue.into() })?;
+    Ok(Box::new(to.filter(move |(_, binding)| source.is_none_or(|name| binding.exchange == name))))
 }
 
 fn check(exchange: &str) -> Result<(), RequestError> {
