@@ -29,6 +29,23 @@ pub trait Backend: Send + Sync {
     fn sessions(&self) -> Option<&dyn SessionStore>;
 }
 
+/// The effective permissions of a user.
+#[derive(Debug, serde::Serialize, utoipa::ToSchema)]
+pub struct Permissions {
+    /// Whether the user may declare, update and delete.
+    pub configure: bool,
+    /// Whether the user may publish to an exchange, bind to a queue or trigger a schedule.
+    pub write: bool,
+    /// Whether the user may publish to a queue. Write permission on `amq.default` also allows this.
+    pub publish: bool,
+    /// Whether the user may consume.
+    pub read: bool,
+    /// Whether the user may recall, reschedule, expire and redrive messages.
+    pub recall: bool,
+    /// Whether the user may inspect messages.
+    pub browse: bool,
+}
+
 /// An authenticated client, for the duration of one request.
 pub trait Account: Send + Sync {
     /// Returns the broker. Each call to it must carry the client's credentials.
@@ -42,6 +59,9 @@ pub trait Account: Send + Sync {
 
     /// Returns whether the user may know about the queue or exchange `name`.
     fn may_list(&self, namespace: &str, name: &str) -> bool;
+
+    /// Returns the permissions that the user has on `name` or, without a name, on anything in the namespace.
+    fn permissions(&self, namespace: &str, name: Option<&str>) -> Permissions;
 
     /// Reserves memory for a request body.
     ///

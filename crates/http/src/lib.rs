@@ -28,7 +28,7 @@ mod console;
 mod metrics;
 mod server;
 
-pub use self::backend::{Account, Backend, Reservation};
+pub use self::backend::{Account, Backend, Permissions, Reservation};
 pub use self::browser_policy::{authority, is_own_host};
 pub use self::server::{DEFAULT_PORT, Server};
 pub use self::session_store::{Proof, SessionSecret, SessionStore};

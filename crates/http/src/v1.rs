@@ -18,6 +18,7 @@ mod exchanges;
 mod protocol_data;
 mod schedule_definition;
 mod schedules;
+mod permissions;
 mod namespaces;
 mod cluster;
 mod session;
@@ -58,6 +59,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(timeline::routes())
         .merge(exchanges::routes())
         .merge(schedules::routes())
+        .merge(permissions::routes())
 }
 
 fn cluster_wide() -> OpenApiRouter<AppState> {

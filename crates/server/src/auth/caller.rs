@@ -77,6 +77,13 @@ impl Caller {
         self.access.allows(&self.user, need)
     }
 
+    /// Like [`Self::meets`], but ignores the name in `need`: any pattern of that kind is sufficient.
+    pub fn meets_for_some_name(&self, need: &Requirement<'_>) -> bool {
+        let Some(guard) = &self.access.guard else { return true };
+        let Some(user) = guard.directory.find_caller(&self.user) else { return false };
+        Permissions::new(&user.record, self.namespace(), &guard.patterns).ignoring_names().allow(need)
+    }
+
     /// Calls `run` with a check that is equivalent to [`Self::meets`], but fast enough to filter long lists.
     pub fn with_permissions<T>(&self, run: impl FnOnce(&dyn Fn(&Requirement<'_>) -> bool) -> T) -> T {
         self.access.with_permissions(&self.user, run)

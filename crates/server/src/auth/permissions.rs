@@ -15,6 +15,7 @@ pub struct Permissions<'a> {
     user: &'a str,
     is_administrator: bool,
     is_in_default: bool,
+    ignores_names: bool,
     /// The permission granted to the user in this namespace, if any.
     permission: Option<&'a Permission>,
     patterns: &'a Patterns,
@@ -42,6 +43,7 @@ impl<'a> Permissions<'a> {
             user: &user.name,
             is_administrator: user.administrator,
             is_in_default,
+            ignores_names: false,
             permission,
             patterns,
             configure,
@@ -51,6 +53,11 @@ impl<'a> Permissions<'a> {
             view,
             browse,
         }
+    }
+
+    /// Makes every non-empty pattern match any name. The result must not be used to authorize a request.
+    pub fn ignoring_names(self) -> Permissions<'a> {
+        Permissions { ignores_names: true, ..self }
     }
 
     /// Returns the user's write pattern, or `None` if the user may not write to anything.
@@ -118,6 +125,9 @@ impl<'a> Permissions<'a> {
             (Requirement::Read(name), Some(given)) => (&self.read, &*given.read, name),
             (Requirement::Recall(name), Some(_)) => (&self.recall, self.recall_pattern(), name),
         };
+        if self.ignores_names {
+            return !text.is_empty();
+        }
         compiled.get_or_init(|| self.patterns.get(text)).as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
 }

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use dwell_api::Broker;
-use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Reservation, Server, SessionStore};
+use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Permissions, Reservation, Server, SessionStore};
 use dwell_transport::{Incoming, Remote, Transport};
 use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;
@@ -15,6 +15,7 @@ use tonic::Status;
 use crate::admission::connection_limits::api_connections_max;
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::Principal;
+use crate::auth::requirements::shown;
 use crate::auth::{Access, Caller, ConsoleSessions, Login, Requirement};
 use crate::broker::resources::Resources;
 use crate::config::Config;
@@ -146,6 +147,17 @@ impl Account for NodeAccount {
 
     fn may_list(&self, namespace: &str, name: &str) -> bool {
         self.caller.clone().within(namespace).meets(&Requirement::List(name))
+    }
+
+    fn permissions(&self, namespace: &str, name: Option<&str>) -> Permissions {
+        use Requirement::{Browse, Configure, Enqueue, Read, Recall, Write};
+        let caller = self.caller.clone().within(namespace);
+        let [configure, write, publish, read, recall, browse] =
+            [Configure, Write, Enqueue, Read, Recall, Browse].map(|kind| match name {
+                Some(name) => caller.meets(&kind(shown(name))),
+                None => caller.meets_for_some_name(&kind("")),
+            });
+        Permissions { configure, write, publish, read, recall, browse }
     }
 
     fn reserve_request(&self, bytes: usize) -> Result<Reservation, Status> {
