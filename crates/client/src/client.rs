@@ -231,8 +231,7 @@ impl Client {
         Ok(self.core.call(Policy::WRITE, message).await.result?.queue.unwrap_or_default())
     }
 
-    /// Returns a queue, or `None` if it does not exist or the user has no permission on it. Unlike
-    /// [`Self::describe_queue`], this works with any of the four permissions.
+    /// Returns a queue, or `None` if it does not exist or the user has no permission on it.
     pub async fn find_queue(&self, queue: &str) -> Result<Option<v1::Queue>, Error> {
         let message = v1::ListQueuesRequest { prefix: queue.to_owned(), page_size: 1, ..Default::default() };
         // An exact match sorts before every other name with this prefix.

@@ -133,11 +133,8 @@ impl Channel {
     async fn describe(&mut self, queue: &str) -> Result<Option<Queue>, Failure> {
         match self.context.account.client.describe_queue(queue).await {
             Ok(existing) => Ok(Some(existing)),
-            // Listing needs no read permission. If the queue is missing, the caller's next request reports the error,
-            // because `ACCESS_REFUSED` takes precedence over `NOT_FOUND`.
-            Err(Error::PermissionDenied(_)) => {
-                Ok(Some(self.context.account.client.find_queue(queue).await?.unwrap_or_else(|| named(queue))))
-            }
+            // The caller's next request fails with an error that names the permission that it needs.
+            Err(Error::PermissionDenied(_)) => Ok(Some(named(queue))),
             Err(error @ Error::NotFound(_)) if !error.is_namespace_not_found() => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -171,7 +168,8 @@ impl Channel {
         if_empty: bool,
     ) -> Result<Reply, Failure> {
         let queue = self.resolve_consumable_name(queue)?;
-        let Some(existing) = self.find_queue(&queue).await? else { return Ok(Reply::QueueDeleted { messages: 0 }) };
+        // Deleting a missing queue succeeds, but only with the permission to delete it.
+        let existing = self.find_queue(&queue).await?.unwrap_or_else(|| named(&queue));
         if existing.is_holding_queue {
             let reason = format!(
                 "queue '{queue}' in vhost '/' holds an exchange's delayed messages; delete the exchange instead"

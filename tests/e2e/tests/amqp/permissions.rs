@@ -155,6 +155,35 @@ async fn a_passive_declaration_needs_no_read_permission_and_commits_a_renewal() 
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_viewer_sees_counts_and_changes_nothing() {
+    let fixture = Fixture::start("default").await;
+    let owner = fixture.user("owner", [".*"; 3]).await;
+    let viewer = fixture.user_with("viewer", Permission { browse: ".*".into(), ..Permission::default() }).await;
+    declare(&owner.channel, "wait", &[("x-expires", AMQPValue::LongInt(3_600_000))]).await;
+    assert!(publish(&owner.channel, "wait", "one", BasicProperties::default()).await);
+
+    let before = leader_status(&fixture.admin).await.applied_index;
+    for _ in 0..100 {
+        assert_eq!(ready(&viewer.channel, "wait").await.unwrap(), 1);
+    }
+    assert!(leader_status(&fixture.admin).await.applied_index < before + 50, "the idle TTL must not be renewed");
+    assert!(!viewer.client.declare_exchange("amq.topic", ExchangeSettings::topic()).await.unwrap().created);
+
+    let channel = async || viewer.connection.create_channel().await.unwrap();
+    let no_ack = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
+    let errors = [
+        channel().await.basic_get("wait".into(), Default::default()).await.err(),
+        channel().await.queue_purge("wait".into(), Default::default()).await.err(),
+        channel().await.queue_delete("wait".into(), Default::default()).await.err(),
+        channel().await.queue_delete("missing".into(), Default::default()).await.err(),
+        channel().await.basic_consume("amq.rabbitmq.reply-to".into(), "".into(), no_ack, table(&[])).await.err(),
+    ];
+    for error in errors.map(Option::unwrap) {
+        assert!(error.to_string().contains("ACCESS_REFUSED"), "{error}");
+    }
+}
+
 /// RabbitMQ also requires a permission on the name, since rabbitmq-server#16272.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lookup_without_a_permission_does_not_reveal_whether_the_name_exists() {
