@@ -1,22 +1,20 @@
-import { Pause, Play, Send, Trash2 } from "lucide-preact";
+import { Eraser, Pause, Pencil, Play, Send, Trash2 } from "lucide-preact";
 import { api, write } from "../../api/client";
 import type { IdempotencyHeader } from "../../api/queries";
 import type { Queue } from "../../api/schema";
 import { type FormValues, parseHeaders } from "../../lib/forms";
 import { Field } from "../../ui/controls";
 import { ActionDialog, DialogButton } from "../../ui/dialog";
+import { Permitted } from "../../ui/Permitted";
 import { showToast } from "../../ui/toast";
 import { BulkDialog } from "../messages/BulkDialog";
 import { DueFields, dueFrom } from "../messages/DueFields";
+import { DeleteQueueDialog } from "./DeleteQueueDialog";
+import { EditQueueDialog } from "./EditQueueDialog";
 
-export function QueueActions({
-  queue: {
-    name: queue,
-    settings: { paused },
-  },
-}: {
-  queue: Queue;
-}) {
+export function QueueActions({ queue: details }: { queue: Queue }) {
+  const queue = details.name;
+  const { paused } = details.settings;
   const verb = paused ? "Resume" : "Pause";
   const toggle = () =>
     write(api.PATCH("/api/v1/queues/{queue}", { params: { path: { queue } }, body: { paused: !paused } }));
@@ -32,9 +30,17 @@ export function QueueActions({
   );
   return (
     <>
-      <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
-      <DialogButton label="Purge" icon={Trash2} variant="danger" dialog={purgeDialog} />
-      <DialogButton label="Publish message" icon={Send} variant="primary" dialog={<PublishDialog queue={queue} />} />
+      <Permitted to="configure" on={queue}>
+        <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
+        <DialogButton label="Edit" icon={Pencil} dialog={<EditQueueDialog queue={details} />} />
+        <DialogButton label="Delete" icon={Trash2} variant="danger" dialog={<DeleteQueueDialog queue={details} />} />
+      </Permitted>
+      <Permitted to="recall" on={queue}>
+        <DialogButton label="Purge" icon={Eraser} variant="danger" dialog={purgeDialog} />
+      </Permitted>
+      <Permitted to="publish" on={queue}>
+        <DialogButton label="Publish message" icon={Send} variant="primary" dialog={<PublishDialog queue={queue} />} />
+      </Permitted>
     </>
   );
 }

@@ -9,6 +9,7 @@ import { SearchInput } from "../../ui/controls";
 import { DialogButton } from "../../ui/dialog";
 import { Empty, Loaded } from "../../ui/feedback";
 import { Page } from "../../ui/layout";
+import { Permitted } from "../../ui/Permitted";
 import { type Column, Pager, Table } from "../../ui/table";
 import { CreateQueueDialog } from "./CreateQueueDialog";
 import { describeLimits, lateness, QueueStatus } from "./summary";
@@ -34,7 +35,9 @@ export function QueuesPage() {
   const actions = (
     <>
       <SearchInput label="Search by name" />
-      <DialogButton label="Create queue" icon={Plus} variant="primary" dialog={<CreateQueueDialog />} />
+      <Permitted to="configure">
+        <DialogButton label="Create queue" icon={Plus} variant="primary" dialog={<CreateQueueDialog />} />
+      </Permitted>
     </>
   );
   const empty =

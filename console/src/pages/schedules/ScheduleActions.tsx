@@ -4,6 +4,7 @@ import { api, write } from "../../api/client";
 import type { ScheduleDetails } from "../../api/schema";
 import { href } from "../../lib/navigation";
 import { ActionDialog, DialogButton } from "../../ui/dialog";
+import { Permitted } from "../../ui/Permitted";
 import { showToast } from "../../ui/toast";
 import { ScheduleDialog } from "./ScheduleDialog";
 
@@ -46,10 +47,17 @@ export function ScheduleActions({ schedule }: { schedule: ScheduleDetails }) {
   );
   return (
     <>
-      <DialogButton label="Trigger" icon={Zap} dialog={triggerDialog} />
-      <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
-      <DialogButton label="Delete" icon={Trash2} variant="danger" dialog={deleteDialog} />
-      <DialogButton label="Edit" icon={Pencil} variant="primary" dialog={<ScheduleDialog schedule={schedule} />} />
+      <Permitted to="write" on={name}>
+        <DialogButton label="Trigger" icon={Zap} dialog={triggerDialog} />
+      </Permitted>
+      <Permitted to="configure" on={name}>
+        <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
+        <DialogButton label="Delete" icon={Trash2} variant="danger" dialog={deleteDialog} />
+        {/* Saving a schedule without its content would erase that content. */}
+        {!schedule.content_hidden && (
+          <DialogButton label="Edit" icon={Pencil} variant="primary" dialog={<ScheduleDialog schedule={schedule} />} />
+        )}
+      </Permitted>
     </>
   );
 }

@@ -3,7 +3,7 @@ import { POLL_MS, useResource } from "../../api/queries";
 import type { Firing, Schedule, ScheduleDetails } from "../../api/schema";
 import { humanize } from "../../lib/format";
 import { href } from "../../lib/navigation";
-import { Badge, Empty, Loaded, Warnings } from "../../ui/feedback";
+import { Badge, Empty, Loaded, Notice, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { RelativeTime, Time } from "../../ui/time";
@@ -46,7 +46,11 @@ function Details({ schedule }: { schedule: ScheduleDetails }) {
       <div class="columns">
         <div class="stack">
           <Definition schedule={schedule} />
-          {definition.message && <Content message={definition.message} />}
+          {schedule.content_hidden ? (
+            <Notice tone="info">You need the browse permission to see the message.</Notice>
+          ) : (
+            definition.message && <Content message={definition.message} />
+          )}
         </div>
         <div class="stack">
           <Card title="Upcoming firings" subtitle={schedule.paused && "The schedule does not fire while it is paused."}>

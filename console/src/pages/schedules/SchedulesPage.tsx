@@ -7,6 +7,7 @@ import { SearchInput } from "../../ui/controls";
 import { DialogButton } from "../../ui/dialog";
 import { Empty, Loaded } from "../../ui/feedback";
 import { Page } from "../../ui/layout";
+import { Permitted } from "../../ui/Permitted";
 import { Pager, Table } from "../../ui/table";
 import { ScheduleDialog } from "./ScheduleDialog";
 import { SCHEDULE_COLUMNS } from "./summary";
@@ -23,7 +24,9 @@ export function SchedulesPage() {
   const actions = (
     <>
       <SearchInput label="Search by prefix" />
-      <DialogButton label="Create schedule" icon={Plus} variant="primary" dialog={<ScheduleDialog />} />
+      <Permitted to="configure">
+        <DialogButton label="Create schedule" icon={Plus} variant="primary" dialog={<ScheduleDialog />} />
+      </Permitted>
     </>
   );
   const empty =

@@ -1,0 +1,39 @@
+import { api, read } from "../../api/client";
+import { SLOW_POLL_MS, useResource } from "../../api/queries";
+import { PAGE_SIZE } from "../../api/resources";
+import type { QueueBinding } from "../../api/schema";
+import { useParams } from "../../lib/navigation";
+import { Empty, Loaded } from "../../ui/feedback";
+import { Card } from "../../ui/layout";
+import { type Column, Pager, Table } from "../../ui/table";
+
+function describeHeaders({ headers, match_any }: QueueBinding) {
+  return Object.entries(headers)
+    .map(([name, value]) => `${name}=${value}`)
+    .join(match_any ? " or " : " and ");
+}
+
+const COLUMNS: Column<QueueBinding>[] = [
+  { title: "Exchange", cell: ({ exchange }) => exchange },
+  { title: "Routing key", cell: ({ routing_key }) => routing_key && <code>{routing_key}</code> },
+  { title: "Headers", layout: "text", cell: describeHeaders },
+];
+
+export function Bindings({ queue }: { queue: string }) {
+  const params = { path: { queue }, query: { page_size: PAGE_SIZE, page_token: useParams().params.page } };
+  const load = () => read(api.GET("/api/v1/queues/{queue}/bindings", { params }));
+  const resource = useResource(["bindings", params], load, { pollMs: SLOW_POLL_MS });
+  const empty = <Empty title="No bindings">No exchange that you can see routes to this queue.</Empty>;
+  return (
+    <Card title="Bindings">
+      <Loaded resource={resource}>
+        {({ bindings, next_page_token }) => (
+          <>
+            <Table rows={bindings} columns={COLUMNS} rowKey={(_, index) => index} empty={empty} />
+            <Pager next={next_page_token} />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
