@@ -22,12 +22,8 @@ type Selection struct {
 	OnProgress func(Progress)
 }
 
-func (s Selection) proto(q *Queue) (selection, dryRun *pb.Selection) {
-	selection = &pb.Selection{Queue: q.name, Filter: s.Filter.proto(), All: s.All, Revoke: s.Revoke}
-	if s.DryRun {
-		return nil, selection
-	}
-	return selection, nil
+func (s Selection) proto(q *Queue) *pb.Selection {
+	return &pb.Selection{Queue: q.name, Filter: s.Filter.proto(), All: s.All, Revoke: s.Revoke, DryRun: s.DryRun}
 }
 
 // Progress holds the cumulative message counts of a bulk operation.
@@ -57,30 +53,26 @@ func progressFrom(p *pb.MutationProgress) Progress {
 // If the call is interrupted, it returns the progress so far and [ErrOutcomeUnknown]. Completed batches are not rolled
 // back, so repeat the call to process the remaining messages.
 func (q *Queue) RecallMatching(ctx context.Context, s Selection) (Progress, error) {
-	request := &pb.RecallMatchingRequest{}
-	request.Selection, request.DryRun = s.proto(q)
+	request := &pb.RecallMatchingRequest{Selection: s.proto(q)}
 	return q.mutateMatching(ctx, s, pb.Inventory_RecallMatching_FullMethodName, request)
 }
 
 // RescheduleMatching changes the due time of the selected messages. See [Queue.RecallMatching] for the errors.
 func (q *Queue) RescheduleMatching(ctx context.Context, s Selection, due DueTime) (Progress, error) {
-	request := &pb.RescheduleMatchingRequest{Time: due.newTime()}
-	request.Selection, request.DryRun = s.proto(q)
+	request := &pb.RescheduleMatchingRequest{Selection: s.proto(q), Time: due.newTime()}
 	return q.mutateMatching(ctx, s, pb.Inventory_RescheduleMatching_FullMethodName, request)
 }
 
 // ExpireMatching expires the selected messages now. See [Queue.RecallMatching] for the errors.
 func (q *Queue) ExpireMatching(ctx context.Context, s Selection) (Progress, error) {
-	request := &pb.ExpireMatchingRequest{}
-	request.Selection, request.DryRun = s.proto(q)
+	request := &pb.ExpireMatchingRequest{Selection: s.proto(q)}
 	return q.mutateMatching(ctx, s, pb.Inventory_ExpireMatching_FullMethodName, request)
 }
 
 // Redrive moves the selected dead letters to toQueue or, if that is empty, back to the queues that they came from. It
 // moves only ready messages unless the filter names another state. See [Queue.RecallMatching] for the errors.
 func (q *Queue) Redrive(ctx context.Context, s Selection, toQueue string) (Progress, error) {
-	request := &pb.RedriveMatchingRequest{ToQueue: toQueue}
-	request.Selection, request.DryRun = s.proto(q)
+	request := &pb.RedriveMatchingRequest{Selection: s.proto(q), ToQueue: toQueue}
 	return q.mutateMatching(ctx, s, pb.Inventory_RedriveMatching_FullMethodName, request)
 }
 

@@ -79,7 +79,7 @@ var irregularOptions = map[string]string{
 	"message_id": "ID", "credit": "Prefetch", "expression": "Cron",
 	"action": "OnConflict", "history": "RecordHistory", "failed": "KeepFailed/DiscardFailed",
 	"backoff": "FixedBackoff/ExponentialBackoff", "base_ms": "base", "cap_ms": "limit", "horizons_ms": "within",
-	"states": "State", "dry_run": "Selection",
+	"states": "State",
 }
 
 // optionName returns the option that sets a request field, such as Delay for messages[0].timing.delay_ms.

@@ -236,7 +236,7 @@ impl Kind {
                 let filter = v1::Filter { headers: [("no".into(), "such".into())].into(), ..Default::default() };
                 let selection =
                     v1::Selection { queue: "eve-jobs".to_owned(), filter: Some(filter), ..Default::default() };
-                let request = v1::RecallMatchingRequest { selection: Some(selection), ..Default::default() };
+                let request = v1::RecallMatchingRequest { selection: Some(selection) };
                 repeat(
                     &mut tasks,
                     &eve,

@@ -135,9 +135,8 @@ async fn dry_runs_and_filters_are_sent_in_their_own_fields() {
     let selection = Selection::matching("q", filter.clone()).dry_run();
     client.recall_matching(selection).await.unwrap().finish().await.unwrap();
     let recall = node.script.lock().recalls_matching.remove(0);
-    assert_eq!(recall.selection, None);
-    let counted = recall.dry_run.unwrap();
-    assert_eq!((&counted.queue[..], counted.all), ("q", false));
+    let counted = recall.selection.unwrap();
+    assert_eq!((&counted.queue[..], counted.all, counted.dry_run), ("q", false, true));
 
     let options = BrowseOptions::default().filter(filter);
     client.browse_page("q", MessageState::Ready, &options, Default::default()).await.unwrap();

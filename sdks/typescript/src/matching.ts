@@ -66,11 +66,8 @@ export async function mutateMatching<Fields>(
   if (!all && Object.values(filter).every((condition) => condition === undefined)) {
     throw new InvalidArgument("set a condition such as `headers`, or `all`", { reason: "INVALID_FIELD" });
   }
-  const selection = { queue, filter: encodeFilter(filter), all, revoke };
-  const request = {
-    ...fields,
-    ...proto.RecallMatchingRequest.create(dryRun ? { dryRun: selection } : { selection }),
-  };
+  const selection = { queue, filter: encodeFilter(filter), all, revoke, dryRun };
+  const request = { ...fields, ...proto.RecallMatchingRequest.create({ selection }) };
   let progress = decodeProgress(proto.MutationProgress.create());
   const onResponse = (response: proto.MutationProgress) => {
     progress = decodeProgress(response);

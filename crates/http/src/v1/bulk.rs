@@ -61,8 +61,7 @@ struct Selection {
 }
 
 impl Selection {
-    /// Returns the `selection` and `dry_run` fields of a request.
-    fn in_queue(self, queue: String) -> (Option<v1::Selection>, Option<v1::Selection>) {
+    fn in_queue(self, queue: String) -> v1::Selection {
         let filter = self.filter.map(|filter| v1::Filter {
             states: filter.states.into_iter().map(MessageState::to_proto).collect(),
             headers: filter.headers.0,
@@ -71,8 +70,7 @@ impl Selection {
             due_before_ms: filter.due_before.map(Timestamp::ms),
             ..Default::default()
         });
-        let selection = Some(v1::Selection { queue, filter, revoke: self.revoke, all: self.all });
-        if self.dry_run { (None, selection) } else { (selection, None) }
+        v1::Selection { queue, filter, revoke: self.revoke, all: self.all, dry_run: self.dry_run }
     }
 }
 
@@ -90,8 +88,8 @@ async fn bulk_recall(
     headers: HeaderMap,
     Json(body): Json<Selection>,
 ) -> Result<Response> {
-    let (selection, dry_run) = body.in_queue(queue);
-    run(&caller, &headers, v1::RecallMatchingRequest { selection, dry_run }).await
+    let selection = Some(body.in_queue(queue));
+    run(&caller, &headers, v1::RecallMatchingRequest { selection }).await
 }
 
 /// The fields of a `Selection`, and either `delay` or `due_at`.
@@ -123,9 +121,9 @@ async fn bulk_reschedule(
     Json(body): Json<BulkReschedule>,
 ) -> Result<Response> {
     let BulkReschedule { filter, all, revoke, dry_run, delay, due_at } = body;
-    let (selection, dry_run) = Selection { filter, all, revoke, dry_run }.in_queue(queue);
+    let selection = Some(Selection { filter, all, revoke, dry_run }.in_queue(queue));
     let time = Some(new_time(delay, due_at)?);
-    run(&caller, &headers, v1::RescheduleMatchingRequest { selection, dry_run, time }).await
+    run(&caller, &headers, v1::RescheduleMatchingRequest { selection, time }).await
 }
 
 /// The fields of a `Selection` except `revoke`, and an optional destination.
@@ -156,8 +154,8 @@ async fn redrive(
     Json(body): Json<Redrive>,
 ) -> Result<Response> {
     let Redrive { filter, all, dry_run, to_queue } = body;
-    let (selection, dry_run) = Selection { filter, all, revoke: false, dry_run }.in_queue(queue);
-    run(&caller, &headers, v1::RedriveMatchingRequest { selection, dry_run, to_queue }).await
+    let selection = Some(Selection { filter, all, revoke: false, dry_run }.in_queue(queue));
+    run(&caller, &headers, v1::RedriveMatchingRequest { selection, to_queue }).await
 }
 
 /// The cumulative result of a bulk operation.

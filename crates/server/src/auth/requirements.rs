@@ -163,7 +163,7 @@ pub fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
 /// Returns whether `selection` selects exactly the ready messages, as AMQP's `queue.purge` does.
 pub fn is_purge(selection: &v1::Selection) -> bool {
     let ready = v1::Filter { states: vec![v1::MessageState::Ready.into()], ..Default::default() };
-    selection.filter == Some(ready) && !selection.revoke && !selection.all
+    selection.filter == Some(ready) && !selection.revoke && !selection.all && !selection.dry_run
 }
 
 pub fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
@@ -200,9 +200,8 @@ pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
 
 /// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,
 /// because it reveals as much information as a real run.
-pub fn selected<'a>(selection: &'a Option<v1::Selection>, dry_run: &'a Option<v1::Selection>) -> Requirements<'a> {
-    let needs: Requirements<'a> = selection.iter().chain(dry_run).map(|selection| Recall(&selection.queue)).collect();
-    if needs.is_empty() { vec![User] } else { needs }
+pub fn selected(selection: Option<&v1::Selection>) -> Requirements<'_> {
+    selection.map_or(vec![User], |selection| vec![Recall(&selection.queue)])
 }
 
 #[cfg(test)]

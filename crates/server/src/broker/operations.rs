@@ -129,19 +129,19 @@ operations! {
         RecallRequest => inventory.recall, |it| recalled(it.target.as_ref());
         RescheduleRequest => inventory.reschedule, |it| recalled(it.target.as_ref());
         ExpireNowRequest => inventory.expire_now, |it| recalled(it.target.as_ref());
-        RecallMatchingRequest => inventory.recall_matching, |it| match (&it.selection, &it.dry_run) {
-            (Some(selection), None) if is_purge(selection) => vec![Purge(&selection.queue)],
-            _ => selected(&it.selection, &it.dry_run),
+        RecallMatchingRequest => inventory.recall_matching, |it| match &it.selection {
+            Some(selection) if is_purge(selection) => vec![Purge(&selection.queue)],
+            _ => selected(it.selection.as_ref()),
         };
-        RescheduleMatchingRequest => inventory.reschedule_matching, |it| selected(&it.selection, &it.dry_run);
-        ExpireMatchingRequest => inventory.expire_matching, |it| selected(&it.selection, &it.dry_run);
+        RescheduleMatchingRequest => inventory.reschedule_matching, |it| selected(it.selection.as_ref());
+        ExpireMatchingRequest => inventory.expire_matching, |it| selected(it.selection.as_ref());
         // Moving dead letters back to their original queues requires only the recall permission. Moving them to any
         // other queue also requires read permission on the source. Otherwise, users could gain access to messages by
         // moving them to a queue that they can read.
         RedriveMatchingRequest => inventory.redrive_matching, |it| {
-            let mut needs = selected(&it.selection, &it.dry_run);
+            let mut needs = selected(it.selection.as_ref());
             if !it.to_queue.is_empty() {
-                needs.extend(it.selection.iter().chain(&it.dry_run).map(|selection| Read(&selection.queue)));
+                needs.extend(it.selection.iter().map(|selection| Read(&selection.queue)));
                 needs.push(Write(&it.to_queue));
             }
             needs

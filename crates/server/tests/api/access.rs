@@ -259,14 +259,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "m",
         ),
         ("Inventory/ExpireNow", v1::ExpireNowRequest { target, ..Default::default() }.encode_to_vec(), "m"),
+        ("Inventory/RecallMatching", v1::RecallMatchingRequest { selection: selection.clone() }.encode_to_vec(), "m"),
         (
             "Inventory/RecallMatching",
-            v1::RecallMatchingRequest { selection: selection.clone(), ..Default::default() }.encode_to_vec(),
-            "m",
-        ),
-        (
-            "Inventory/RecallMatching",
-            v1::RecallMatchingRequest { dry_run: selection.clone(), ..Default::default() }.encode_to_vec(),
+            v1::RecallMatchingRequest { selection: selection.clone().map(|it| v1::Selection { dry_run: true, ..it }) }
+                .encode_to_vec(),
             "m",
         ),
         (
@@ -274,11 +271,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::RescheduleMatchingRequest { selection: selection.clone(), ..Default::default() }.encode_to_vec(),
             "m",
         ),
-        (
-            "Inventory/ExpireMatching",
-            v1::ExpireMatchingRequest { selection: selection.clone(), ..Default::default() }.encode_to_vec(),
-            "m",
-        ),
+        ("Inventory/ExpireMatching", v1::ExpireMatchingRequest { selection: selection.clone() }.encode_to_vec(), "m"),
         (
             "Inventory/RedriveMatching",
             v1::RedriveMatchingRequest { selection: selection.clone(), ..Default::default() }.encode_to_vec(),
@@ -286,7 +279,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         (
             "Inventory/RedriveMatching",
-            v1::RedriveMatchingRequest { selection, to_queue: "other".into(), ..Default::default() }.encode_to_vec(),
+            v1::RedriveMatchingRequest { selection, to_queue: "other".into() }.encode_to_vec(),
             "rwm",
         ),
         ("Inventory/GetMessage", v1::GetMessageRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),

@@ -82,8 +82,8 @@ async fn a_revoking_recall_is_reported_to_the_caller_and_the_consumer() {
     client.publish(vec![message("q", "a"); 2]).await.unwrap();
     let mut consumer = Consumer::attach(&mut client).await;
     let delivery = consumer.delivery().await;
-    let selection = Some(v1::Selection { queue: "q".into(), all: true, revoke: true, filter: None });
-    let recall = v1::RecallMatchingRequest { selection, ..Default::default() };
+    let selection = Some(v1::Selection { queue: "q".into(), all: true, revoke: true, ..Default::default() });
+    let recall = v1::RecallMatchingRequest { selection };
     let mut reports = client.inventory.recall_matching(recall).await.unwrap().into_inner();
     let mut progress = v1::MutationProgress::default();
     while !progress.done {

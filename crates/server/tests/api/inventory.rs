@@ -159,13 +159,13 @@ async fn bulk_mutations_run_in_steps_and_report_progress() {
     let selection = all_of("q");
 
     let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(2 * HOUR_MS)) });
-    let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time, ..Default::default() };
+    let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time };
     let stream = client.inventory.reschedule_matching(reschedule).await.unwrap().into_inner();
     let progress = progress_of(stream).await;
     let last = progress.last().unwrap();
     assert_eq!((last.mutated, last.done), (5000, true), "{progress:?}");
 
-    let recall = v1::RecallMatchingRequest { selection, ..Default::default() };
+    let recall = v1::RecallMatchingRequest { selection };
     let stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
     let progress = progress_of(stream).await;
     assert!(progress.len() >= 3 && progress.is_sorted_by_key(|step| step.mutated), "{progress:?}");
@@ -175,7 +175,7 @@ async fn bulk_mutations_run_in_steps_and_report_progress() {
     assert_eq!(client.describe("q").await.counts.unwrap(), v1::QueueCounts::default());
 
     let selection = all_of("nowhere");
-    let expire = v1::ExpireMatchingRequest { selection, ..Default::default() };
+    let expire = v1::ExpireMatchingRequest { selection };
     let mut stream = client.inventory.expire_matching(expire).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap_err().code(), Code::NotFound);
 }
@@ -192,7 +192,7 @@ async fn rescheduling_reports_unchanged_messages() {
     client.publish((0..400).map(due).collect()).await.unwrap();
     let reschedule = async |client: &mut Client, visible| {
         let (selection, time) = (all_of("q"), Some(v1::NewTime { visible: Some(visible) }));
-        let request = v1::RescheduleMatchingRequest { selection, time, ..Default::default() };
+        let request = v1::RescheduleMatchingRequest { selection, time };
         let stream = client.inventory.reschedule_matching(request).await.unwrap().into_inner();
         let last = *progress_of(stream).await.last().unwrap();
         (last.mutated, last.unchanged, last.matched)
@@ -215,10 +215,10 @@ async fn a_missing_filter_does_not_empty_the_queue() {
     // An empty header map does not count as a filter condition, because protobuf encodes it like an absent map.
     for filter in [None, Some(v1::Filter::default()), Some(v1::Filter { states: vec![1, 2, 3], ..Default::default() })]
     {
-        let selection = Some(v1::Selection { queue: "q".into(), filter, revoke: true, all: false });
-        let recall = v1::RecallMatchingRequest { selection: selection.clone(), ..Default::default() };
-        let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time, ..Default::default() };
-        let expire = v1::ExpireMatchingRequest { selection, ..Default::default() };
+        let selection = Some(v1::Selection { queue: "q".into(), filter, revoke: true, ..Default::default() });
+        let recall = v1::RecallMatchingRequest { selection: selection.clone() };
+        let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time };
+        let expire = v1::ExpireMatchingRequest { selection };
         for refused in [
             client.inventory.recall_matching(recall).await.unwrap_err(),
             client.inventory.reschedule_matching(reschedule).await.unwrap_err(),
@@ -231,7 +231,7 @@ async fn a_missing_filter_does_not_empty_the_queue() {
     }
     // A selection with both `all` and a filter is ambiguous, so it is rejected too.
     let both = v1::Selection { filter: Some(of_customer("4")), ..all_of("q").unwrap() };
-    let recall = v1::RecallMatchingRequest { selection: Some(both), ..Default::default() };
+    let recall = v1::RecallMatchingRequest { selection: Some(both) };
     let refused = client.inventory.recall_matching(recall).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     assert!(refused.message().contains("`selection.all`"), "{}", refused.message());
@@ -250,7 +250,8 @@ async fn a_dry_run_counts_matches_without_changing_them() {
     let before = client.describe("q").await;
 
     let selection = Some(v1::Selection { queue: "q".into(), filter: Some(of_customer("4")), ..Default::default() });
-    let count = v1::RecallMatchingRequest { dry_run: selection.clone(), ..Default::default() };
+    let count =
+        v1::RecallMatchingRequest { selection: selection.clone().map(|it| v1::Selection { dry_run: true, ..it }) };
     let stream = client.inventory.recall_matching(count).await.unwrap().into_inner();
     let counted = progress_of(stream).await;
     assert!(counted.len() >= 2 && counted.is_sorted_by_key(|step| step.examined), "{counted:?}");
@@ -260,12 +261,12 @@ async fn a_dry_run_counts_matches_without_changing_them() {
     let after = client.describe("q").await;
     assert_eq!((after.counts, after.totals), (before.counts, before.totals));
 
-    let recall = v1::RecallMatchingRequest { selection, ..Default::default() };
+    let recall = v1::RecallMatchingRequest { selection };
     let stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
     assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
 
-    let dry_run = all_of("nowhere");
-    let count = v1::ExpireMatchingRequest { dry_run, ..Default::default() };
+    let selection = all_of("nowhere").map(|it| v1::Selection { dry_run: true, ..it });
+    let count = v1::ExpireMatchingRequest { selection };
     let mut stream = client.inventory.expire_matching(count).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap_err().code(), Code::NotFound);
 }
@@ -283,7 +284,10 @@ async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
     let nack = v1::NackRequest { queue: "q".into(), leases, reject: true, ..Default::default() };
     client.messages.nack(nack).await.unwrap();
 
-    let count = v1::RedriveMatchingRequest { dry_run: all_of("dead"), ..Default::default() };
+    let count = v1::RedriveMatchingRequest {
+        selection: all_of("dead").map(|it| v1::Selection { dry_run: true, ..it }),
+        ..Default::default()
+    };
     let stream = client.inventory.redrive_matching(count).await.unwrap().into_inner();
     let counted = *progress_of(stream).await.last().unwrap();
     let expected =
@@ -313,7 +317,7 @@ async fn a_bulk_mutation_stops_when_its_client_disconnects() {
     for _ in 0..5 {
         client.declare("q", v1::QueueSettings::default()).await;
         publish_many(&mut client, 50_000).await;
-        let recall = v1::RecallMatchingRequest { selection: all_of("q"), ..Default::default() };
+        let recall = v1::RecallMatchingRequest { selection: all_of("q") };
         let mut stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
         stream.message().await.unwrap().unwrap();
         drop(stream);

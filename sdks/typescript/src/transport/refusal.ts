@@ -49,7 +49,7 @@ function fields(message: Uint8Array, number: number): Uint8Array[] {
 const text = (message: Uint8Array, number: number) => new TextDecoder().decode(fields(message, number)[0]);
 
 const WRAPPERS =
-  /^((messages\[\d+\]|message|timing|settings|definition|attach|nack|target|time|interval|cron|on_conflict|binding|selection|dry_run|filter)\.)+/;
+  /^((messages\[\d+\]|message|timing|settings|definition|attach|nack|target|time|interval|cron|on_conflict|binding|selection|filter)\.)+/;
 const OPTIONS: Record<string, string> = {
   action: "onConflict",
   body: "data",

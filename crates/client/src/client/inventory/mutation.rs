@@ -176,23 +176,20 @@ impl Client {
     /// - [`Error::NotFound`] if the queue does not exist.
     /// - [`Error::InvalidArgument`] if the filter is empty and the selection is not `Selection::all`.
     pub async fn recall_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
-        let (selection, dry_run) = selection.into_proto();
-        let message = v1::RecallMatchingRequest { selection, dry_run };
+        let message = v1::RecallMatchingRequest { selection: Some(selection.into_proto()) };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 
     /// Changes the due time of all selected messages. See [`Client::recall_matching`] for progress and errors.
     pub async fn reschedule_matching(&self, selection: Selection, time: NewTime) -> Result<BulkMutation, Error> {
-        let (selection, dry_run) = selection.into_proto();
         let time = Some(time.into_proto());
-        let message = v1::RescheduleMatchingRequest { selection, time, dry_run };
+        let message = v1::RescheduleMatchingRequest { selection: Some(selection.into_proto()), time };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 
     /// Expires all selected messages immediately. See [`Client::recall_matching`] for progress and errors.
     pub async fn expire_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
-        let (selection, dry_run) = selection.into_proto();
-        let message = v1::ExpireMatchingRequest { selection, dry_run };
+        let message = v1::ExpireMatchingRequest { selection: Some(selection.into_proto()) };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 }
@@ -211,9 +208,8 @@ impl Client {
     ///
     /// Returns the same errors as [`Client::recall_matching`], and [`Error::NotFound`] if `to` does not exist.
     pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<BulkMutation, Error> {
-        let (selection, dry_run) = selection.into_proto();
         let to_queue = to.unwrap_or_default().to_owned();
-        let message = v1::RedriveMatchingRequest { selection, dry_run, to_queue };
+        let message = v1::RedriveMatchingRequest { selection: Some(selection.into_proto()), to_queue };
         self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
     }
 }

@@ -129,43 +129,34 @@ impl Filter {
 /// The server rejects an empty filter with [`Error::InvalidArgument`](crate::Error::InvalidArgument), to prevent
 /// selecting every message by accident. Use `Selection::all` to select a whole queue.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Selection {
-    queue: String,
-    filter: Filter,
-    revoke: bool,
-    all: bool,
-    dry_run: bool,
-}
+pub struct Selection(v1::Selection);
 
 impl Selection {
     /// Selects every message in a queue.
     pub fn all(queue: impl Into<String>) -> Selection {
-        Selection { all: true, ..Selection::matching(queue, Filter::new()) }
+        Selection(v1::Selection { queue: queue.into(), all: true, ..Default::default() })
     }
 
     /// Selects the messages in a queue that match `filter`, which must not be empty.
     pub fn matching(queue: impl Into<String>, filter: Filter) -> Selection {
-        Selection { queue: queue.into(), filter, revoke: false, all: false, dry_run: false }
+        Selection(v1::Selection { queue: queue.into(), filter: Some(filter.into_proto()), ..Default::default() })
     }
 
     /// Also selects leased messages, and revokes their leases.
     pub fn revoke(mut self) -> Selection {
-        self.revoke = true;
+        self.0.revoke = true;
         self
     }
 
     /// Makes this a dry run. Matching messages are counted in
     /// [`MutationProgress::matched`](crate::MutationProgress::matched) but not changed.
     pub fn dry_run(mut self) -> Selection {
-        self.dry_run = true;
+        self.0.dry_run = true;
         self
     }
 
-    /// Returns the request's `selection` and `dry_run` fields, exactly one of which is set.
-    pub(super) fn into_proto(self) -> (Option<v1::Selection>, Option<v1::Selection>) {
-        let filter = Some(self.filter.into_proto());
-        let selection = v1::Selection { queue: self.queue, filter, revoke: self.revoke, all: self.all };
-        if self.dry_run { (None, Some(selection)) } else { (Some(selection), None) }
+    pub(super) fn into_proto(self) -> v1::Selection {
+        self.0
     }
 }
 

@@ -251,12 +251,12 @@ impl World {
                 self.send(user, &request, Command::Nack(command))
             }
             Op::Purge(name) => {
-                let request = v1::RecallMatchingRequest { selection: ready_in(name), ..Default::default() };
+                let request = v1::RecallMatchingRequest { selection: ready_in(name) };
                 self.send(user, &request, mutate_ready(name, Mutation::Recall(Recall {})))
             }
             Op::Recall(name) => {
                 let selection = Some(v1::Selection { queue: name.to_string(), ..Default::default() });
-                let request = v1::RecallMatchingRequest { selection, ..Default::default() };
+                let request = v1::RecallMatchingRequest { selection };
                 let command = MutateMatching {
                     queue: name.to_string(),
                     mutation: Some(Mutation::Recall(Recall {})),
@@ -265,12 +265,12 @@ impl World {
                 self.send(user, &request, Command::MutateMatching(command))
             }
             Op::Expire(name) => {
-                let request = v1::ExpireMatchingRequest { selection: ready_in(name), ..Default::default() };
+                let request = v1::ExpireMatchingRequest { selection: ready_in(name) };
                 self.send(user, &request, mutate_ready(name, Mutation::ExpireNow(ExpireNow {})))
             }
             Op::Redrive(from, to) => {
                 let to_queue = to.unwrap_or_default().into();
-                let request = v1::RedriveMatchingRequest { selection: ready_in(from), to_queue, ..Default::default() };
+                let request = v1::RedriveMatchingRequest { selection: ready_in(from), to_queue };
                 let (command, _) = validate::redrive(request.clone(), now_ms).ok()?;
                 self.send(user, &request, Command::RedriveMatching(command))
             }

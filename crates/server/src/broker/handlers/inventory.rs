@@ -73,7 +73,7 @@ impl InventoryHandler {
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.dry_run),
+        queue = selected_queue_of(request.selection.as_ref()),
     ))]
     pub async fn recall_matching(
         &self,
@@ -81,12 +81,12 @@ impl InventoryHandler {
         request: v1::RecallMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::Recall(Recall {});
-        self.mutator.mutate_selected(call, request.selection, request.dry_run, mutation)
+        self.mutator.mutate_selected(call, request.selection, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.dry_run),
+        queue = selected_queue_of(request.selection.as_ref()),
     ))]
     pub async fn reschedule_matching(
         &self,
@@ -94,12 +94,12 @@ impl InventoryHandler {
         request: v1::RescheduleMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = self.reschedule_mutation(request.time)?;
-        self.mutator.mutate_selected(call, request.selection, request.dry_run, mutation)
+        self.mutator.mutate_selected(call, request.selection, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.dry_run),
+        queue = selected_queue_of(request.selection.as_ref()),
     ))]
     pub async fn expire_matching(
         &self,
@@ -107,12 +107,12 @@ impl InventoryHandler {
         request: v1::ExpireMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::ExpireNow(ExpireNow {});
-        self.mutator.mutate_selected(call, request.selection, request.dry_run, mutation)
+        self.mutator.mutate_selected(call, request.selection, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
-        queue = selected_queue_of(&request.selection, &request.dry_run),
+        queue = selected_queue_of(request.selection.as_ref()),
         to = %request.to_queue,
     ))]
     pub async fn redrive_matching(
@@ -273,6 +273,6 @@ fn queue_of(target: &Option<v1::Target>) -> &str {
     target.as_ref().map_or("", |target| &target.queue)
 }
 
-fn selected_queue_of<'a>(selection: &'a Option<v1::Selection>, counted: &'a Option<v1::Selection>) -> &'a str {
-    selection.as_ref().or(counted.as_ref()).map_or("", |selection| &selection.queue)
+fn selected_queue_of(selection: Option<&v1::Selection>) -> &str {
+    selection.map_or("", |selection| &selection.queue)
 }

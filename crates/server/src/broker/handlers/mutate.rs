@@ -80,10 +80,9 @@ impl Mutator {
         &self,
         call: &CallContext,
         selection: Option<v1::Selection>,
-        dry_run: Option<v1::Selection>,
         mutation: Mutation,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let Selected { queue, filter, revoke, dry_run } = validate::selection(selection, dry_run, self.clock.now_ms())?;
+        let Selected { queue, filter, revoke, dry_run } = validate::selection(selection, self.clock.now_ms())?;
         let (mutation, recall_pattern) = (Some(mutation), call.caller.recall_pattern());
         let run = Run::Mutate(MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern });
         Ok(self.report(run, dry_run))

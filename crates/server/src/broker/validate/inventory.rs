@@ -76,15 +76,8 @@ fn checked_target(target: v1::Target) -> Checked<Named> {
 }
 
 /// Validates the queue and filter of a bulk operation or dry run.
-pub fn selection(selection: Option<v1::Selection>, dry_run: Option<v1::Selection>, now_ms: u64) -> Checked<Selected> {
-    match (selection, dry_run) {
-        (Some(_), Some(_)) => invalid("dry_run", "cannot be combined with `selection`; set only one of them"),
-        (None, Some(counted)) => {
-            let selected = under("dry_run", selected(counted, now_ms))?;
-            Ok(Selected { dry_run: true, ..selected })
-        }
-        (selection, None) => under("selection", selected(selection.unwrap_or_default(), now_ms)),
-    }
+pub fn selection(selection: Option<v1::Selection>, now_ms: u64) -> Checked<Selected> {
+    under("selection", selected(selection.unwrap_or_default(), now_ms))
 }
 
 fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
@@ -97,16 +90,15 @@ fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
             "must have a condition that excludes some messages (empty `headers` do not count); set `all` to select \
              every message in the queue",
         ),
-        _ => Ok(Selected { queue: selection.queue, filter, revoke: selection.revoke, dry_run: false }),
+        _ => Ok(Selected { queue: selection.queue, filter, revoke: selection.revoke, dry_run: selection.dry_run }),
     }
 }
 
 /// Validates a request to redrive dead letters. Returns the command, along with a flag that is `true` for a dry run.
 pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(machine::RedriveMatching, bool)> {
-    let Selected { queue, mut filter, revoke, dry_run } = selection(request.selection, request.dry_run, now_ms)?;
+    let Selected { queue, mut filter, revoke, dry_run } = selection(request.selection, now_ms)?;
     if revoke {
-        let field = if dry_run { "dry_run.revoke" } else { "selection.revoke" };
-        return invalid(field, "must not be set, because leased messages cannot be redriven");
+        return invalid("selection.revoke", "must not be set, because leased messages cannot be redriven");
     }
     let to = request.to_queue;
     if !to.is_empty() {
@@ -246,7 +238,7 @@ mod tests {
 
     fn filtered(filter: v1::Filter) -> Result<machine::Filter, String> {
         let given = v1::Selection { queue: "q".into(), filter: Some(filter), ..Default::default() };
-        selection(Some(given), None, NOW_MS).map(|selected| selected.filter).map_err(|error| error.to_string())
+        selection(Some(given), NOW_MS).map(|selected| selected.filter).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -302,12 +294,13 @@ mod tests {
             Some(v1::Filter { priority_min: 0, priority_max: Some(255), ..none() }),
         ] {
             let given = v1::Selection { queue: "q".into(), filter: empty, ..Default::default() };
-            let refused = selection(Some(given.clone()), None, NOW_MS).unwrap_err();
+            let refused = selection(Some(given.clone()), NOW_MS).unwrap_err();
             assert_eq!(refused.to_string(), refusal, "{given:?}");
-            let refused = selection(None, Some(given.clone()), NOW_MS).unwrap_err().to_string();
-            assert_eq!(refused, refusal.replace("selection.", "dry_run."), "{given:?}");
+            let refused =
+                selection(Some(v1::Selection { dry_run: true, ..given.clone() }), NOW_MS).unwrap_err().to_string();
+            assert_eq!(refused, refusal, "{given:?}");
             let all = v1::Selection { all: true, ..given };
-            assert!(selection(Some(all), None, NOW_MS).is_ok());
+            assert!(selection(Some(all), NOW_MS).is_ok());
         }
     }
 
@@ -329,21 +322,18 @@ mod tests {
         ] {
             assert!(filtered(conditions.clone()).is_ok(), "{conditions:?}");
             let given = v1::Selection { queue: "q".into(), filter: Some(conditions), all: true, ..Default::default() };
-            let refused = selection(Some(given), None, NOW_MS).unwrap_err().to_string();
+            let refused = selection(Some(given), NOW_MS).unwrap_err().to_string();
             let expected = "`selection.all` cannot be combined with conditions in `filter`; set only one of them";
             assert_eq!(refused, expected);
         }
     }
 
     #[test]
-    fn selection_and_dry_run_are_mutually_exclusive() {
-        let all = || Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
-        assert!(!selection(all(), None, NOW_MS).unwrap().dry_run);
-        assert!(selection(None, all(), NOW_MS).unwrap().dry_run);
-        assert!(
-            selection(all(), all(), NOW_MS).unwrap_err().to_string().starts_with("`dry_run` cannot be combined with")
-        );
-        let nothing = selection(None, None, NOW_MS).unwrap_err().to_string();
+    fn a_selection_is_required_and_can_be_a_dry_run() {
+        let all = |dry_run| Some(v1::Selection { queue: "q".into(), all: true, dry_run, ..Default::default() });
+        assert!(!selection(all(false), NOW_MS).unwrap().dry_run);
+        assert!(selection(all(true), NOW_MS).unwrap().dry_run);
+        let nothing = selection(None, NOW_MS).unwrap_err().to_string();
         assert_eq!(nothing, "`selection.queue` must not be empty");
     }
 
@@ -351,7 +341,7 @@ mod tests {
     fn a_redrive_defaults_to_ready_messages_and_needs_a_different_queue() {
         let with = |selection: v1::Selection, to_queue: &str| {
             let selection = Some(v1::Selection { queue: "q".into(), ..selection });
-            let request = v1::RedriveMatchingRequest { selection, to_queue: to_queue.into(), ..Default::default() };
+            let request = v1::RedriveMatchingRequest { selection, to_queue: to_queue.into() };
             redrive(request, NOW_MS).map(|(redrive, _)| redrive).map_err(|error| error.to_string())
         };
         let all = || v1::Selection { all: true, ..Default::default() };

@@ -125,7 +125,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleMatchingRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Selected { queue, filter, revoke, dry_run } = selection(request.selection, request.dry_run, NOW_MS)?;
+    let Selected { queue, filter, revoke, dry_run } = selection(request.selection, NOW_MS)?;
     let command =
         dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None };
     if dry_run {
@@ -395,15 +395,21 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         filter: Some(v1::Filter { states: vec![1], ..filter.clone() }),
     };
     add(browsed.encode_to_vec(), as_browse);
-    let selection = Some(v1::Selection { queue: queue(), filter: Some(filter), revoke: true, all: false });
-    let matching = v1::RescheduleMatchingRequest { selection, time: time(), ..Default::default() };
+    let selection = Some(v1::Selection { queue: queue(), filter: Some(filter), revoke: true, ..Default::default() });
+    let matching = v1::RescheduleMatchingRequest { selection, time: time() };
     add(matching.encode_to_vec(), as_reschedule_matching);
-    let counted = v1::RescheduleMatchingRequest { selection: None, dry_run: matching.selection.clone(), ..matching };
+    let counted = v1::RescheduleMatchingRequest {
+        selection: matching.selection.map(|it| v1::Selection { dry_run: true, ..it }),
+        ..matching
+    };
     add(counted.encode_to_vec(), as_reschedule_matching);
     let selection = Some(v1::Selection { queue: queue(), all: true, ..Default::default() });
-    let redriven = v1::RedriveMatchingRequest { selection, to_queue: "dead".to_owned(), ..Default::default() };
+    let redriven = v1::RedriveMatchingRequest { selection, to_queue: "dead".to_owned() };
     add(redriven.encode_to_vec(), as_redrive);
-    let counted = v1::RedriveMatchingRequest { selection: None, dry_run: redriven.selection.clone(), ..redriven };
+    let counted = v1::RedriveMatchingRequest {
+        selection: redriven.selection.map(|it| v1::Selection { dry_run: true, ..it }),
+        ..redriven
+    };
     add(counted.encode_to_vec(), as_redrive);
     for (sequence, message_id) in [(3, ""), (0, "m")] {
         let message_id = message_id.to_owned();

@@ -336,9 +336,9 @@ class Queue:
         **more: Any,
     ) -> Progress:
         selection = inventory_pb2.Selection(
-            queue=self.name, filter=message_filter(**conditions), all=all, revoke=revoke
+            queue=self.name, filter=message_filter(**conditions), all=all, revoke=revoke, dry_run=dry_run
         )
-        request = method.request(**{"dry_run" if dry_run else "selection": selection}, **more)
+        request = method.request(selection=selection, **more)
         last = Progress()
         async for step in self._session.cluster.read(method, request):
             last = progress(step)

@@ -126,12 +126,9 @@ async fn mutations(checks: &mut Checks, client: &mut RawClient) {
         ("recall with an empty filter", Selection { filter: Some(Filter::default()), ..any() }, "selection.filter"),
         ("recall with `all` and a filter", Selection { filter: by_priority, all: true, ..any() }, "selection.all"),
     ] {
-        let request = RecallMatchingRequest { selection: Some(selection), ..Default::default() };
+        let request = RecallMatchingRequest { selection: Some(selection) };
         checks.refused(what, client.inventory.recall_matching(request).await, INVALID, names);
     }
-    let selection = Some(Selection { all: true, ..any() });
-    let request = RecallMatchingRequest { dry_run: selection.clone(), selection };
-    checks.refused("recall and count", client.inventory.recall_matching(request).await, INVALID, "dry_run");
 }
 
 async fn queries(checks: &mut Checks, client: &mut RawClient) {
