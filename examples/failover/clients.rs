@@ -71,7 +71,7 @@ pub async fn recall(client: &Client, ledger: &Ledger, messages: &[Scheduled]) ->
     let results = client.recall(Target::sequences(QUEUE, messages.iter().map(|message| message.sequence))).await?;
     let mut recalled = 0;
     for (message, result) in messages.iter().zip(results.mutated) {
-        if matches!(result.outcome, MutationOutcome::Done | MutationOutcome::DoneOrGone) {
+        if result.outcome == MutationOutcome::Done {
             ledger.recalled(message.number);
             recalled += 1;
         }

@@ -84,8 +84,7 @@ async fn pay(client: &Client, name: &str, orders: &mut Orders) -> anyhow::Result
             println!("{name}: paid too late ({outcome:?}); refunded");
             Ok(false)
         }
-        // Any other outcome means that the order is unknown, that it was paid twice, or that a retry made the result of
-        // the recall ambiguous. Only the last case can occur in this example.
+        // Any other outcome means that the order is unknown or was paid twice, which cannot occur in this example.
         outcome => bail!("{name}: unexpected recall outcome {outcome:?}"),
     }
 }

@@ -72,8 +72,7 @@ pub use client::exchanges::{Binding, Destination, ExchangeSettings};
 pub use client::exclusive_owner::QueueOwnership;
 pub use client::incomplete_reads::IncompleteReads;
 pub use client::inventory::{
-    BrowseOptions, BulkMutation, Filter, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
-    TimelineOptions,
+    BrowseOptions, BulkMutation, Filter, Mutation, MutationResult, NewTime, Selection, Target, TimelineOptions,
 };
 pub use client::namespaces::NamespaceSettings;
 pub use client::schedules::ScheduleDefinition;
@@ -94,7 +93,7 @@ pub use dwell_proto::v1::{
     GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,
     GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest, GetTimeZonesResponse as TimeZones,
     Handle, HashProperty, HeaderType, LoadTimeZonesResponse as TimeZonesLoaded, Member, Message, MessageState, Misfire,
-    Move, MovedSchedule, MutationProgress, Namespace, OriginalState, Permission, PlacedNode,
+    Move, MovedSchedule, MutationOutcome, MutationProgress, Namespace, OriginalState, Permission, PlacedNode,
     PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts, QueueSettings as DeclaredQueueSettings,
     QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved, Schedule,
     ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules, TimeZoneSource,

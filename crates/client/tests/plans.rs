@@ -62,16 +62,16 @@ async fn transaction_retries_reuse_the_sequence_number() {
 }
 
 #[tokio::test]
-async fn a_retried_recall_reports_an_unknown_outcome() {
+async fn a_retried_recall_is_in_doubt_only_if_its_sequence_number_is_rejected() {
     let (node, client) = start().await;
-    let mutated = |outcome: v1::MutationOutcome| v1::MutationResult { handle: None, outcome: outcome.into() };
-    let gone = vec![mutated(v1::MutationOutcome::Gone)];
+    let mutated = |outcome: MutationOutcome| v1::MutationResult { handle: None, outcome: outcome.into() };
+    let gone = vec![mutated(MutationOutcome::Gone)];
     let lost_answer = Err(Status::unavailable("the leader is gone"));
-    node.script.lock().recall_answers.extend([Ok(gone.clone()), lost_answer, Ok(gone)]);
-    for expected in [MutationOutcome::Gone, MutationOutcome::DoneOrGone] {
-        let mutation = client.recall(Target::sequences("q", [7]).revoke()).await.unwrap();
-        assert_eq!(mutation.mutated[0].outcome, expected);
-    }
+    let out_of_step = Err(v1::ErrorReason::SequenceGap.status(""));
+    node.script.lock().recall_answers.extend([lost_answer.clone(), Ok(gone), lost_answer, out_of_step]);
+    let recall = || client.recall(Target::sequences("q", [7]).revoke());
+    assert_eq!(recall().await.unwrap().outcome(), MutationOutcome::Gone);
+    assert!(matches!(recall().await, Err(Error::Unknown(_))));
     let target = node.script.lock().recalls[0].target.clone().unwrap();
     assert!(target.revoke && target.queue == "q");
 }
@@ -79,18 +79,18 @@ async fn a_retried_recall_reports_an_unknown_outcome() {
 #[tokio::test]
 async fn recall_retries_reuse_the_sequence_number_unless_it_is_rejected() {
     let (node, client) = start().await;
-    let mutated = |outcome: v1::MutationOutcome| Ok(vec![v1::MutationResult { handle: None, outcome: outcome.into() }]);
+    let mutated = |outcome: MutationOutcome| Ok(vec![v1::MutationResult { handle: None, outcome: outcome.into() }]);
     let lost_answer = || Err(Status::unavailable("the leader is gone"));
-    let out_of_step = Err(Status::failed_precondition("unexpected sequence number"));
-    let done = || mutated(v1::MutationOutcome::Done);
+    let out_of_step = Err(v1::ErrorReason::SequenceGap.status(""));
+    let done = || mutated(MutationOutcome::Done);
     node.script.lock().recall_answers.extend([lost_answer(), done(), done(), out_of_step, lost_answer()]);
-    node.script.lock().recall_answers.push_back(mutated(v1::MutationOutcome::Recalled));
-    for expected in [MutationOutcome::Done, MutationOutcome::Done, MutationOutcome::DoneOrGone] {
+    node.script.lock().recall_answers.push_back(mutated(MutationOutcome::Recalled));
+    for expected in [MutationOutcome::Done, MutationOutcome::Done, MutationOutcome::Recalled] {
         assert_eq!(client.recall(Target::sequences("q", [7])).await.unwrap().mutated[0].outcome, expected);
     }
     let recalls = node.script.lock().recalls.clone();
     let numbers: Vec<_> = recalls.iter().map(|recall| recall.producer.as_ref().map(|by| by.sequence)).collect();
-    assert_eq!(numbers, [Some(1), Some(1), Some(2), Some(3), None, None]);
+    assert_eq!(numbers, [Some(1), Some(1), Some(2), Some(3), Some(1), Some(1)]);
 }
 
 #[tokio::test]

@@ -280,8 +280,7 @@ fn to_mutated(outcome: dwell_client::MutationOutcome) -> Mutated {
         | dwell_client::MutationOutcome::Acknowledged
         | dwell_client::MutationOutcome::Expired
         | dwell_client::MutationOutcome::Discarded => Mutated::Gone,
-        dwell_client::MutationOutcome::Unknown => Mutated::Unknown,
-        dwell_client::MutationOutcome::DoneOrGone => Mutated::DoneOrGone,
+        dwell_client::MutationOutcome::Unknown | dwell_client::MutationOutcome::Unspecified => Mutated::Unknown,
     }
 }
 

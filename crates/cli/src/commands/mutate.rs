@@ -16,7 +16,7 @@ use self::progress::{REDRIVEN, report};
 use crate::arguments::filter::ConditionArguments;
 use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, one_of, target};
 use crate::errors::revoked::Revoked;
-use crate::output::render::handle_text;
+use crate::output::render::{handle_text, value_name};
 use crate::output::{self, OutputFormat, json_fields};
 use crate::time::parse_duration;
 
@@ -301,7 +301,7 @@ fn conclude(outcomes: &[MutationOutcome], change: Change, is_by_id: bool) -> any
     let count = |wanted: MutationOutcome| outcomes.iter().filter(|outcome| **outcome == wanted).count();
     // If no message with the ID is stored, the outcomes are earlier endings, and only the newest counts.
     if is_by_id && !matches!(newest, Done | Leased | MutationOutcome::Revoked) && count(Done) == 0 {
-        bail!("the message could not be {}: {}", change.done(), describe(newest, change).1);
+        bail!("the message could not be {}: {}", change.done(), describe(newest, change));
     }
     let revoked = count(MutationOutcome::Revoked);
     let is_revoked_id = is_by_id && newest == MutationOutcome::Revoked;
@@ -335,32 +335,29 @@ fn is_unknown_id(mutated: &MutationResult) -> bool {
     matches!(mutated.outcome, MutationOutcome::Unknown | MutationOutcome::Gone) && mutated.handle.sequence == 0
 }
 
-/// Returns the JSON name and the description of an outcome.
-fn describe(outcome: MutationOutcome, change: Change) -> (&'static str, &'static str) {
+/// Returns the description of an outcome.
+fn describe(outcome: MutationOutcome, change: Change) -> &'static str {
     match outcome {
-        MutationOutcome::Done => ("done", change.done()),
-        MutationOutcome::Revoked => ("revoked", "revoked: a consumer may have started to process it"),
-        MutationOutcome::Replaced => ("replaced", "already replaced by a newer message with the same ID"),
-        MutationOutcome::Routed => ("routed", "already routed (use --message-id in the queue that received it)"),
-        MutationOutcome::Leased => ("leased", "skipped: leased to a consumer (use --revoke to include it)"),
-        MutationOutcome::Gone => ("gone", "no longer in the queue (reason unknown)"),
-        MutationOutcome::Unknown => ("unknown", "not found in the queue or its recent history"),
-        MutationOutcome::Recalled => ("recalled", "already recalled"),
-        MutationOutcome::Acknowledged => ("acknowledged", "already acknowledged by a consumer"),
-        MutationOutcome::Expired => ("expired", "already expired"),
-        MutationOutcome::Discarded => ("discarded", "already discarded (rejected, out of attempts or overflow)"),
-        MutationOutcome::DoneOrGone => {
-            ("done_or_gone", "no longer in the queue (possibly removed by this command, whose first response was lost)")
-        }
+        MutationOutcome::Done => change.done(),
+        MutationOutcome::Revoked => "revoked: a consumer may have started to process it",
+        MutationOutcome::Replaced => "already replaced by a newer message with the same ID",
+        MutationOutcome::Routed => "already routed (use --message-id in the queue that received it)",
+        MutationOutcome::Leased => "skipped: leased to a consumer (use --revoke to include it)",
+        MutationOutcome::Gone => "no longer in the queue (reason unknown)",
+        MutationOutcome::Unknown | MutationOutcome::Unspecified => "not found in the queue or its recent history",
+        MutationOutcome::Recalled => "already recalled",
+        MutationOutcome::Acknowledged => "already acknowledged by a consumer",
+        MutationOutcome::Expired => "already expired",
+        MutationOutcome::Discarded => "already discarded (rejected, out of attempts or overflow)",
     }
 }
 
 fn print(format: OutputFormat, mutated: &MutationResult, change: Change, due: Option<DueTime>) -> anyhow::Result<()> {
-    let (name, text) = describe(mutated.outcome, change);
+    let text = describe(mutated.outcome, change);
     let handle = &mutated.handle;
     let mut value = json_fields! {
         handle => namespace, queue, sequence;
-        "outcome": name,
+        "outcome": value_name(mutated.outcome),
     };
     let mut text = format!("{}  {text}", handle_text(handle));
     if let Some(due) = due {

@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::types::error::Error;
 use crate::types::message::milliseconds;
 
-pub use self::mutation::{BulkMutation, Mutation, MutationOutcome, MutationResult};
+pub use self::mutation::{BulkMutation, Mutation, MutationResult};
 pub use self::selection::{Filter, NewTime, Selection, Target};
 
 /// Options for browsing a queue.

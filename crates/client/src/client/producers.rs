@@ -28,11 +28,10 @@ impl Producers {
         // others.
         match idle.pop() {
             Some((producer, since)) if now.duration_since(since) < PRODUCER_IDLE_MAX => producer,
-            Some(_) => {
+            _ => {
                 idle.clear();
-                v1::ProducerSequence { producer_id: random_id(), ..Default::default() }
+                new_producer()
             }
-            None => v1::ProducerSequence { producer_id: random_id(), ..Default::default() },
         }
     }
 
@@ -44,6 +43,11 @@ impl Producers {
             idle.push((producer, now));
         }
     }
+}
+
+/// Returns a producer ID that has not used any sequence number.
+pub(crate) fn new_producer() -> v1::ProducerSequence {
+    v1::ProducerSequence { producer_id: random_id(), ..Default::default() }
 }
 
 #[cfg(test)]

@@ -219,8 +219,7 @@ impl Driver {
         let attach = v1::Attach {
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
-            // An exclusive owner attaches with zero credit, which is invalid for ordinary consumers. This ensures that
-            // a server without support for exclusive queues rejects the request.
+            // An exclusive owner receives no messages, so it must attach with zero credit.
             credit: if self.attachment.exclusive_owner { 0 } else { credit },
             paused: self.attachment.credit == 0 && !self.attachment.exclusive_owner,
             session_timeout_ms: self.attachment.session_timeout_ms,

@@ -7,7 +7,6 @@ const FLATTENED: [&str; 15] = [
     "cron",
     "dates",
     "definition",
-    "dry_run",
     "interval",
     "message",
     "on_conflict",

@@ -5,12 +5,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dwell_api::{MessageStream, Operation};
-use dwell_proto::v1;
+use dwell_proto::v1::{self, ErrorReason, MutationOutcome};
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 
 use super::selection::{NewTime, Selection, Target};
 use crate::client::Client;
+use crate::client::producers::new_producer;
 use crate::connection::retry::{Outcome, Policy};
 use crate::types::error::{Error, is_transient};
 
@@ -51,39 +52,6 @@ pub struct MutationResult {
     pub handle: v1::Handle,
     /// The outcome for this message.
     pub outcome: MutationOutcome,
-}
-
-/// The outcome of an attempt to recall, reschedule or expire a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MutationOutcome {
-    /// The message was recalled, rescheduled or expired. A recalled message is guaranteed not to be delivered.
-    Done,
-    /// The message was changed while it was leased, by this call or by an earlier recall. Its consumer is notified, but
-    /// may already have processed it. See [`Target::revoke`]. A recall also has this outcome if it removed a message
-    /// whose earlier lease was revoked, timed out or was lost.
-    Revoked,
-    /// The message was already replaced by a newer message with the same ID.
-    Replaced,
-    /// The message has already left its delayed exchange. Select it by message ID in its destination queue.
-    Routed,
-    /// The message is leased to a consumer and was not changed.
-    Leased,
-    /// The message is no longer in the queue, and there is no record of why.
-    Gone,
-    /// The sequence number has never been assigned, or the queue has no record of the message ID.
-    Unknown,
-    /// The message was already recalled by another call.
-    Recalled,
-    /// The message was already acknowledged by a consumer.
-    Acknowledged,
-    /// The message had already expired before this call.
-    Expired,
-    /// The message was rejected, ran out of attempts, or was dropped from a full queue.
-    Discarded,
-    /// The message is no longer in the queue. An earlier attempt of this call may have removed it, but the response to
-    /// that attempt was lost. This outcome occurs only if the server rejected the call's producer sequence number and
-    /// therefore could not deduplicate retries.
-    DoneOrGone,
 }
 
 /// Methods for recalling, rescheduling and expiring unleased messages.
@@ -147,22 +115,21 @@ impl Client {
         O: Operation<Response = v1::MutationResponse> + Clone,
     {
         let mut producer = self.producers.take(Instant::now());
-        producer.sequence += 1;
-        let idempotent = self.core.call(Policy::WRITE, request(Some(producer.clone()))).await;
-        match &idempotent.result {
-            // The server expected a different producer sequence number, for example because the cluster was restored
-            // from a backup. The request had no effect.
-            Err(Error::FailedPrecondition(reason)) => {
-                tracing::debug!(%reason, "retrying mutation without a sequence number");
-                let mut outcome = self.core.call(Policy::WRITE, request(None)).await;
-                outcome.repeated |= idempotent.repeated;
-                mutation(outcome)
-            }
-            result => {
-                if result.is_ok() {
+        loop {
+            producer.sequence += 1;
+            let Outcome { result, repeated } = self.core.call(Policy::WRITE, request(Some(producer.clone()))).await;
+            match result {
+                Ok(response) => {
                     self.producers.release(producer, Instant::now());
+                    return Ok(mutation(response));
                 }
-                mutation(idempotent)
+                Err(error) if rejects_sequence(&error) && repeated => {
+                    return Err(Error::Unknown(format!("the response was lost and the retry was rejected: {error}")));
+                }
+                // The server has lost track of a reused producer, for example because the cluster was restored from a
+                // backup. The request had no effect.
+                Err(error) if rejects_sequence(&error) && producer.sequence > 1 => producer = new_producer(),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -214,39 +181,15 @@ impl Client {
     }
 }
 
-/// Converts the server's response into a `Mutation`. If the call was retried, the result reflects that an earlier
-/// attempt may already have taken effect.
-fn mutation(outcome: Outcome<v1::MutationResponse>) -> Result<Mutation, Error> {
-    let response = outcome.result?;
-    // Unless the server deduplicated the retry, an earlier attempt may have removed the messages.
-    let is_in_doubt = outcome.repeated && !response.idempotent;
-    // An empty result after a retry is ambiguous, because an earlier attempt may have removed the targeted messages.
-    // There is no need to check `idempotent`: a server that deduplicates retries never returns an empty result.
-    if outcome.repeated && response.mutated.is_empty() {
-        let reason = "the response was lost and the retry found no such message; either an earlier attempt \
-                      succeeded or the message did not exist";
-        return Err(Error::Unknown(reason.into()));
-    }
-    let mutated = response.mutated.into_iter().map(|mutated| {
-        let result = match mutated.outcome() {
-            v1::MutationOutcome::Done => MutationOutcome::Done,
-            v1::MutationOutcome::Revoked => MutationOutcome::Revoked,
-            v1::MutationOutcome::Replaced => MutationOutcome::Replaced,
-            v1::MutationOutcome::Routed => MutationOutcome::Routed,
-            v1::MutationOutcome::Leased => MutationOutcome::Leased,
-            v1::MutationOutcome::Gone | v1::MutationOutcome::Recalled | v1::MutationOutcome::Expired if is_in_doubt => {
-                MutationOutcome::DoneOrGone
-            }
-            v1::MutationOutcome::Gone => MutationOutcome::Gone,
-            v1::MutationOutcome::Recalled => MutationOutcome::Recalled,
-            v1::MutationOutcome::Acknowledged => MutationOutcome::Acknowledged,
-            v1::MutationOutcome::Expired => MutationOutcome::Expired,
-            v1::MutationOutcome::Discarded => MutationOutcome::Discarded,
-            v1::MutationOutcome::Unknown | v1::MutationOutcome::Unspecified => MutationOutcome::Unknown,
-        };
-        MutationResult { handle: mutated.handle.unwrap_or_default(), outcome: result }
-    });
-    Ok(Mutation { mutated: mutated.collect(), has_more: response.has_more })
+fn rejects_sequence(error: &Error) -> bool {
+    use ErrorReason::{ProducerEnded, SequenceGap, SequenceReused, SequenceTooOld};
+    matches!(error.reason(), Some(SequenceGap | SequenceTooOld | SequenceReused | ProducerEnded))
+}
+
+fn mutation(response: v1::MutationResponse) -> Mutation {
+    let result =
+        |it: v1::MutationResult| MutationResult { outcome: it.outcome(), handle: it.handle.unwrap_or_default() };
+    Mutation { mutated: response.mutated.into_iter().map(result).collect(), has_more: response.has_more }
 }
 
 /// A bulk recall, reschedule, expiry or redrive that is in progress.
@@ -303,53 +246,18 @@ impl Stream for BulkMutation {
 mod tests {
     use super::*;
 
-    fn answer(outcomes: &[v1::MutationOutcome], repeated: bool) -> Result<Mutation, Error> {
-        let mutated = |outcome: &v1::MutationOutcome| v1::MutationResult { handle: None, outcome: (*outcome).into() };
-        let mutated = outcomes.iter().map(mutated).collect();
-        answered(mutated, repeated, false)
-    }
-
-    fn answered(mutated: Vec<v1::MutationResult>, repeated: bool, idempotent: bool) -> Result<Mutation, Error> {
-        let response = v1::MutationResponse { mutated, idempotent, ..Default::default() };
-        mutation(Outcome { result: Ok(response), repeated })
-    }
-
-    #[test]
-    fn a_sequenced_recall_is_never_in_doubt() {
-        let outcome = |outcome: v1::MutationOutcome, idempotent| {
-            let mutated = vec![v1::MutationResult { handle: None, outcome: outcome.into() }];
-            answered(mutated, true, idempotent).unwrap().mutated[0].outcome
-        };
-        use v1::MutationOutcome::{Acknowledged, Done, Gone, Recalled};
-        assert_eq!(outcome(Done, true), MutationOutcome::Done);
-        assert_eq!(outcome(Gone, true), MutationOutcome::Gone, "already gone before the first attempt");
-        assert_eq!(outcome(Recalled, true), MutationOutcome::Recalled, "recalled by another call");
-        assert_eq!(outcome(Recalled, false), MutationOutcome::DoneOrGone);
-        assert_eq!(outcome(Acknowledged, false), MutationOutcome::Acknowledged);
+    fn summary(outcomes: &[MutationOutcome]) -> MutationOutcome {
+        let mutated = outcomes.iter().map(|&outcome| v1::MutationResult { handle: None, outcome: outcome.into() });
+        mutation(v1::MutationResponse { mutated: mutated.collect(), ..Default::default() }).outcome()
     }
 
     #[test]
     fn the_summary_is_the_newest_ending_and_never_hides_a_lease() {
-        use v1::MutationOutcome::{Acknowledged, Done, Leased, Recalled, Replaced, Revoked};
-        let summary = |outcomes: &[v1::MutationOutcome]| answer(outcomes, false).unwrap().outcome();
+        use MutationOutcome::{Acknowledged, Done, Leased, Recalled, Replaced, Revoked};
         assert_eq!(summary(&[Recalled, Revoked, Replaced, Acknowledged]), MutationOutcome::Acknowledged);
         assert_eq!(summary(&[Revoked, Done]), MutationOutcome::Revoked);
         assert_eq!(summary(&[Leased, Done, Acknowledged]), MutationOutcome::Leased);
         assert_eq!(summary(&[Done, Done]), MutationOutcome::Done);
         assert_eq!(summary(&[]), MutationOutcome::Unknown);
-    }
-
-    #[test]
-    fn gone_is_ambiguous_after_a_retry() {
-        let outcomes = [v1::MutationOutcome::Done, v1::MutationOutcome::Gone];
-        let outcome = |repeated| answer(&outcomes, repeated).unwrap().mutated[1].outcome;
-        assert_eq!(outcome(false), MutationOutcome::Gone);
-        assert_eq!(outcome(true), MutationOutcome::DoneOrGone);
-    }
-
-    #[test]
-    fn empty_result_is_ambiguous_after_a_retry() {
-        assert_eq!(answer(&[], false).unwrap().mutated, []);
-        assert!(matches!(answer(&[], true), Err(Error::Unknown(_))));
     }
 }

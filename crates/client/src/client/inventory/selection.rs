@@ -44,7 +44,7 @@ impl Target {
     }
 
     /// Also targets leased messages, and revokes their leases. Their outcome is
-    /// [`Revoked`](super::MutationOutcome::Revoked), and their deliveries are [cancelled](crate::Delivery::cancelled).
+    /// [`Revoked`](crate::MutationOutcome::Revoked), and their deliveries are [cancelled](crate::Delivery::cancelled).
     pub fn revoke(mut self) -> Target {
         self.target.revoke = true;
         self

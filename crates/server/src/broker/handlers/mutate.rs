@@ -61,14 +61,13 @@ impl Mutator {
     ) -> Result<v1::MutationResponse, RequestError> {
         let named = validate::target(target)?;
         let producer = validate::producer(producer)?;
-        let (queue, idempotent) = (named.queue.clone(), producer.is_some());
+        let queue = named.queue.clone();
         let command = scoped_to(principal, command(named, producer, mutation, caller.recall_pattern()).with_digest());
         match self.executor.propose(command).await? {
             Reply::Mutated { outcomes, has_more, duplicate } => Ok(v1::MutationResponse {
                 mutated: outcomes.into_iter().map(|outcome| mutated_of(&self.namespace, &queue, outcome)).collect(),
                 has_more,
                 duplicate,
-                idempotent,
             }),
             _ => Err(RequestError::UnexpectedReply),
         }

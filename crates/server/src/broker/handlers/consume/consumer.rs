@@ -13,7 +13,6 @@ pub(super) struct StreamConsumer {
     /// The ID under which the state machine records that this consumer is attached to the stream.
     pub(super) attachment_id: u64,
     pub(super) attachment: Attachment,
-    pub(super) exclusive: bool,
     pub(super) exclusive_owner: bool,
     pub(super) holding: HeldLeases,
     /// The client's latest request to change the credit.

@@ -45,7 +45,7 @@ impl ConsumerStream {
         let attachment_id = attach.attachment;
         self.subscription.add(attachment_id);
         self.numbers.insert(attachment_id, number);
-        let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
+        let (queue, consumer_id) = (attach.queue.clone(), attach.consumer_id.clone());
         let (holding, phase, exclusive_owner) =
             (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
         let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, exclusive_owner_id);
@@ -54,7 +54,6 @@ impl ConsumerStream {
             consumer_id,
             attachment_id,
             attachment,
-            exclusive,
             exclusive_owner,
             holding,
             requested_credit: v1::SetCredit::default(),
@@ -106,9 +105,8 @@ impl ConsumerStream {
         let queue = consumer.queue.clone();
         let (early, credit) = consumer.attached(machine_consumer);
         consumer.on_demand = on_demand;
-        let exclusive = consumer.exclusive;
         tracing::debug!(namespace = self.handler.namespace.name(), queue, consumer_id, resumed, "consumer attached");
-        let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive, on_demand };
+        let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), on_demand };
         self.batch.push(number, ConsumerResponse::Attached(response));
         if self.is_half_closed {
             // Close the consumer, because the client has closed its side of the stream and can no longer send acks.
