@@ -60,12 +60,19 @@ pub struct Failure {
     pub reason: String,
     /// The method that caused the failure. The class ID and method ID are 0 if no method was responsible.
     pub cause: MethodId,
+    /// The byte offset in `reason` at which [`Failure::in_vhost`] names the virtual host.
+    vhost_at: Option<usize>,
 }
 
 impl Failure {
     /// Creates a failure that is not associated with a specific AMQP method.
     pub fn new(code: Code, reason: impl Into<String>) -> Failure {
-        Failure { code, reason: reason.into(), cause: MethodId::default() }
+        Failure { code, reason: reason.into(), cause: MethodId::default(), vhost_at: None }
+    }
+
+    /// Creates a failure whose reason is `subject`, which ends with the name of a resource, followed by `rest`.
+    pub(crate) fn about(code: Code, subject: &str, rest: &str) -> Failure {
+        Failure { vhost_at: Some(subject.len()), ..Failure::new(code, [subject, rest].concat()) }
     }
 
     /// Creates a `PRECONDITION_FAILED` failure.
@@ -83,9 +90,12 @@ impl Failure {
         Failure { cause, ..self }
     }
 
-    /// Replaces the placeholder virtual host name `/` in the error text with `vhost`.
-    pub fn in_vhost(self, vhost: &str) -> Failure {
-        Failure { reason: in_vhost(&self.reason, vhost), ..self }
+    /// Names the virtual host after the resource that the failure is about, if there is one, as RabbitMQ does.
+    pub fn in_vhost(mut self, vhost: &str) -> Failure {
+        if let Some((subject, rest)) = self.vhost_at.take().and_then(|at| self.reason.split_at_checked(at)) {
+            self.reason = format!("{subject} in vhost '{vhost}'{rest}");
+        }
+        self
     }
 
     /// Returns the fields of the `channel.close` or `connection.close` that reports this failure to the client.
@@ -97,17 +107,9 @@ impl Failure {
 
 /// Returns the error for a queue that is exclusive to another connection.
 pub fn locked(queue: &str) -> Failure {
-    let reason = format!(
-        "cannot obtain exclusive access to locked queue '{queue}' in vhost '/'. It could be originally declared on \
-         another connection or the exclusive property value does not match that of the original declaration."
-    );
-    Failure::new(Code::ResourceLocked, reason)
-}
-
-/// Replaces the virtual host `/` in `reason` with `vhost`. Handlers write `/` as a placeholder, because they have no
-/// access to the connection's virtual host name.
-pub fn in_vhost(reason: &str, vhost: &str) -> String {
-    reason.replace(" in vhost '/'", &format!(" in vhost '{vhost}'"))
+    let rest = ". It could be originally declared on another connection or the exclusive property value does not \
+                match that of the original declaration.";
+    Failure::about(Code::ResourceLocked, &format!("cannot obtain exclusive access to locked queue '{queue}'"), rest)
 }
 
 impl From<Malformed> for Failure {
@@ -136,5 +138,17 @@ impl From<Error> for Failure {
             _ => Code::InternalError,
         };
         Failure::new(code, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn naming_the_vhost_leaves_resource_names_intact() {
+        let failure = Failure::about(Code::NotFound, "queue 'a in vhost '/''", " in use").in_vhost("shop");
+        assert_eq!(failure.reason, "queue 'a in vhost '/'' in vhost 'shop' in use");
+        assert_eq!(Failure::precondition("a in vhost '/'").in_vhost("shop").reason, "a in vhost '/'");
     }
 }

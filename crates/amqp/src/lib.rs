@@ -46,7 +46,7 @@ pub use self::arguments::queue::{QueueFlags, queue_settings};
 pub use self::auth::account::Backend;
 pub use self::auth::vhost::{namespace_of, vhost_of};
 pub use self::connection::server_properties::{Identity, ParseIdentityError};
-pub use self::error::{Code, Failure, in_vhost};
+pub use self::error::{Code, Failure};
 pub use self::listener::{DEFAULT_PORT, listen_on_loopback};
 pub use self::message::inbound::imported_message;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_amqp::codec::{self, Table, TableWriter};
 use dwell_amqp::{
-    ExchangeFlags, Failure, QueueFlags, RETRY_TYPE, binding_with_arguments, exchange_settings, in_vhost, predeclared,
+    ExchangeFlags, Failure, QueueFlags, RETRY_TYPE, binding_with_arguments, exchange_settings, predeclared,
     queue_settings, queue_signature,
 };
 use dwell_client::{
@@ -96,7 +96,6 @@ impl Definitions {
             definitions
                 .warn(format!("{} {} skipped: not supported by the import", parameter.component, parameter.name));
         }
-        definitions.warnings.iter_mut().for_each(|warning| *warning = in_vhost(warning, vhost));
         Ok(definitions)
     }
 
@@ -111,7 +110,7 @@ impl Definitions {
                 continue;
             }
             let flags = ExchangeFlags { durable: true, auto_delete: exchange.auto_delete, internal: exchange.internal };
-            match exchange_settings(name, kind, flags, &to_table(arguments)) {
+            match exchange_settings(name, kind, flags, &to_table(arguments)).map_err(|it| it.in_vhost(vhost)) {
                 Ok(settings) => {
                     if settings.kind() == ExchangeKind::ConsistentHash {
                         self.warn(format!("exchange {name}: a key may hash to a different queue than in RabbitMQ"));
@@ -129,7 +128,7 @@ impl Definitions {
     fn add_queues<'a>(&mut self, file: &'a File, vhost: &str, skipped: &mut Skipped<'a>) {
         let default_type = file.default_queue_type(vhost);
         for queue in file.queues.iter().filter(|queue| is_in(&queue.vhost, vhost)) {
-            match declared_settings(queue, default_type) {
+            match declared_settings(queue, default_type).map_err(|it| it.in_vhost(vhost)) {
                 Ok(settings) => {
                     if let Some(argument) = ignored_by_rabbitmq(&settings) {
                         self.warn(format!("queue {}: Dwell honors {argument}, which RabbitMQ ignores", queue.name));

@@ -14,7 +14,7 @@ use super::extensions;
 use super::queue::{DEAD_LETTER_STRATEGIES, OVERFLOWS, QueueFlags};
 use super::reader::text_argument;
 use crate::codec::Table;
-use crate::error::{Failure, locked};
+use crate::error::{Code, Failure, locked};
 
 const EXCLUSIVE: &str = "exclusive";
 /// The argument that selects which requeued messages are delayed. See `arguments::delayed_retry`.
@@ -101,9 +101,8 @@ fn first_difference(of: &str, mut terms: impl Iterator<Item = (Term, Term)>) -> 
     let ((name, received), (_, current)) = terms.find(|(received, current)| received != current)?;
     let [received, current] =
         [received, current].map(|value| value.map_or("none".to_owned(), |value| format!("'{value}'")));
-    let reason =
-        format!("inequivalent arg '{name}' for {of} in vhost '/': received {received} but current is {current}");
-    Some(Failure::precondition(reason))
+    let rest = format!(": received {received} but current is {current}");
+    Some(Failure::about(Code::PreconditionFailed, &format!("inequivalent arg '{name}' for {of}"), &rest))
 }
 
 fn name_of<T: PartialEq>(choices: &[(&str, T)], value: &T) -> Option<String> {
@@ -155,7 +154,7 @@ mod tests {
         let (declared_with, settings) =
             (existing.0.map(signature).unwrap_or_default(), Some(existing.1.values().clone()));
         let queue = Queue { name: "q".into(), declared_with, settings, ..Queue::default() };
-        queue_mismatch(&queue, &signature(requested.0), requested.1).map(|failure| failure.closed().text)
+        queue_mismatch(&queue, &signature(requested.0), requested.1).map(|failure| failure.in_vhost("/").closed().text)
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub fn exchange_settings(
     flags: ExchangeFlags,
     arguments: &Table,
 ) -> Result<ExchangeSettings, Failure> {
-    let reader = Arguments { subject: format!("exchange '{exchange}' in vhost '/'"), table: arguments };
+    let reader = Arguments { subject: format!("exchange '{exchange}'"), table: arguments };
     reader.check_extensions(&[])?;
     let settings = match exchange_kind(kind, arguments)? {
         ExchangeKind::ConsistentHash => consistent_hash_settings(&reader)?,
@@ -86,7 +86,7 @@ pub fn exchange_kind(kind: &str, arguments: &Table) -> Result<ExchangeKind, Fail
 
 /// Returns the name of the alternate exchange, which receives unroutable messages. The name is empty if none is set.
 pub fn alternate_exchange(exchange: &str, arguments: &Table) -> Result<String, Failure> {
-    let arguments = Arguments { subject: format!("exchange '{exchange}' in vhost '/'"), table: arguments };
+    let arguments = Arguments { subject: format!("exchange '{exchange}'"), table: arguments };
     Ok(arguments.text("alternate-exchange")?.unwrap_or_default())
 }
 

@@ -7,7 +7,7 @@ use dwell_client::{AmqpOverflow, AmqpSettings, Backoff, DeadLetterStrategy, Over
 use super::extensions;
 use super::reader::{Arguments, ZERO_TTL, text_argument};
 use crate::codec::{Table, Value};
-use crate::error::Failure;
+use crate::error::{Code, Failure};
 
 /// The idle TTL of an exclusive queue. This ensures that the queue is deleted even if the gateway crashes between
 /// declaring it and taking ownership of it.
@@ -52,9 +52,11 @@ pub fn check_quorum(queue: &str, flags: QueueFlags, arguments: &Table) -> Result
     let properties =
         [("auto-delete", flags.auto_delete), ("exclusive-owner", flags.exclusive), ("non-durable", !flags.durable)];
     match properties.into_iter().find(|(_, has)| *has) {
-        Some((property, _)) => {
-            Err(Failure::precondition(format!("invalid property '{property}' for queue '{queue}' in vhost '/'")))
-        }
+        Some((property, _)) => Err(Failure::about(
+            Code::PreconditionFailed,
+            &format!("invalid property '{property}' for queue '{queue}'"),
+            "",
+        )),
         None => Ok(()),
     }
 }
@@ -65,7 +67,7 @@ pub fn check_quorum(queue: &str, flags: QueueFlags, arguments: &Table) -> Result
 ///
 /// Returns `PRECONDITION_FAILED` if an argument is invalid. The error names the argument.
 pub fn queue_settings(queue: &str, flags: QueueFlags, arguments: &Table) -> Result<QueueSettings, Failure> {
-    let arguments = Arguments { subject: format!("queue '{queue}' in vhost '/'"), table: arguments };
+    let arguments = Arguments { subject: format!("queue '{queue}'"), table: arguments };
     let amqp = amqp_settings(flags, &arguments)?;
     let mut settings = QueueSettings::default().amqp(amqp);
     if flags.auto_delete {
@@ -202,7 +204,7 @@ mod tests {
     fn of(write: impl FnOnce(&mut TableWriter)) -> Result<QueueSettings, String> {
         let mut table = TableWriter::default();
         write(&mut table);
-        queue_settings("q", PLAIN, &table.finish()).map_err(|failure| failure.reason)
+        queue_settings("q", PLAIN, &table.finish()).map_err(|failure| failure.in_vhost("/").reason)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::codec::{Table, Value};
-use crate::error::Failure;
+use crate::error::{Code, Failure};
 
 /// The maximum duration in milliseconds (ten years, ignoring leap days).
 pub const DURATION_MS_MAX: i64 = 315_360_000_000;
@@ -86,7 +86,8 @@ impl Arguments<'_> {
 
     /// Returns the error for an invalid argument.
     pub fn invalid(&self, name: &str, problem: impl std::fmt::Display) -> Failure {
-        Failure::precondition(format!("invalid arg '{name}' for {}: {problem}", self.subject))
+        let subject = format!("invalid arg '{name}' for {}", self.subject);
+        Failure::about(Code::PreconditionFailed, &subject, &format!(": {problem}"))
     }
 
     fn type_error(&self, name: &str, expected: &str, got: &Value) -> Failure {

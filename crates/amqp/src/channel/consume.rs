@@ -298,7 +298,7 @@ impl Channel {
 }
 
 fn in_exclusive_use(queue: &str) -> Failure {
-    Failure::access_refused(format!("queue '{queue}' in vhost '/' in exclusive use"))
+    Failure::about(Code::AccessRefused, &format!("queue '{queue}'"), " in exclusive use")
 }
 
 fn ready<T>(polled: Poll<T>) -> Option<T> {

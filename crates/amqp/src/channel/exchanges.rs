@@ -78,7 +78,7 @@ impl Channel {
         let client = &self.context.account.client;
         if client.find_exchange(exchange).await?.is_none() {
             let Some(settings) = predeclared(exchange) else {
-                return Err(Failure::new(Code::NotFound, format!("no exchange '{exchange}' in vhost '/'")));
+                return Err(Failure::about(Code::NotFound, &format!("no exchange '{exchange}'"), ""));
             };
             client.declare_exchange(exchange, settings).await?;
         }
@@ -102,7 +102,7 @@ impl Channel {
         match self.context.account.client.delete_exchange(exchange, if_unused).await {
             Ok(()) | Err(Error::NotFound(_)) => Ok(()),
             Err(Error::FailedPrecondition(_)) => {
-                Err(Failure::precondition(format!("exchange '{exchange}' in vhost '/' in use")))
+                Err(Failure::about(Code::PreconditionFailed, &format!("exchange '{exchange}'"), " in use"))
             }
             Err(error) => Err(error.into()),
         }
@@ -119,7 +119,11 @@ impl Channel {
         let uses_default_key = queue.is_empty() && routing_key.is_empty();
         let queue = self.resolve_queue_name(queue)?;
         if queue.starts_with(DIRECT_REPLY_TO) {
-            return Err(Failure::access_refused(format!("operation not permitted on queue '{queue}' in vhost '/'")));
+            return Err(Failure::about(
+                Code::AccessRefused,
+                &format!("operation not permitted on queue '{queue}'"),
+                "",
+            ));
         }
         self.find_queue(&queue).await?;
         let routing_key = if uses_default_key { queue.clone() } else { routing_key };

@@ -9,7 +9,7 @@ use super::state::{Channel, CloseReason};
 use super::transaction::{Transaction, commit_atomically, split_atomic_acks};
 use crate::codec::{MethodId, Reply};
 use crate::connection::Content;
-use crate::error::Failure;
+use crate::error::{Code, Failure};
 use crate::message::celery_delay;
 use crate::message::delay::Delay;
 use crate::message::inbound;
@@ -144,8 +144,8 @@ impl Channel {
             }
             Err(Error::Rejected { .. }) => Ok(false),
             Err(Error::PermissionDenied(_)) if self.is_internal(&info.exchange).await => {
-                let reason = format!("cannot publish to internal exchange '{}' in vhost '/'", info.exchange);
-                Err(Failure::access_refused(reason))
+                let subject = format!("cannot publish to internal exchange '{}'", info.exchange);
+                Err(Failure::about(Code::AccessRefused, &subject, ""))
             }
             Err(
                 error @ (Error::InvalidArgument(_)

@@ -171,10 +171,8 @@ impl Channel {
         // Deleting a missing queue succeeds, but only with the permission to delete it.
         let existing = self.find_queue(&queue).await?.unwrap_or_else(|| named(&queue));
         if existing.is_holding_queue {
-            let reason = format!(
-                "queue '{queue}' in vhost '/' holds an exchange's delayed messages; delete the exchange instead"
-            );
-            return Err(Failure::access_refused(reason));
+            let rest = " holds an exchange's delayed messages; delete the exchange instead";
+            return Err(Failure::about(Code::AccessRefused, &format!("queue '{queue}'"), rest));
         }
         let client = &self.context.account.client;
         let deleted = match if_empty {
@@ -185,8 +183,8 @@ impl Channel {
             Ok(_) | Err(Error::NotFound(_)) => self.context.exclusive.forget(&queue).await,
             Err(Error::FailedPrecondition(_)) => {
                 let is_in_use = if_unused && (existing.consumers > 0 || !if_empty);
-                let reason = format!("queue '{queue}' in vhost '/' {}", if is_in_use { "in use" } else { "not empty" });
-                return Err(Failure::precondition(reason));
+                let rest = if is_in_use { " in use" } else { " not empty" };
+                return Err(Failure::about(Code::PreconditionFailed, &format!("queue '{queue}'"), rest));
             }
             Err(error) => return Err(error.into()),
         }
@@ -198,9 +196,11 @@ impl Channel {
     pub(super) fn resolve_consumable_name(&self, queue: String) -> Result<String, Failure> {
         let queue = self.resolve_queue_name(queue)?;
         if queue.strip_prefix(DIRECT_REPLY_TO).is_some_and(|rest| rest.starts_with('.')) {
-            return Err(Failure::access_refused(format!(
-                "queue '{queue}' in vhost '/' is reserved for direct replies"
-            )));
+            return Err(Failure::about(
+                Code::AccessRefused,
+                &format!("queue '{queue}'"),
+                " is reserved for direct replies",
+            ));
         }
         Ok(queue)
     }
@@ -252,7 +252,7 @@ pub(super) fn queue_error(queue: &str, error: Error) -> Failure {
 }
 
 fn not_found(queue: &str) -> Failure {
-    Failure::new(Code::NotFound, format!("no queue '{queue}' in vhost '/'"))
+    Failure::about(Code::NotFound, &format!("no queue '{queue}'"), "")
 }
 
 /// Removes carriage returns and line feeds from a name.
