@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use dwell_machine::UnsupportedFormat;
 
+use crate::file::disk_full;
+
 /// A Raft log error. If a write fails, each caller that is waiting for it receives a clone of the error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
@@ -73,15 +75,25 @@ pub enum LogError {
     ReservedGroup,
 }
 
-/// Error substrings that indicate a full disk: two from raft-engine and one from the operating system.
-const DISK_FULL: [&str; 3] = ["nospace", "StorageFull", "No space left on device"];
-
 impl LogError {
-    /// Creates the error for a failed write, with a readable prefix if the disk is full.
     pub(super) fn failed(reason: impl ToString) -> Self {
-        let reason = reason.to_string();
-        let is_full = DISK_FULL.iter().any(|name| reason.contains(name));
-        Self::Failed(if is_full { format!("the disk is full: {reason}") } else { reason })
+        Self::Failed(reason.to_string())
+    }
+
+    /// Creates the error for a failed write, with a readable prefix if the disk is full.
+    pub(super) fn write(action: &str, error: &std::io::Error) -> Self {
+        let prefix = if disk_full::is_io_error(error) { "the disk is full: " } else { "" };
+        Self::Failed(format!("{prefix}{action}: {error}"))
+    }
+
+    /// Creates the error for a write that failed in raft-engine. See [`LogError::write`].
+    pub(super) fn engine(action: &str, error: &raft_engine::Error) -> Self {
+        match error {
+            raft_engine::Error::Io(error) => Self::write(action, error),
+            // raft-engine asks for another attempt only after it has run out of space.
+            raft_engine::Error::TryAgain(_) => Self::write(action, &std::io::ErrorKind::StorageFull.into()),
+            error => Self::Failed(format!("{action}: {error}")),
+        }
     }
 
     pub(super) fn open(directory: &Path, reason: impl ToString) -> Self {
@@ -101,5 +113,20 @@ impl From<LogError> for std::io::Error {
             }
         };
         std::io::Error::new(kind, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_recognized_by_the_type_of_the_error() {
+        let is_full = |error| LogError::engine("writing", &error).to_string().contains("the disk is full");
+        assert!(is_full(raft_engine::Error::Io(io::ErrorKind::StorageFull.into())));
+        assert!(is_full(raft_engine::Error::TryAgain(String::new())));
+        assert!(!is_full(raft_engine::Error::Io(io::Error::other("/mnt/nospace"))));
     }
 }

@@ -68,7 +68,7 @@ impl Writer {
         let number = self.marker.batch() + 1;
         let mut entries_count = 0;
         let has_vote = changes(requests).any(|(_, change)| matches!(change, Change::CopyVote(_)));
-        self.write_vote_copies(requests).map_err(|error| LogError::failed(format!("copying votes: {error}")))?;
+        self.write_vote_copies(requests).map_err(|error| LogError::write("copying votes", &error))?;
         // Block the cleaner thread, because raft-engine panics if a group is recreated while its old entries are being
         // rewritten.
         let cleaning = self.recreates_group(requests).then(|| self.shared.cleaning.lock());
@@ -84,21 +84,19 @@ impl Writer {
         // so that every waiting caller receives an error.
         let bytes = catch_unwind(AssertUnwindSafe(|| self.shared.engine.write(batch, true)))
             .map_err(|panic| LogError::failed(panic_message(&*panic)))?
-            .map_err(LogError::failed)?;
+            .map_err(|error| LogError::engine("writing a batch", &error))?;
         if !self.erased.is_empty() && (cleaning.is_some() || self.shared.cleaning.try_lock().is_some()) {
             self.erased.clear();
         }
         // Before acknowledging any write, check that the log still exists. Then record the batch number in both the
         // sync marker and the witness files.
         self.deletion.check()?;
-        self.marker
-            .advance(number)
-            .map_err(|error| LogError::failed(format!("marking a batch as durable: {error}")))?;
+        self.marker.advance(number).map_err(|error| LogError::write("marking a batch as durable", &error))?;
         if let Some(witness) = self.witness.as_mut().filter(|_| entries_count > 0 || has_vote) {
             let appends = changes(requests).filter(|(_, change)| matches!(change, Change::Append(_)));
             witness
                 .advance(number, appends.map(|(group, _)| group))
-                .map_err(|error| LogError::failed(format!("updating the witness: {error}")))?;
+                .map_err(|error| LogError::write("updating the witness", &error))?;
         }
         timer.observe_duration();
         metrics.batch_entries.observe(entries_count as f64);
@@ -192,14 +190,14 @@ impl Cleaner {
                 // the same entry after every restart.
                 Ok(Err(error @ raft_engine::Error::Corruption(_))) => {
                     self.corruption.report(CorruptPart::Log, &error);
-                    error.to_string()
+                    error
                 }
-                Ok(Err(error)) => error.to_string(),
-                Err(panic) => panic_message(&*panic),
+                Ok(Err(error)) => error,
+                Err(panic) => raft_engine::Error::Other(panic_message(&*panic).into()),
             };
             // A cleanup failure is fatal, because cleanup does more than delete old files: it also rewrites live
             // entries.
-            fail(&self.shared, LogError::failed(format!("cleaning up old log files: {error}")), Vec::new());
+            fail(&self.shared, LogError::engine("cleaning up old log files", &error), Vec::new());
             return;
         }
     }

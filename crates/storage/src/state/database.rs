@@ -58,6 +58,10 @@ impl Database {
     /// If the disk could not hold a second copy of the database, compaction starts out paused. A
     /// [`CompactionPlan`](super::CompactionPlan) then decides what fits.
     pub fn open(path: &Path, resources: &StateResources, create: bool) -> Result<Database, StateError> {
+        // RocksDB would report this loss as an invalid argument. It reports other I/O errors itself.
+        if !create && matches!(path.join("CURRENT").try_exists(), Ok(false)) {
+            return Err(StateError::DatabaseMissing { directory: path.to_owned() });
+        }
         manifest_framing::check(path)?;
         let mut options = resources.database_options();
         options.create_if_missing(create);

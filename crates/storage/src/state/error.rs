@@ -45,7 +45,7 @@ pub enum StateError {
         /// The path of the missing pointer file.
         pointer: PathBuf,
     },
-    /// The directory of the current database is missing.
+    /// The directory of the current database, or RocksDB's `CURRENT` file in it, is missing.
     #[error("the current state database {} is missing", directory.display())]
     DatabaseMissing {
         /// The expected path of the database.
@@ -80,13 +80,7 @@ impl StateError {
             StateError::PointerMissing { .. } | StateError::DatabaseMissing { .. } | StateError::ManifestFraming(_) => {
                 true
             }
-            StateError::Database(error) => {
-                // Existing databases are opened without `create_if_missing`, so RocksDB reports a missing `CURRENT`
-                // file as an invalid argument.
-                let is_missing = error.kind() == rocksdb::ErrorKind::InvalidArgument
-                    && error.as_ref().contains("create_if_missing is false");
-                is_missing || is_database_corruption(error)
-            }
+            StateError::Database(error) => is_database_corruption(error),
             StateError::Snapshot(error) => error.is_corruption(),
             StateError::Io { .. } | StateError::SnapshotMismatch | StateError::Unsupported(_) => false,
         }

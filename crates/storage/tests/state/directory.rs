@@ -114,6 +114,8 @@ fn a_corrupt_pointer_is_refused() {
 fn a_missing_database_is_an_error_and_is_not_recreated() {
     let directory = tempfile::tempdir().unwrap();
     drop(used_state(directory.path(), b"1"));
+    fs::remove_file(directory.path().join("db-1/CURRENT")).unwrap();
+    assert!(matches!(reopen(directory.path()), Err(StateError::DatabaseMissing { .. })));
     fs::remove_dir_all(directory.path().join("db-1")).unwrap();
     assert!(matches!(reopen(directory.path()), Err(StateError::DatabaseMissing { .. })));
 }
