@@ -1,8 +1,9 @@
 """Unit tests for the timeout of one attempt."""
 
 from dwell.v1.messages_pb2 import PublishRequest, ReceiveRequest
+from dwell.v1.methods import PUBLISH, RECEIVE
+
 from dwell.wire.cluster import attempt_timeout_s
-from dwell.wire.methods import PUBLISH, RECEIVE
 
 
 def publish(body_bytes: int) -> PublishRequest:

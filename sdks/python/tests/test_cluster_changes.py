@@ -7,13 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
+from dwell.v1.messages_pb2 import PUBLISH_OUTCOME_STORED, PublishRequest, PublishResponse, PublishResult
+from dwell.v1.methods import PUBLISH
 from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
 import dwell
-from dwell.v1.messages_pb2 import PUBLISH_OUTCOME_STORED, PublishRequest, PublishResponse, PublishResult
 from dwell.wire.channels import open_channel
-from dwell.wire.methods import PUBLISH
 
 
 class FakeNode:

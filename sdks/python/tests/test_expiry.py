@@ -1,13 +1,13 @@
 from datetime import timedelta
 
 import pytest
+from dwell.v1.messages_pb2 import PublishRequest
+from dwell.v1.methods import PUBLISH
 
 import dwell
 from dwell.outgoing import outgoing
 from dwell.testing import TestServer
-from dwell.v1.messages_pb2 import PublishRequest
 from dwell.wire.cluster import Idempotency
-from dwell.wire.methods import PUBLISH
 
 
 @pytest.mark.parametrize("dedupe_id", ["", "once"], ids=["sequence number", "dedupe ID"])

@@ -27,8 +27,7 @@ from dwell.settings import QueueInfo, queue_info
 from dwell.timeline import Timeline, timeline_from_proto
 from dwell.times import POSITIVE, Duration, epoch_milliseconds, milliseconds
 from dwell.users import UserInfo, user_info
-from dwell.v1 import exchanges_pb2, inventory_pb2, policies_pb2, queues_pb2, schedules_pb2, users_pb2
-from dwell.wire import methods
+from dwell.v1 import exchanges_pb2, inventory_pb2, methods, policies_pb2, queues_pb2, schedules_pb2, users_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 

@@ -12,8 +12,7 @@ from dwell.exchanges import ExchangeKind, HashProperty
 from dwell.outcomes import Published, published
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.settings import log_warnings
-from dwell.v1 import exchanges_pb2
-from dwell.wire import methods
+from dwell.v1 import exchanges_pb2, methods
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 

@@ -8,8 +8,7 @@ from typing_extensions import Self
 
 from dwell.enums import number
 from dwell.times import POSITIVE, TIMEOUT, Duration, milliseconds
-from dwell.v1 import policies_pb2, queues_pb2
-from dwell.wire import methods
+from dwell.v1 import methods, policies_pb2, queues_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 

@@ -20,8 +20,7 @@ from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, target
 from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
 from dwell.times import POSITIVE, TIMEOUT, UNLIMITED, WAIT, Duration, epoch_milliseconds, milliseconds
-from dwell.v1 import inventory_pb2, messages_pb2, queues_pb2
-from dwell.wire import methods
+from dwell.v1 import inventory_pb2, messages_pb2, methods, queues_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.leased import LeasedDelivery
 from dwell.wire.session import Session
@@ -238,7 +237,7 @@ class Queue:
 
         The result is truthy only on success.
         """
-        return await self._mutate(methods.EXPIRE, self._target(message, id, revoke))
+        return await self._mutate(methods.EXPIRE_NOW, self._target(message, id, revoke))
 
     def _target(self, message: MessageRef | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
         return target(self._session.cluster.namespace, self.name, message, id, revoke)
@@ -362,7 +361,9 @@ class Queue:
                 queue=self.name, filter=message_filter(**conditions), with_bodies=with_bodies
             )
             while True:
-                page = (await self._session.cluster.call(methods.BROWSE, request, Idempotency.READ_ONLY)).response
+                page = (
+                    await self._session.cluster.call(methods.BROWSE_MESSAGES, request, Idempotency.READ_ONLY)
+                ).response
                 for stored in page.messages:
                     yield StoredMessage(stored, has_body=with_bodies)
                 if not page.next_page_token:
@@ -379,7 +380,7 @@ class Queue:
         request = inventory_pb2.GetMessageRequest(queue=self.name, sequence=sequence, message_id=wanted.message_id)
         found: list[StoredMessage] = []
         while True:
-            response = (await self._session.cluster.call(methods.GET, request, Idempotency.READ_ONLY)).response
+            response = (await self._session.cluster.call(methods.GET_MESSAGE, request, Idempotency.READ_ONLY)).response
             found.extend(StoredMessage(stored) for stored in (response.message, *response.additional))
             if not response.has_more:
                 return found
@@ -393,7 +394,7 @@ class Queue:
         wanted = self._target(message, id, False)
         sequence = wanted.sequences.sequences[0] if wanted.HasField("sequences") else 0
         request = inventory_pb2.GetHistoryRequest(queue=self.name, sequence=sequence, message_id=wanted.message_id)
-        result = await self._session.cluster.call(methods.HISTORY, request, Idempotency.READ_ONLY)
+        result = await self._session.cluster.call(methods.GET_HISTORY, request, Idempotency.READ_ONLY)
         return history_from_proto(result.response)
 
     async def forecast(self, within: Duration) -> Forecast:

@@ -21,8 +21,7 @@ from dwell.schedules import (
 )
 from dwell.settings import log_warnings
 from dwell.times import Duration
-from dwell.v1 import schedules_pb2
-from dwell.wire import methods
+from dwell.v1 import methods, schedules_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 

@@ -15,8 +15,8 @@ from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.selection import require_namespace
 from dwell.tracing import trace
 from dwell.v1 import message_pb2, messages_pb2
+from dwell.v1.methods import TRANSACT
 from dwell.wire.cluster import Idempotency
-from dwell.wire.methods import TRANSACT
 from dwell.wire.session import Session
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing_extensions import Self
 
-from dwell.v1 import users_pb2
-from dwell.wire import methods
+from dwell.v1 import methods, users_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 

@@ -12,9 +12,9 @@ import grpc
 from dwell.blocking.loop import LOOP
 from dwell.tracing import trace
 from dwell.v1.messages_pb2 import PublishMessage, PublishRequest, PublishResult
+from dwell.v1.methods import PUBLISH
 from dwell.wire.cluster import Idempotency, attempt_timeout_s
 from dwell.wire.connections import Connection
-from dwell.wire.methods import PUBLISH
 from dwell.wire.session import Session
 
 

@@ -15,18 +15,11 @@ from dwell.errors import DwellError
 from dwell.testing.process import environment, exported, run_server
 from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds
 from dwell.v1.cluster_pb2 import GetClusterStatusRequest
+from dwell.v1.methods import ADVANCE_CLOCK, CREATE_NAMESPACE, DELETE_NAMESPACE, GET_CLUSTER_STATUS
 from dwell.v1.namespaces_pb2 import CreateNamespaceRequest, DeleteNamespaceRequest
 from dwell.v1.time_pb2 import AdvanceClockRequest
 from dwell.wire.cluster import Idempotency
-from dwell.wire.methods import (
-    ADVANCE_CLOCK,
-    CLUSTER_STATUS,
-    CREATE_NAMESPACE,
-    DELETE_NAMESPACE,
-    Method,
-    Request,
-    Response,
-)
+from dwell.wire.method import Method, Request, Response
 
 _ADVANCE_TIMEOUT_S = 600
 """The time allowed for an advance, which takes one log entry per due time."""
@@ -88,7 +81,7 @@ class TestServer:
     @property
     def now(self) -> datetime:
         """The time on the server's clock, in UTC. Base absolute times on it instead of on `datetime.now()`."""
-        status = self._call(CLUSTER_STATUS, GetClusterStatusRequest(), Idempotency.READ_ONLY)
+        status = self._call(GET_CLUSTER_STATUS, GetClusterStatusRequest(), Idempotency.READ_ONLY)
         return from_epoch_milliseconds(status.clock.cluster_time_us // 1000)
 
     def advance(self, by: Duration) -> None:

@@ -14,9 +14,10 @@ from dwell.options import DEFAULT_NAMESPACE, Options
 from dwell.relay.channel import RelayedChannel
 from dwell.v1.cluster_pb2 import GetClusterStatusRequest
 from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
+from dwell.v1.methods import GET_CLUSTER_STATUS, PUBLISH
 from dwell.wire.channels import can_open, open_channel
 from dwell.wire.directory import NodeDirectory
-from dwell.wire.methods import CLUSTER_STATUS, PUBLISH, Method, Request, Response
+from dwell.wire.method import Method, Request, Response
 from dwell.wire.status import from_status
 
 _PROBE_TIMEOUT_S = 15.0
@@ -54,7 +55,7 @@ class Connection:
         Raises `grpc.aio.AioRpcError` if the node is unreachable or belongs to another cluster.
         """
         try:
-            status = await self.call(CLUSTER_STATUS, GetClusterStatusRequest(), _PROBE_TIMEOUT_S)
+            status = await self.call(GET_CLUSTER_STATUS, GetClusterStatusRequest(), _PROBE_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
             if _is_unreachable(error):
                 raise
@@ -89,7 +90,7 @@ class Connection:
                 return True
         # grpcio raises `ValueError` if another thread has closed the channel.
         with contextlib.suppress(ValueError):
-            status = _bound(self._blocking.unary_unary, CLUSTER_STATUS)
+            status = _bound(self._blocking.unary_unary, GET_CLUSTER_STATUS)
             self._blocking_probe = status.future(
                 GetClusterStatusRequest(), _PROBE_TIMEOUT_S, self._metadata(), wait_for_ready=True
             )

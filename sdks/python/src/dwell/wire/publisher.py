@@ -18,8 +18,8 @@ from dwell.errors import (
 )
 from dwell.tracing import trace
 from dwell.v1 import messages_pb2
+from dwell.v1.methods import PUBLISH
 from dwell.wire.cluster import Cluster, Idempotency
-from dwell.wire.methods import PUBLISH
 from dwell.wire.producers import ProducerPool
 
 _BATCH_MESSAGES_MAX = 1000

@@ -10,8 +10,8 @@ from typing import Any
 from dwell.errors import NoReply, OutcomeUnknown
 from dwell.outcomes import published
 from dwell.v1 import message_pb2, messages_pb2, queues_pb2
+from dwell.v1.methods import DECLARE_QUEUE
 from dwell.wire.cluster import Cluster, Idempotency
-from dwell.wire.methods import DECLARE_QUEUE
 from dwell.wire.publisher import Publisher
 from dwell.wire.settlement import ACK
 from dwell.wire.subscription import ConsumerOptions, Subscription

@@ -6,8 +6,8 @@ import asyncio
 from typing import Any
 
 from dwell.v1 import message_pb2, messages_pb2
+from dwell.v1.methods import ACK, NACK
 from dwell.wire.cluster import Cluster, Idempotency
-from dwell.wire.methods import ACK, NACK
 from dwell.wire.settlement import Completion, Lease, Settlement, lease_lost
 
 

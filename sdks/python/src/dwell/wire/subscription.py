@@ -25,13 +25,13 @@ from dwell.errors import (
 )
 from dwell.forks import leak
 from dwell.v1 import message_pb2, messages_pb2
+from dwell.v1.methods import CONSUME
 from dwell.wire.cluster import Cluster, RetryBackoff
 from dwell.wire.connections import Connection
 from dwell.wire.delivery_buffer import DeliveryBuffer
 from dwell.wire.failures import Failure, deadline_error
 from dwell.wire.flow_control import FlowControl
 from dwell.wire.leased import LeasedDelivery
-from dwell.wire.methods import CONSUME
 from dwell.wire.pending_settlements import PendingSettlement, PendingSettlements
 from dwell.wire.settlement import REQUEUE, Completion, Lease, Settlement, ignore_result
 from dwell.wire.watchdog import Reconnects, Watchdog
