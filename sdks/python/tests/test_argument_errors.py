@@ -16,11 +16,8 @@ _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
     (lambda queue: queue.publish(b"", delay=timedelta(seconds=-5)), "`delay` must not be negative (got -5s)"),
     (lambda queue: queue.publish(b"", delay=float("nan")), "`delay` must be finite (got nan)"),
     (lambda queue: queue.publish(b"", delay=float("inf")), "`delay` must be finite (got inf)"),
-    (lambda queue: queue.reschedule(id="a", delay=4e9), "`delay` must be at most 10 years (got 4000000000s)"),
     (lambda queue: queue.call(b"", timeout=0), "`timeout` must be at least 1ms (got 0s)"),
-    (lambda queue: queue.receive(wait="2m"), "`wait` must be at most 60 seconds (got 2m)"),
-    (lambda queue: queue.consume(session_timeout="2d"), "`session_timeout` must be at most 24 hours (got 2d)"),
-    (lambda _: dwell.every(0), "`interval` must be at least 100ms (got 0s)"),
+    (lambda _: dwell.Retry(after=4e9), "`after` must be at most 10 years (got 4000000000s)"),
     (lambda _: dwell.Retry(after=-1.5), "`after` must not be negative (got -1.5s)"),
 ]
 
@@ -80,3 +77,22 @@ def test_server_error_names_parameter(queue: dwell.Queue) -> None:
         queue.publish(b"", delay="3650d 1ms")
     with pytest.raises(dwell.InvalidArgument, match=r"^`ttl` "):
         queue.publish(b"", ttl=0)
+
+
+def test_server_checks_ranges(client: dwell.Client, queue: dwell.Queue) -> None:
+    schedule = client.schedule(queue.name)
+    calls: dict[str, Callable[[], object]] = {
+        "delay": lambda: queue.reschedule(id="a", delay=4e9),
+        "wait": lambda: queue.receive(wait="2m"),
+        "session_timeout": lambda: next(iter(queue.consume(session_timeout="2d"))),
+        "span": lambda: client.timeline(0),
+        "idle_ttl": lambda: client.policy(queue.name).set("^$", idle_ttl=0),
+        "interval": lambda: schedule.declare(dwell.every(0), queue, b""),
+        "months": lambda: schedule.declare(dwell.every("11y"), queue, b""),
+        "jitter": lambda: schedule.declare(dwell.every("9d"), queue, b"", jitter="2d"),
+        "misfires_max": lambda: schedule.declare(dwell.every("1d"), queue, b"", misfire="all"),
+    }
+    for name, call in calls.items():
+        with pytest.raises(dwell.InvalidArgument, match=f"^`{name}` ") as error:
+            call()
+        assert error.value.reason == "INVALID_FIELD"

@@ -63,7 +63,7 @@ def test_eight_threads_updating_50_ids_leave_50_messages(queue: dwell.Queue) -> 
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        ({"on_conflict": "keep"}, "requires `id`"),
+        ({"on_conflict": "keep"}, "`on_conflict` requires a message ID"),
         ({"id": "a", "on_conflict": True}, "`on_conflict` must be one of"),
         ({"id": "a", "on_conflict": "keep", "dedupe_id": "a"}, "dedupe_id"),
         ({"id": "a", "max_wait": "1m"}, "`max_wait` requires"),

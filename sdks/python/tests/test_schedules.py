@@ -44,7 +44,7 @@ def test_calendar_units_are_distinguished_from_fixed_durations() -> None:
     for interval in ("14d", "2 weeks", "P2W", timedelta(weeks=2)):
         assert dwell.every(interval, "Europe/Berlin").definition.calendar_interval.days == 14
     assert dwell.every("1d") == dwell.every("24h")
-    for wrong, zone in (("5M", None), ("P1M1D", None), ("11y", None), ("1.5months", None), ("24h", "UTC")):
+    for wrong, zone in (("5M", None), ("P1M1D", None), ("1.5months", None), ("24h", "UTC")):
         with pytest.raises(dwell.InvalidArgument, match="`interval`"):
             dwell.every(wrong, zone)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dwell.times import POSITIVE, Duration, milliseconds
+from dwell.times import Duration, retry_delay
 
 
 class Disposition(Exception):
@@ -39,7 +39,7 @@ class Retry(_Failed):
 
     def __init__(self, after: Duration | None = None, *, error: object = "") -> None:
         super().__init__(f"retry after {after}" if after is not None else "retry", error)
-        self.delay_ms = None if after is None else milliseconds(after, "after")
+        self.delay_ms = None if after is None else retry_delay(after, "after")
 
 
 class Snooze(Disposition):
@@ -50,4 +50,4 @@ class Snooze(Disposition):
 
     def __init__(self, after: Duration) -> None:
         super().__init__(f"snooze for {after}")
-        self.delay_ms = milliseconds(after, "after", POSITIVE)
+        self.delay_ms = retry_delay(after, "after", positive=True)

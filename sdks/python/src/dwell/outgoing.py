@@ -9,7 +9,7 @@ from typing import Any, Literal, Protocol, TypeAlias, TypedDict
 
 from dwell.enums import number
 from dwell.errors import InvalidArgument
-from dwell.times import POSITIVE, SERVER_CHECKED, Duration, epoch_milliseconds, milliseconds
+from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import messages_pb2
 
 Body: TypeAlias = Any
@@ -162,33 +162,23 @@ def outgoing(
     if content_type or kind:
         message.content_type = content_type or kind
     if priority:
-        if priority < 0:
-            raise InvalidArgument(f"`priority` must not be negative (got {priority})")
-        message.priority = priority
+        message.priority = require_integer("priority", priority)
     if headers := checked(headers):
         message.headers.update(headers)
     if delay is not None:
-        made.timing.delay_ms = milliseconds(delay, "delay", SERVER_CHECKED)
+        made.timing.delay_ms = milliseconds(delay, "delay")
     if due_at is not None:
         made.timing.due_at_ms = epoch_milliseconds(due_at, "due_at")
     if ttl is not None:
-        made.timing.ttl_ms = milliseconds(ttl, "ttl", SERVER_CHECKED)
+        made.timing.ttl_ms = milliseconds(ttl, "ttl")
     if expires_at is not None:
         made.timing.expires_at_ms = epoch_milliseconds(expires_at, "expires_at")
     if on_conflict is not None:
-        if not id:
-            raise InvalidArgument("`on_conflict` requires `id`, which identifies the message to keep or replace")
         made.on_conflict.action = number(messages_pb2.ConflictAction, on_conflict, "on_conflict")  # type: ignore[assignment]
     if max_wait is not None:
-        if on_conflict not in ("replace", "replace_due_time"):
-            raise InvalidArgument(
-                f"`max_wait` requires `on_conflict` to be 'replace' or 'replace_due_time' (got {on_conflict!r})"
-            )
-        if due_at is not None:
-            raise InvalidArgument("`max_wait` and `due_at` cannot be used together; use `delay`")
-        made.on_conflict.max_wait_ms = milliseconds(max_wait, "max_wait", POSITIVE)
-        if made.on_conflict.max_wait_ms < made.timing.delay_ms:
-            raise InvalidArgument(f"`max_wait` must be at least `delay` (got max_wait={max_wait}, delay={delay})")
+        if on_conflict is None:
+            raise InvalidArgument("`max_wait` requires `on_conflict`")
+        made.on_conflict.max_wait_ms = milliseconds(max_wait, "max_wait", positive=True)
     return made
 
 
@@ -211,10 +201,10 @@ def require_text(name: str, value: object) -> str:
     return value
 
 
-def require_integer(name: str, value: object, minimum: int, maximum: int) -> int:
-    """Returns `value` if it is an integer in the inclusive range. Otherwise, raises `InvalidArgument`."""
-    if isinstance(value, bool) or not isinstance(value, int) or not minimum <= value <= maximum:
-        raise InvalidArgument(f"`{name}` must be an integer from {minimum} to {maximum} (got {value!r})")
+def require_integer(name: str, value: object, minimum: int = 0) -> int:
+    """Returns `value` if it fits a `uint32` and is at least `minimum`. Otherwise, raises `InvalidArgument`."""
+    if isinstance(value, bool) or not isinstance(value, int) or not minimum <= value < 2**32:
+        raise InvalidArgument(f"`{name}` must be a 32-bit integer of at least {minimum} (got {value!r})")
     return value
 
 

@@ -10,9 +10,8 @@ from typing import Literal, TypeAlias
 
 from dwell.enums import number, word
 from dwell.errors import InvalidArgument
+from dwell.outgoing import require_integer
 from dwell.times import (
-    INTERVAL,
-    UP_TO_A_DAY,
     Duration,
     epoch_milliseconds,
     from_epoch_milliseconds,
@@ -30,9 +29,6 @@ Overlap: TypeAlias = Literal["allow", "skip"]
 Dialect: TypeAlias = Literal["dwell", "kubernetes", "spring", "quartz", "eventbridge"]
 """The system that a cron expression was written for."""
 
-_DAYS_MAX = 3650
-_MONTHS_MAX = 120
-_FIRINGS_MAX = 2**32 - 1
 _CALENDAR_INTERVAL = re.compile(r"(?i:P([0-9]+[YMWD])+)|([0-9]+ *(d|days?|w|wks?|weeks?|mo|months?|y|yrs?|years?) *)+")
 _CALENDAR_PART = re.compile(r"([0-9]+) *([ymwd])")
 
@@ -70,7 +66,7 @@ def every(interval: Duration, time_zone: str | None = None, *, anchor: datetime 
     anchor_ms = None if anchor is None else epoch_milliseconds(anchor, "anchor")
     days, months = _days_and_months(interval)
     if not months and time_zone is None:
-        fixed = schedules_pb2.Interval(every_ms=milliseconds(interval, "interval", INTERVAL), anchor_ms=anchor_ms)
+        fixed = schedules_pb2.Interval(every_ms=milliseconds(interval, "interval"), anchor_ms=anchor_ms)
         return Recurrence(schedules_pb2.ScheduleDefinition(interval=fixed))
     if not days and not months:
         raise InvalidArgument(
@@ -78,8 +74,6 @@ def every(interval: Duration, time_zone: str | None = None, *, anchor: datetime 
         )
     if days and months:
         raise InvalidArgument(f"`interval` must not mix months or years with days or weeks (got {interval})")
-    if days > _DAYS_MAX or months > _MONTHS_MAX:
-        raise InvalidArgument(f"`interval` must be at most 10 years (got {interval})")
     calendar = schedules_pb2.CalendarInterval(days=days, months=months, anchor_ms=anchor_ms, time_zone=time_zone)
     return Recurrence(schedules_pb2.ScheduleDefinition(calendar_interval=calendar))
 
@@ -92,7 +86,8 @@ def _days_and_months(interval: Duration) -> tuple[int, int]:
     elif isinstance(interval, str) and _CALENDAR_INTERVAL.fullmatch(interval.strip()):
         for count, unit in _CALENDAR_PART.findall(interval.lower()):
             counts[unit] += int(count)
-    return 7 * counts["w"] + counts["d"], 12 * counts["y"] + counts["m"]
+    days, months = 7 * counts["w"] + counts["d"], 12 * counts["y"] + counts["m"]
+    return require_integer("interval", days), require_integer("interval", months)
 
 
 def dates(times: Sequence[datetime]) -> Recurrence:
@@ -114,18 +109,14 @@ def definition(
     overlap: Overlap = "allow",
 ) -> schedules_pb2.ScheduleDefinition:
     """Builds a protobuf schedule definition, leaving the message to publish unset."""
-    if misfire == "all" and not misfires_max:
-        raise InvalidArgument('`misfires_max` (1 to 1000) is required when `misfire` is "all"')
-    if firings_max is not None and not (isinstance(firings_max, int) and 1 <= firings_max <= _FIRINGS_MAX):
-        raise InvalidArgument(f"`firings_max` must be between 1 and {_FIRINGS_MAX}, or None (got {firings_max!r})")
     made = schedules_pb2.ScheduleDefinition(
         start_at_ms=None if start_at is None else epoch_milliseconds(start_at, "start_at"),
         end_at_ms=None if end_at is None else epoch_milliseconds(end_at, "end_at"),
-        jitter_ms=milliseconds(jitter, "jitter", UP_TO_A_DAY),
+        jitter_ms=milliseconds(jitter, "jitter"),
         misfire=number(schedules_pb2.Misfire, misfire, "misfire"),  # type: ignore[arg-type]
-        misfire_after_ms=milliseconds(misfire_after, "misfire_after", UP_TO_A_DAY),
+        misfire_after_ms=milliseconds(misfire_after, "misfire_after"),
         misfires_max=misfires_max,
-        firings_max=firings_max,
+        firings_max=None if firings_max is None else require_integer("firings_max", firings_max, 1),
         overlap=number(schedules_pb2.Overlap, overlap, "overlap"),  # type: ignore[arg-type]
     )
     made.MergeFrom(when.definition)

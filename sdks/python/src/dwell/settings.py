@@ -14,12 +14,7 @@ from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.outgoing import Named, name_of
 from dwell.rate_limits import RateLimit, parse_rate_limit
-from dwell.times import (
-    SERVER_CHECKED,
-    Duration,
-    from_epoch_milliseconds,
-    milliseconds,
-)
+from dwell.times import Duration, from_epoch_milliseconds, milliseconds
 from dwell.v1 import queues_pb2
 from dwell.v1.scalar_settings import ScalarSettings
 
@@ -139,7 +134,7 @@ def setting_to_proto(name: str, value: object, parameter: str) -> Any:
 
 def _convert(field: Any, value: Any, parameter: str) -> Any:
     if field.name.endswith("_ms"):
-        return milliseconds(value, parameter, SERVER_CHECKED)
+        return milliseconds(value, parameter)
     if field.enum_type:
         return number(EnumTypeWrapper(field.enum_type), value, parameter)
     if not field.message_type:

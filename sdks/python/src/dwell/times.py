@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from datetime import datetime, timedelta, timezone
-from typing import NamedTuple, SupportsFloat, TypeAlias
+from typing import SupportsFloat, TypeAlias
 
 from dwell.duration_text import parse_nanoseconds
 from dwell.errors import InvalidArgument
@@ -14,37 +14,15 @@ Duration: TypeAlias = timedelta | str | float
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MILLISECOND = timedelta(milliseconds=1)
-_DAY_MS = 86_400_000
+_RETRY_DELAY_MAX_MS = 3650 * 86_400_000
 _ABSOLUTE_PARAMETERS = {"delay": "due_at", "ttl": "expires_at"}
 
 
-class Limits(NamedTuple):
-    """The range that the server accepts for a duration. See docs/reference/limits.md."""
-
-    max_ms: float
-    max_text: str
-    """The maximum value, formatted for error messages."""
-    min_ms: int = 0
-    allows_zero: bool = False
-    """True if 0 is also accepted, even though it is below `min_ms`. A value of 0 selects the default."""
-
-
-UNLIMITED = Limits(math.inf, "")
-SERVER_CHECKED = Limits(2**63 - 1, "2^63 - 1 ms")
-"""The range of a protobuf field, for values whose limits the server reports under the parameter's name."""
-DELAY = Limits(3650 * _DAY_MS, "10 years")
-POSITIVE = DELAY._replace(min_ms=1)
-INTERVAL = DELAY._replace(min_ms=100)
-UP_TO_A_DAY = Limits(_DAY_MS, "24 hours")
-TIMEOUT = UP_TO_A_DAY._replace(min_ms=100, allows_zero=True)
-WAIT = Limits(60_000, "60 seconds")
-
-
-def milliseconds(duration: Duration, parameter: str, limits: Limits = DELAY) -> int:
+def milliseconds(duration: Duration, parameter: str, *, positive: bool = False) -> int:
     """Converts a duration to whole milliseconds. A positive duration is never rounded down to 0.
 
-    Raises `InvalidArgument` if the duration is malformed or outside `limits`. `parameter` is the name to use in the
-    error message.
+    Raises `InvalidArgument` if the duration is malformed, negative, or 0 although it must be `positive`. The server
+    checks all other limits. `parameter` is the name to use in the error message.
     """
     if isinstance(duration, str):
         exact = _parse(duration, parameter)
@@ -63,16 +41,26 @@ def milliseconds(duration: Duration, parameter: str, limits: Limits = DELAY) -> 
     if exact < 0:
         raise _out_of_range(parameter, "must not be negative", duration)
     rounded = 1 if 0 < exact < 1 else round(exact)
-    if rounded > limits.max_ms:
-        raise _out_of_range(parameter, f"must be at most {limits.max_text}", duration)
-    if rounded < limits.min_ms and not (rounded == 0 and limits.allows_zero):
-        raise _out_of_range(parameter, f"must be at least {limits.min_ms}ms", duration)
+    if rounded >= 2**63:
+        raise _out_of_range(parameter, "must be less than 2^63 ms", duration)
+    if positive and not rounded:
+        raise _out_of_range(parameter, "must be at least 1ms", duration)
     return rounded
 
 
+def retry_delay(duration: Duration, parameter: str, *, positive: bool = False) -> int:
+    """Converts the delay of a nack. See `milliseconds`.
+
+    The upper limit is checked here, because the server's answer may arrive after the handler has returned.
+    """
+    if (delay_ms := milliseconds(duration, parameter, positive=positive)) > _RETRY_DELAY_MAX_MS:
+        raise _out_of_range(parameter, "must be at most 10 years", duration)
+    return delay_ms
+
+
 def seconds(duration: Duration, parameter: str) -> float:
-    """Converts a client-side timeout to seconds. No upper limit is enforced. See `milliseconds`."""
-    return milliseconds(duration, parameter, UNLIMITED) / 1_000
+    """Converts a client-side timeout to seconds. See `milliseconds`."""
+    return milliseconds(duration, parameter) / 1_000
 
 
 def _out_of_range(parameter: str, requirement: str, duration: Duration) -> InvalidArgument:

@@ -17,22 +17,21 @@ from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
 from dwell.aio.user import User
 from dwell.enums import number
-from dwell.errors import InvalidArgument
 from dwell.exchanges import ExchangeInfo, exchange_info
 from dwell.greenlets import reject_greenlets
 from dwell.options import Options, options
+from dwell.outgoing import require_integer
 from dwell.policies import PolicyInfo, policy_info
 from dwell.schedules import ScheduleInfo, schedule_info
 from dwell.settings import QueueInfo, queue_info
 from dwell.timeline import Timeline, timeline_from_proto
-from dwell.times import POSITIVE, Duration, epoch_milliseconds, milliseconds
+from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.users import UserInfo, user_info
 from dwell.v1 import exchanges_pb2, inventory_pb2, methods, policies_pb2, queues_pb2, schedules_pb2, users_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
 _PAGE_SIZE = 1000
-_BUCKETS_MAX = 500
 
 
 class Client:
@@ -108,13 +107,11 @@ class Client:
 
         Raises `NotFound` if the queue does not exist.
         """
-        if not 1 <= buckets <= _BUCKETS_MAX:
-            raise InvalidArgument(f"`buckets` must be between 1 and {_BUCKETS_MAX} (got {buckets})")
         request = inventory_pb2.GetTimelineRequest(
             queue=queue or "",
             from_ms=None if start is None else epoch_milliseconds(start, "start"),
-            span_ms=milliseconds(span, "span", POSITIVE),
-            buckets=buckets,
+            span_ms=milliseconds(span, "span"),
+            buckets=require_integer("buckets", buckets, 1),
         )
         result = await self.session.cluster.call(methods.GET_TIMELINE, request, Idempotency.READ_ONLY)
         return timeline_from_proto(result.response)

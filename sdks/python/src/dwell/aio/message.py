@@ -14,7 +14,7 @@ from dwell.errors import InvalidArgument, NotFound, OutcomeUnknown
 from dwell.outcomes import published
 from dwell.outgoing import Body, MessageOptions, outgoing
 from dwell.received import Received
-from dwell.times import POSITIVE, Duration, milliseconds, seconds
+from dwell.times import Duration, retry_delay, seconds
 from dwell.v1 import message_pb2
 from dwell.wire.failure_report import with_report
 from dwell.wire.leased import LeasedDelivery
@@ -91,7 +91,7 @@ class Message(Received):
 
         Raises the same errors as `ack`.
         """
-        delay_ms = None if delay is None else milliseconds(delay, "delay")
+        delay_ms = None if delay is None else retry_delay(delay, "delay")
         await self._settle(with_report(Settlement(delay_ms=delay_ms), error, self._worker))
 
     async def snooze(self, after: Duration) -> None:
@@ -99,7 +99,7 @@ class Message(Received):
 
         Raises the same errors as `ack`.
         """
-        await self._settle(Settlement(delay_ms=milliseconds(after, "after", POSITIVE), skip_attempt_count=True))
+        await self._settle(Settlement(delay_ms=retry_delay(after, "after", positive=True), skip_attempt_count=True))
 
     async def reject(self, error: str | BaseException = "") -> None:
         """Fails the message for good; see `QueueSettings.failed`. `error` is recorded as by `nack`.

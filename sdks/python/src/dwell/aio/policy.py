@@ -7,7 +7,7 @@ from typing import Any, Literal
 from typing_extensions import Self
 
 from dwell.enums import number
-from dwell.times import POSITIVE, TIMEOUT, Duration, milliseconds
+from dwell.times import Duration, milliseconds
 from dwell.v1 import methods, policies_pb2, queues_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
@@ -52,7 +52,7 @@ class Policy:
         """
         settings = policies_pb2.PolicySettings(
             message_ttl_ms=None if message_ttl is None else milliseconds(message_ttl, "message_ttl"),
-            idle_ttl_ms=None if idle_ttl is None else milliseconds(idle_ttl, "idle_ttl", POSITIVE),
+            idle_ttl_ms=None if idle_ttl is None else milliseconds(idle_ttl, "idle_ttl"),
             messages_max=messages_max,
             ready_bytes_max=ready_bytes_max,
             overflow=_enum(queues_pb2.AmqpOverflow, overflow, "overflow"),
@@ -61,7 +61,7 @@ class Policy:
             dead_letter_strategy=_enum(queues_pb2.DeadLetterStrategy, dead_letter_strategy, "dead_letter_strategy"),
             delivery_limit=delivery_limit,
             default_delivery_limit=default_delivery_limit,
-            work_timeout_ms=None if work_timeout is None else milliseconds(work_timeout, "work_timeout", TIMEOUT),
+            work_timeout_ms=None if work_timeout is None else milliseconds(work_timeout, "work_timeout"),
             alternate_exchange=alternate_exchange,
         )
         policy = policies_pb2.Policy(

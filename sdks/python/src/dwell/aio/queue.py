@@ -19,7 +19,7 @@ from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoin
 from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, target
 from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
-from dwell.times import POSITIVE, TIMEOUT, UNLIMITED, WAIT, Duration, epoch_milliseconds, milliseconds
+from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2, methods, queues_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.leased import LeasedDelivery
@@ -68,7 +68,7 @@ class Queue:
         immutable setting differs.
         """
         fields, _ = queue_settings(settings)
-        require_integer("version", version, 0, 2**32 - 1)
+        require_integer("version", version)
         request = queues_pb2.DeclareQueueRequest(queue=self.name, settings=fields, version=version)
         response = (
             await self._session.cluster.call(methods.DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
@@ -137,8 +137,8 @@ class Queue:
         The request expires if it is not consumed in time. Raises `NoReply` if no reply arrives within `timeout`. Can
         also raise the same errors as `publish`.
         """
-        # If no `ttl` is given, `timeout` is also used as the message's TTL, so it must be within the valid TTL range.
-        timeout_ms = milliseconds(timeout, "timeout", UNLIMITED if "ttl" in options else POSITIVE)
+        # If no `ttl` is given, `timeout` is also used as the message's TTL, which must be positive.
+        timeout_ms = milliseconds(timeout, "timeout", positive="ttl" not in options)
         options.setdefault("ttl", timeout)
         request = outgoing("", self.name, body, **options)
         return Received(await self._session.replies.call(request, timeout_ms / 1000))
@@ -155,7 +155,7 @@ class Queue:
         fetches a message only when a caller is waiting for one. `always_prefetch` disables this for higher throughput,
         but those limits then apply when a message is prefetched, not when processing starts.
         """
-        options = ConsumerOptions(prefetch, milliseconds(session_timeout, "session_timeout", TIMEOUT), always_prefetch)
+        options = ConsumerOptions(prefetch, milliseconds(session_timeout, "session_timeout"), always_prefetch)
         return Consumer(self._session, self._session.subscription(self.name, options))
 
     async def receive(self, *, wait: Duration = 0) -> Message | None:
@@ -166,7 +166,7 @@ class Queue:
 
         Raises `NotFound` if the queue does not exist.
         """
-        wait_ms = milliseconds(wait, "wait", WAIT)
+        wait_ms = milliseconds(wait, "wait")
         request = messages_pb2.ReceiveRequest(queue=self.name, messages_max=1, wait_ms=wait_ms)
         receiving = asyncio.create_task(
             self._session.cluster.call(methods.RECEIVE, request, Idempotency.IDEMPOTENT, extra_timeout_s=wait_ms / 1000)

@@ -26,6 +26,7 @@ _BY_CODE: dict[int, type[errors.DwellError]] = {
 
 _PARAMETERS = {
     "credit": "prefetch",
+    "every": "interval",
     "message_id": "id",
     "next_max": "count",
 }
