@@ -203,10 +203,12 @@ class Cluster:
         # A retry hint comes from a node, so it shows that the connection works.
         if not exhausted and (not hint_s or time.monotonic() - connection.opened_at >= _RECONNECT_AFTER_S):
             self.connections.retire(connection)
-        # grpcio reveals only in its own text that it never sent a request.
-        sent = not exhausted and (bool(cause.reason) or "failed to connect" not in str(cause))
+        # The pool hands out only established connections, so the request may have reached the node.
         return Failure(
-            describe(connection.address, error), sent=sent, hint_s=hint_s, exhausted=cause if exhausted else None
+            describe(connection.address, error),
+            sent=not exhausted,
+            hint_s=hint_s,
+            exhausted=cause if exhausted else None,
         )
 
     def observe(self, metadata: object) -> None:

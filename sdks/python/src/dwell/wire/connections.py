@@ -104,9 +104,10 @@ class Connection:
         metadata = self._metadata()
         try:
             response, call = self._publish_blocking.with_call(request, timeout_s, metadata)
-        except ValueError as error:
-            if "Channel closed" in str(error) or "closed channel" in str(error):
-                empty, text = grpc.aio.Metadata(), "failed to connect: the connection is closed"
+        except ValueError:
+            # grpcio raises `ValueError` if another thread has closed the channel.
+            if self._closed:
+                empty, text = grpc.aio.Metadata(), "the connection is closed"
                 raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, empty, empty, text) from None
             raise
         return response, call.initial_metadata()

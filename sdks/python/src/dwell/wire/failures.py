@@ -29,21 +29,6 @@ def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
     return Unavailable(f"no node could serve the call within {tried_s:.1f} s: {failure}")
 
 
-def _hint(reason: str) -> str:
-    if "WRONG_VERSION_NUMBER" in reason:
-        return ". The client uses TLS, but the node does not"
-    if "GOAWAY received; Error code: 12" in reason:
-        return ". The node requires TLS; set `tls_ca`"
-    if "CERTIFICATE_VERIFY_FAILED" in reason:
-        return ". The node's certificate is not signed by a trusted CA; check `tls_ca`"
-    if "Connection refused" in reason:
-        return ". Check that a node is running at this address, or set `DWELL_SERVER`"
-    if "Socket closed" in reason:
-        return ". The server closed the connection; check that this is the node's client port"
-    return ""
-
-
 def describe(address: str, error: grpc.aio.AioRpcError) -> str:
-    """Formats the error of a call to `address`, with a remedy if one is known."""
-    details = error.details() or ""
-    return f"{address}: {error.code().name}: {details}{_hint(details)}"
+    """Formats the error of a call to `address`."""
+    return f"{address}: {error.code().name}: {error.details()}"

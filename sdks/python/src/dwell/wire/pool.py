@@ -20,6 +20,7 @@ from dwell.options import Options
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
 from dwell.wire.failures import Failure, describe
+from dwell.wire.status import from_status
 
 _WAIT_S = 1.0
 """The time that a caller waits for a connection before it checks its deadline. Connection attempts continue."""
@@ -179,7 +180,9 @@ class ConnectionPool:
                 self._established[address] = connection
             self._backoffs.pop(address, None)
         except grpc.aio.AioRpcError as error:
-            self._back_off(address, Failure(describe(address, error), sent=False))
+            tls = "with a certificate that `tls_ca` trusts" if self._options.tls else "without TLS, or set `tls_ca`"
+            remedy = "" if from_status(error).reason else f" (check that a node is running at this address {tls})"
+            self._back_off(address, Failure(describe(address, error) + remedy, sent=False))
         except Exception as error:
             # `get` raises local errors in the caller's task.
             self._back_off(address, error)
