@@ -1,4 +1,4 @@
-"""Generates the `dwell.v1` protobuf modules, the list of methods and the type of the queue settings when the package is built."""
+"""Generates the `dwell.v1` modules at build time: the messages, the methods and the type of the queue settings."""
 
 from __future__ import annotations
 
