@@ -1,7 +1,7 @@
 //! Converts queue settings to their API form, with the defaults filled in.
 
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
-use dwell_machine::{AmqpSettings, Backoff, DeadLetter, FailedSettings, HistorySettings, QueueSettings, RateLimit};
+use dwell_machine::{AmqpSettings, Backoff, QueueSettings};
 use dwell_proto::v1;
 
 use crate::broker::convert::{MachineEnum as _, signed};
@@ -23,39 +23,39 @@ impl Reported<i64> for u64 {
     }
 }
 
-macro_rules! scalars {
-    ($($_doc:tt $_flag:tt $_name:ident = $field:ident: $_type:ty;)*) => {
-        /// Copies the scalar settings as they are stored, including the numbers of enum values.
-        fn scalars(settings: QueueSettings) -> v1::QueueSettings {
-            v1::QueueSettings { $($field: settings.$field.reported(),)* ..Default::default() }
+/// Copies each field of the settings and their messages as it is stored, including the numbers of enum values.
+macro_rules! messages {
+    ($($_doc:tt $message:ident { $($_field_doc:tt $_name:ident = $field:ident: $_type:tt;)* })*) => {$(
+        impl Reported<v1::$message> for dwell_machine::$message {
+            #[allow(clippy::needless_update, reason = "only `QueueSettings` has a field that is not listed")]
+            fn reported(self) -> v1::$message {
+                v1::$message { $($field: self.$field.reported(),)* ..Default::default() }
+            }
         }
-    };
+
+        impl Reported<Option<v1::$message>> for Option<dwell_machine::$message> {
+            fn reported(self) -> Option<v1::$message> {
+                self.map(Reported::reported)
+            }
+        }
+    )*};
 }
-dwell_proto::settings_scalars!(scalars);
+dwell_proto::settings_messages!(messages);
 
 pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
     v1::QueueSettings {
         overflow: settings.overflow().to_api().into(),
         priority_max: Some(settings.priority_max.unwrap_or(u8::MAX.into())),
         dedupe_window_ms: signed(or_default(settings.dedupe_window_ms, DEDUPE_WINDOW_MS_DEFAULT)),
-        dead_letter: settings.dead_letter.clone().map(dead_letter_to_proto),
         backoff: settings.backoff.as_ref().map(backoff_to_proto),
         amqp: settings.amqp.as_ref().map(amqp_to_proto),
-        rate_limit: settings.rate_limit.map(rate_limit_to_proto),
-        group_rate_limit: settings.group_rate_limit.map(rate_limit_to_proto),
-        history: settings.history.map(history_to_proto),
-        failed: settings.failed.map(failed_to_proto),
-        ..scalars(settings)
+        ..settings.reported()
     }
 }
 
 /// Returns `value`, or `default` if `value` is 0 (unset).
 fn or_default(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
-}
-
-fn dead_letter_to_proto(to: DeadLetter) -> v1::DeadLetter {
-    v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key }
 }
 
 fn amqp_to_proto(amqp: &AmqpSettings) -> v1::AmqpSettings {
@@ -76,20 +76,6 @@ fn backoff_to_proto(backoff: &Backoff) -> v1::Backoff {
         cap_ms: signed(or_default(backoff.cap_ms, HORIZON_MS)),
         jitter_percent: backoff.jitter_percent,
     }
-}
-
-fn rate_limit_to_proto(limit: RateLimit) -> v1::RateLimit {
-    v1::RateLimit { count: limit.count, interval_ms: signed(limit.interval_ms), burst: limit.burst }
-}
-
-fn history_to_proto(history: HistorySettings) -> v1::HistorySettings {
-    let HistorySettings { disabled, retention_ms, bytes_max, all_messages } = history;
-    v1::HistorySettings { disabled, retention_ms: signed(retention_ms), bytes_max, all_messages }
-}
-
-fn failed_to_proto(failed: FailedSettings) -> v1::FailedSettings {
-    let FailedSettings { discard, retention_ms, bytes_max } = failed;
-    v1::FailedSettings { discard, retention_ms: signed(retention_ms), bytes_max }
 }
 
 #[cfg(test)]
