@@ -68,7 +68,7 @@ mod client;
 pub use client::Client;
 pub use client::backup::BackupStream;
 pub use client::cluster::{ClusterDigest, NodeDigest};
-pub use client::exchanges::{Binding, Destination, ExchangeSettings};
+pub use client::exchanges::{Binding, ExchangeSettings};
 pub use client::exclusive_owner::QueueOwnership;
 pub use client::incomplete_reads::IncompleteReads;
 pub use client::inventory::{
@@ -97,7 +97,7 @@ pub use dwell_proto::v1::{
     PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts, QueueSettings as DeclaredQueueSettings,
     QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved, Schedule,
     ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules, TimeZoneSource,
-    User, clock_status, schedule_definition::Recurrence,
+    User, binding::Destination, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,

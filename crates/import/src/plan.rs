@@ -73,7 +73,7 @@ impl fmt::Display for Object {
             Object::Exchange(name, _) => write!(formatter, "exchange {name}"),
             Object::Queue(queue) => write!(formatter, "queue {}", queue.name),
             Object::Binding(binding) => {
-                let (Destination::Queue(destination) | Destination::Exchange(destination)) = &binding.destination;
+                let (Destination::Queue(destination) | Destination::ToExchange(destination)) = &binding.destination;
                 write!(formatter, "binding from {} to {destination}", binding.exchange)
             }
             Object::User(user) => write!(formatter, "user {}", user.name),

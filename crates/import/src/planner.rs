@@ -247,7 +247,7 @@ impl Planner {
             _ if !self.state.exchanges.contains_key(&binding.exchange) => {
                 (format!("exchange {}", binding.exchange), true)
             }
-            Destination::Exchange(name) if !self.state.exchanges.contains_key(name) => {
+            Destination::ToExchange(name) if !self.state.exchanges.contains_key(name) => {
                 (format!("exchange {name}"), true)
             }
             Destination::Queue(name) if !self.state.queues.contains_key(name) => (format!("queue {name}"), false),
@@ -269,7 +269,7 @@ impl Planner {
             let key = &binding.routing_key;
             ensure!(key.parse::<NonZeroU32>().is_ok(), "its key must be a weight from 1 to {} (got `{key}`)", u32::MAX);
         }
-        let (Destination::Queue(destination) | Destination::Exchange(destination)) = &binding.destination;
+        let (Destination::Queue(destination) | Destination::ToExchange(destination)) = &binding.destination;
         self.require(Access::Read, &binding.exchange)?;
         self.require(Access::Write, destination)?;
         self.state.similar_bindings(binding).push(binding.clone());

@@ -133,7 +133,7 @@ impl Channel {
     pub(super) async fn bind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
         let plain = normalize(binding, arguments)?;
         self.require_exchange(&plain.exchange).await?;
-        if let Destination::Exchange(destination) = &plain.destination {
+        if let Destination::ToExchange(destination) = &plain.destination {
             self.require_exchange(destination).await?;
         }
         let binding = match binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments) {
@@ -148,7 +148,7 @@ impl Channel {
         match (self.context.account.client.bind(binding).await, destination) {
             (Ok(_), _) => Ok(()),
             (Err(error), Destination::Queue(queue)) => Err(queue_error(&queue, error)),
-            (Err(error), Destination::Exchange(_)) => Err(error.into()),
+            (Err(error), Destination::ToExchange(_)) => Err(error.into()),
         }
     }
 
@@ -171,7 +171,7 @@ fn normalize(binding: Binding, arguments: &Table) -> Result<Binding, Failure> {
     };
     let exchange = checked(binding.exchange)?;
     let destination = match binding.destination {
-        Destination::Exchange(exchange) => Destination::Exchange(checked(exchange)?),
+        Destination::ToExchange(exchange) => Destination::ToExchange(checked(exchange)?),
         queue => queue,
     };
     Ok(Binding { exchange, destination, declared_with: binding_signature(arguments), ..binding })

@@ -129,7 +129,7 @@ impl Listed<4> for Binding {
 fn destination(binding: &Binding) -> String {
     match &binding.destination {
         Destination::Queue(queue) => format!("queue {queue}"),
-        Destination::Exchange(exchange) => format!("exchange {exchange}"),
+        Destination::ToExchange(exchange) => format!("exchange {exchange}"),
     }
 }
 

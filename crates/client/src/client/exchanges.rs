@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dwell_proto::v1;
+use dwell_proto::v1::binding::Destination;
 
 use crate::client::{Client, PAGE};
 use crate::connection::retry::Policy;
@@ -123,15 +124,6 @@ pub struct Binding {
     pub declared_with: String,
 }
 
-/// The destination of a binding.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Destination {
-    /// A queue, by name.
-    Queue(String),
-    /// The name of another exchange, which then routes the message using its own bindings.
-    Exchange(String),
-}
-
 impl Binding {
     /// Creates a binding from `exchange` to `queue`.
     pub fn to_queue(exchange: impl Into<String>, queue: impl Into<String>) -> Binding {
@@ -140,7 +132,7 @@ impl Binding {
 
     /// Creates a binding from `exchange` to the exchange `to`.
     pub fn to_exchange(exchange: impl Into<String>, to: impl Into<String>) -> Binding {
-        Binding::new(exchange.into(), Destination::Exchange(to.into()))
+        Binding::new(exchange.into(), Destination::ToExchange(to.into()))
     }
 
     /// Sets [`Binding::routing_key`].
@@ -178,16 +170,11 @@ impl Binding {
 
 impl From<v1::Binding> for Binding {
     fn from(binding: v1::Binding) -> Binding {
-        let destination = match binding.destination {
-            Some(v1::binding::Destination::ToExchange(exchange)) => Destination::Exchange(exchange),
-            Some(v1::binding::Destination::Queue(queue)) => Destination::Queue(queue),
-            None => Destination::Queue(String::new()),
-        };
         let typed = |(name, kind)| (name, v1::HeaderType::try_from(kind).unwrap_or_default());
         Binding {
             header_types: binding.header_types.into_iter().map(typed).collect(),
             exchange: binding.exchange,
-            destination,
+            destination: binding.destination.unwrap_or(Destination::Queue(String::new())),
             routing_key: binding.routing_key,
             headers: binding.headers,
             match_any: binding.match_any,
@@ -198,14 +185,10 @@ impl From<v1::Binding> for Binding {
 
 impl From<Binding> for v1::Binding {
     fn from(binding: Binding) -> v1::Binding {
-        let destination = match binding.destination {
-            Destination::Queue(queue) => v1::binding::Destination::Queue(queue),
-            Destination::Exchange(exchange) => v1::binding::Destination::ToExchange(exchange),
-        };
         v1::Binding {
             header_types: binding.header_types.into_iter().map(|(name, kind)| (name, kind.into())).collect(),
             exchange: binding.exchange,
-            destination: Some(destination),
+            destination: Some(binding.destination),
             routing_key: binding.routing_key,
             headers: binding.headers,
             match_any: binding.match_any,
