@@ -180,8 +180,9 @@ class ConnectionPool:
                 self._established[address] = connection
             self._backoffs.pop(address, None)
         except grpc.aio.AioRpcError as error:
-            tls = "with a certificate that `tls_ca` trusts" if self._options.tls else "without TLS, or set `tls_ca`"
-            remedy = "" if from_status(error).reason else f" (check that a node is running at this address {tls})"
+            tls = "has a certificate that `tls_ca` trusts" if self._options.tls else "does not require TLS (`tls_ca`)"
+            hint = f". Check that a node is running at this address and {tls}, or set `DWELL_SERVER`"
+            remedy = "" if from_status(error).reason else hint
             self._back_off(address, Failure(describe(address, error) + remedy, sent=False))
         except Exception as error:
             # `get` raises local errors in the caller's task.
