@@ -1,7 +1,7 @@
 //! Translates the paths of protobuf fields to those of JSON fields.
 
 /// The protobuf messages whose fields appear directly in the enclosing JSON object.
-const FLATTENED: [&str; 15] = [
+const FLATTENED: [&str; 14] = [
     "binding",
     "calendar_interval",
     "cron",
