@@ -49,7 +49,7 @@ func MessagesMax(value uint64) QueueSetting {
 }
 
 // BytesMax is a queue setting.
-// The maximum total size of message bodies and headers, including those of scheduled and leased messages.
+// The maximum total size of bodies, headers and failure details, including those of scheduled and leased messages.
 func BytesMax(value uint64) QueueSetting {
 	return QueueSetting{"bytes_max", func(d *declaration) { d.Settings.BytesMax = value }}
 }

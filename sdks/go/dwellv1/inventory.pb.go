@@ -496,7 +496,10 @@ type Selection struct {
 	Revoke bool `protobuf:"varint,3,opt,name=revoke,proto3" json:"revoke,omitempty"`
 	// If true, every message in the queue is selected. Combining this with filter conditions fails with
 	// `INVALID_ARGUMENT`.
-	All           bool `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`
+	All bool `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`
+	// If true, the messages are only counted, and nothing changes. A dry run of a redrive does not predict which
+	// destination queues will be full.
+	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -555,6 +558,13 @@ func (x *Selection) GetRevoke() bool {
 func (x *Selection) GetAll() bool {
 	if x != nil {
 		return x.All
+	}
+	return false
+}
+
+func (x *Selection) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
 	}
 	return false
 }
@@ -927,9 +937,7 @@ func (x *ExpireNowRequest) GetProducer() *ProducerSequence {
 type RecallMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The messages to recall.
-	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
-	// The messages to count in a dry run, which changes nothing. Set this instead of `selection`.
-	DryRun        *Selection `protobuf:"bytes,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Selection     *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,22 +979,13 @@ func (x *RecallMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-func (x *RecallMatchingRequest) GetDryRun() *Selection {
-	if x != nil {
-		return x.DryRun
-	}
-	return nil
-}
-
 // Request message for `Inventory.RescheduleMatching`.
 type RescheduleMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The messages to reschedule.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The new due time.
-	Time *NewTime `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
-	// Set this instead of `selection` for a dry run, which counts the selected messages without changing them.
-	DryRun        *Selection `protobuf:"bytes,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Time          *NewTime `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1035,20 +1034,11 @@ func (x *RescheduleMatchingRequest) GetTime() *NewTime {
 	return nil
 }
 
-func (x *RescheduleMatchingRequest) GetDryRun() *Selection {
-	if x != nil {
-		return x.DryRun
-	}
-	return nil
-}
-
 // Request message for `Inventory.ExpireMatching`.
 type ExpireMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The messages to expire.
-	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
-	// The selection for a dry run. Set this instead of `selection` to count the matching messages without changing them.
-	DryRun        *Selection `protobuf:"bytes,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Selection     *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1090,22 +1080,12 @@ func (x *ExpireMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-func (x *ExpireMatchingRequest) GetDryRun() *Selection {
-	if x != nil {
-		return x.DryRun
-	}
-	return nil
-}
-
 // Request message for `Inventory.RedriveMatching`.
 type RedriveMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The messages to move. Setting `all` selects all ready messages. The `revoke` option is not supported, so leased
 	// messages stay with their consumers.
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
-	// The messages to count in a dry run, which changes nothing. Set this instead of `selection`. A dry run does not
-	// predict which destination queues will be full.
-	DryRun *Selection `protobuf:"bytes,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// The destination queue, which must differ from the source. If empty, each message returns to the queue that last
 	// dead-lettered it. A retained or failed message returns to the source queue.
 	ToQueue       string `protobuf:"bytes,4,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
@@ -1150,13 +1130,6 @@ func (x *RedriveMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-func (x *RedriveMatchingRequest) GetDryRun() *Selection {
-	if x != nil {
-		return x.DryRun
-	}
-	return nil
-}
-
 func (x *RedriveMatchingRequest) GetToQueue() string {
 	if x != nil {
 		return x.ToQueue
@@ -1179,9 +1152,7 @@ type MutationResponse struct {
 	HasMore bool `protobuf:"varint,2,opt,name=has_more,json=hasMore,proto3" json:"has_more,omitempty"`
 	// True if the request reused an earlier producer sequence number. In that case, the server returns the original
 	// response.
-	Duplicate bool `protobuf:"varint,10,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
-	// True if the request set `producer`, in which case a retry returns the same response.
-	Idempotent    bool `protobuf:"varint,11,opt,name=idempotent,proto3" json:"idempotent,omitempty"`
+	Duplicate     bool `protobuf:"varint,10,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1233,13 +1204,6 @@ func (x *MutationResponse) GetHasMore() bool {
 func (x *MutationResponse) GetDuplicate() bool {
 	if x != nil {
 		return x.Duplicate
-	}
-	return false
-}
-
-func (x *MutationResponse) GetIdempotent() bool {
-	if x != nil {
-		return x.Idempotent
 	}
 	return false
 }
@@ -2679,12 +2643,13 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"onlyFailedB\x04\n" +
 	"\x02by\")\n" +
 	"\tSequences\x12\x1c\n" +
-	"\tsequences\x18\x01 \x03(\x04R\tsequences\"u\n" +
+	"\tsequences\x18\x01 \x03(\x04R\tsequences\"\x8e\x01\n" +
 	"\tSelection\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x16\n" +
 	"\x06revoke\x18\x03 \x01(\bR\x06revoke\x12\x10\n" +
-	"\x03all\x18\x04 \x01(\bR\x03all\"\xa0\x03\n" +
+	"\x03all\x18\x04 \x01(\bR\x03all\x12\x17\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"\xa0\x03\n" +
 	"\x06Filter\x12.\n" +
 	"\x06states\x18\x01 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x127\n" +
 	"\aheaders\x18\x02 \x03(\v2\x1d.dwell.v1.Filter.HeadersEntryR\aheaders\x12#\n" +
@@ -2715,29 +2680,22 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x10ExpireNowRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"~\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"V\n" +
 	"\x15RecallMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12,\n" +
-	"\adry_run\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRunJ\x04\b\x01\x10\x02\"\xa9\x01\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselectionJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\x81\x01\n" +
 	"\x19RescheduleMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12%\n" +
-	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04time\x12,\n" +
-	"\adry_run\x18\x04 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRunJ\x04\b\x01\x10\x02\"~\n" +
+	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04timeJ\x04\b\x01\x10\x02J\x04\b\x04\x10\x05\"V\n" +
 	"\x15ExpireMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12,\n" +
-	"\adry_run\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRunJ\x04\b\x01\x10\x02\"\x9a\x01\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselectionJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"r\n" +
 	"\x16RedriveMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12,\n" +
-	"\adry_run\x18\x03 \x01(\v2\x13.dwell.v1.SelectionR\x06dryRun\x12\x19\n" +
-	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02\"\x9f\x01\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12\x19\n" +
+	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\x85\x01\n" +
 	"\x10MutationResponse\x122\n" +
 	"\amutated\x18\x01 \x03(\v2\x18.dwell.v1.MutationResultR\amutated\x12\x19\n" +
 	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x12\x1c\n" +
 	"\tduplicate\x18\n" +
-	" \x01(\bR\tduplicate\x12\x1e\n" +
-	"\n" +
-	"idempotent\x18\v \x01(\bR\n" +
-	"idempotent\"o\n" +
+	" \x01(\bR\tduplicateJ\x04\b\v\x10\f\"o\n" +
 	"\x0eMutationResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x123\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\xd1\x02\n" +
@@ -2989,63 +2947,59 @@ var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	3,  // 9: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
 	35, // 10: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 11: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 12: dwell.v1.RecallMatchingRequest.dry_run:type_name -> dwell.v1.Selection
-	5,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	5,  // 15: dwell.v1.RescheduleMatchingRequest.dry_run:type_name -> dwell.v1.Selection
-	5,  // 16: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 17: dwell.v1.ExpireMatchingRequest.dry_run:type_name -> dwell.v1.Selection
-	5,  // 18: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 19: dwell.v1.RedriveMatchingRequest.dry_run:type_name -> dwell.v1.Selection
-	16, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	36, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
-	0,  // 22: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	36, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	34, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	37, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	38, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
-	18, // 27: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
-	18, // 28: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	23, // 29: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
-	2,  // 30: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	1,  // 31: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	34, // 32: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	6,  // 33: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	18, // 34: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	39, // 35: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	28, // 36: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	31, // 37: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	32, // 38: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	39, // 39: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	8,  // 40: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	9,  // 41: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	10, // 42: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	11, // 43: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	12, // 44: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	13, // 45: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	14, // 46: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
-	19, // 47: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	21, // 48: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	24, // 49: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	26, // 50: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	29, // 51: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	15, // 52: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	15, // 53: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	15, // 54: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	17, // 55: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	17, // 56: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	17, // 57: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	17, // 58: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
-	20, // 59: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	22, // 60: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	25, // 61: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	27, // 62: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	30, // 63: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	52, // [52:64] is the sub-list for method output_type
-	40, // [40:52] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	5,  // 12: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 13: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
+	5,  // 14: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
+	5,  // 15: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
+	16, // 16: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
+	36, // 17: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	0,  // 18: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
+	36, // 19: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	34, // 20: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	37, // 21: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	38, // 22: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	18, // 23: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
+	18, // 24: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
+	23, // 25: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	2,  // 26: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	1,  // 27: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	34, // 28: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	6,  // 29: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	18, // 30: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	39, // 31: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	28, // 32: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	31, // 33: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	32, // 34: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	39, // 35: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	8,  // 36: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	9,  // 37: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	10, // 38: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	11, // 39: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	12, // 40: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	13, // 41: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	14, // 42: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
+	19, // 43: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	21, // 44: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	24, // 45: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	26, // 46: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	29, // 47: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	15, // 48: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	15, // 49: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	15, // 50: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	17, // 51: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	17, // 52: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	17, // 53: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	17, // 54: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
+	20, // 55: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	22, // 56: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	25, // 57: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	27, // 58: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	30, // 59: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	48, // [48:60] is the sub-list for method output_type
+	36, // [36:48] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }

@@ -69,7 +69,7 @@ type InventoryClient interface {
 	// rolled back on an error, so call again to process the remaining messages. Leased messages are skipped and counted
 	// in `leased`, unless `revoke` is set.
 	//
-	// The `Selection` must have a filter condition or set `all`. For a dry run, set `dry_run` instead of `selection`.
+	// The `Selection` must have a filter condition or set `all`. For a dry run, set its `dry_run`.
 	//
 	// Errors:
 	//
@@ -330,7 +330,7 @@ type InventoryServer interface {
 	// rolled back on an error, so call again to process the remaining messages. Leased messages are skipped and counted
 	// in `leased`, unless `revoke` is set.
 	//
-	// The `Selection` must have a filter condition or set `all`. For a dry run, set `dry_run` instead of `selection`.
+	// The `Selection` must have a filter condition or set `all`. For a dry run, set its `dry_run`.
 	//
 	// Errors:
 	//

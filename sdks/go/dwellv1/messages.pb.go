@@ -2303,8 +2303,6 @@ type Attached struct {
 	Resumed bool `protobuf:"varint,2,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	// The leases in `Attach.holding` that the consumer no longer holds.
 	Lost []*Lease `protobuf:"bytes,3,rep,name=lost,proto3" json:"lost,omitempty"`
-	// Whether `Attach.exclusive` is in effect.
-	Exclusive bool `protobuf:"varint,4,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	// Whether the consumer starts in on-demand mode. See `Attach.supports_demand`.
 	OnDemand      bool `protobuf:"varint,5,opt,name=on_demand,json=onDemand,proto3" json:"on_demand,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2360,13 +2358,6 @@ func (x *Attached) GetLost() []*Lease {
 		return x.Lost
 	}
 	return nil
-}
-
-func (x *Attached) GetExclusive() bool {
-	if x != nil {
-		return x.Exclusive
-	}
-	return false
 }
 
 func (x *Attached) GetOnDemand() bool {
@@ -3327,7 +3318,7 @@ type QueueCounts struct {
 	Ready uint64 `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
 	// The number of messages leased to consumers.
 	Leased uint64 `protobuf:"varint,3,opt,name=leased,proto3" json:"leased,omitempty"`
-	// The total size of all message bodies and headers, in bytes. The `QueueSettings.bytes_max` limit applies to this
+	// The total size of bodies, headers and failure details, in bytes. `QueueSettings.bytes_max` applies to this
 	// value.
 	Bytes uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The number of dead letters that are kept in this queue until they can be routed.
@@ -3725,14 +3716,13 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\tHeartbeat\x126\n" +
 	"\x17precedes_large_response\x18\x01 \x01(\bR\x15precedesLargeResponse\"<\n" +
 	"\rConsumerEnded\x12+\n" +
-	"\afailure\x18\x01 \x01(\v2\x11.dwell.v1.FailureR\afailure\"\xa5\x01\n" +
+	"\afailure\x18\x01 \x01(\v2\x11.dwell.v1.FailureR\afailure\"\x8d\x01\n" +
 	"\bAttached\x12\x1f\n" +
 	"\vconsumer_id\x18\x01 \x01(\tR\n" +
 	"consumerId\x12\x18\n" +
 	"\aresumed\x18\x02 \x01(\bR\aresumed\x12#\n" +
-	"\x04lost\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\x12\x1c\n" +
-	"\texclusive\x18\x04 \x01(\bR\texclusive\x12\x1b\n" +
-	"\ton_demand\x18\x05 \x01(\bR\bonDemand\"b\n" +
+	"\x04lost\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\x12\x1b\n" +
+	"\ton_demand\x18\x05 \x01(\bR\bonDemandJ\x04\b\x04\x10\x05\"b\n" +
 	"\aRevoked\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12.\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x16.dwell.v1.RevokeReasonR\x06reason\"*\n" +

@@ -31,7 +31,7 @@ type Quotas struct {
 	Queues uint64 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
 	// The maximum total number of messages in all states.
 	Messages uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
-	// The maximum total size of message bodies and headers, in bytes.
+	// The maximum total size of message bodies, headers and failure details, in bytes.
 	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The maximum number of AMQP connections per node.
 	Connections   uint64 `protobuf:"varint,4,opt,name=connections,proto3" json:"connections,omitempty"`

@@ -379,7 +379,7 @@ type QueueSettings struct {
 	//
 	// Retained dead letters count toward the queue's limits only if `overflow` rejects new messages.
 	MessagesMax uint64 `protobuf:"varint,6,opt,name=messages_max,json=messagesMax,proto3" json:"messages_max,omitempty"`
-	// The maximum total size of message bodies and headers, including those of scheduled and leased messages.
+	// The maximum total size of bodies, headers and failure details, including those of scheduled and leased messages.
 	BytesMax uint64 `protobuf:"varint,7,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
 	// The action to take when the queue is full. By default, the new message is rejected.
 	Overflow Overflow `protobuf:"varint,8,opt,name=overflow,proto3,enum=dwell.v1.Overflow" json:"overflow,omitempty"`
@@ -1059,7 +1059,7 @@ type Backoff struct {
 	Kind BackoffKind `protobuf:"varint,1,opt,name=kind,proto3,enum=dwell.v1.BackoffKind" json:"kind,omitempty"`
 	// Required. The delay before the first retry, from 1 ms to 10 years.
 	BaseMs int64 `protobuf:"varint,2,opt,name=base_ms,json=baseMs,proto3" json:"base_ms,omitempty"`
-	// The maximum delay. If 0, the maximum is 10 years.
+	// The maximum delay, which must be at least the base. If 0, the maximum is 10 years.
 	CapMs int64 `protobuf:"varint,3,opt,name=cap_ms,json=capMs,proto3" json:"cap_ms,omitempty"`
 	// The maximum percentage by which each delay is randomly shortened, from 0 to 100.
 	JitterPercent uint32 `protobuf:"varint,4,opt,name=jitter_percent,json=jitterPercent,proto3" json:"jitter_percent,omitempty"`
