@@ -54,17 +54,17 @@ def test_dead_letters_are_grouped_and_redriven_by_error(api, queue):
     reject(api, origin, "declined", 2)
     reject(api, origin, "timeout", 3)
     api.publish(queue, body="not a dead letter")
-    eventually(lambda: {"name": queue, "ready": 6, "retained": 0} in api.get("/dead-letters")["queues"])
-    groups = api.get(f"/queues/{queue}/dead-letters")["groups"]
-    summary = [(it["origin"], it["reason"], it["error"], it["messages"]) for it in groups]
+    eventually(lambda: {"name": queue, "ready": 6, "retained": 0, "failed": 0} in api.get("/dead-letters")["queues"])
+    groups = api.get(f"/errors?queue={queue}")["groups"]
+    summary = [(it["latest"]["queue"], it["latest"]["reason"], it["pattern"], it["messages"]) for it in groups]
     assert summary == [(origin, "rejected", "timeout", 3), (origin, "rejected", "declined", 2)]
 
     path = f"/queues/{queue}/bulk/redrive"
-    assert api.post(path, {"filter": groups[1]["filter"]})["mutated"] == 2
+    assert api.post(path, {"filter": {"error_group": groups[1]["id"]}})["mutated"] == 2
     assert [message["body"] for message in api.receive(origin, messages_max=10)] == ["declined"] * 2
     rest = api.post(path, {"all": True})
     assert (rest["mutated"], rest["without_origin"]) == (3, 1)
-    assert api.get(f"/queues/{origin}/dead-letters")["groups"] == []
+    assert api.get(f"/errors?queue={origin}")["groups"] == []
     assert api.post(path, {"all": True, "to_queue": origin})["mutated"] == 1
 
 
@@ -72,11 +72,9 @@ def test_a_group_without_an_error_matches_no_other_group(api, queue):
     origin = api.new_queue(dead_letter={"routing_key": queue})
     reject(api, origin, "timeout", 2)
     reject(api, origin, "", 1)
-    _, group = api.get(f"/queues/{queue}/dead-letters")["groups"]
-    assert (group["error"], api.post(f"/queues/{queue}/bulk/redrive", {"filter": group["filter"]})["mutated"]) == (
-        None,
-        1,
-    )
+    _, group = api.get(f"/errors?queue={queue}")["groups"]
+    redriven = api.post(f"/queues/{queue}/bulk/redrive", {"filter": {"error_group": group["id"]}})
+    assert (group["pattern"], redriven["mutated"]) == (None, 1)
     assert api.counts(queue) == {"ready": 2}
 
 
@@ -84,7 +82,7 @@ def test_dead_letters_are_found_while_retained_and_behind_an_exchange(api, queue
     exchange = unique("exchange")
     origin = api.new_queue(dead_letter={"exchange": exchange})
     reject(api, origin, "timeout", 1)
-    assert {"name": origin, "ready": 0, "retained": 1} in api.get("/dead-letters")["queues"]
+    assert {"name": origin, "ready": 0, "retained": 1, "failed": 0} in api.get("/dead-letters")["queues"]
     api.put(f"/exchanges/{exchange}", {"kind": "fanout"})
     api.post(f"/exchanges/{exchange}/bindings", {"queue": queue})
-    eventually(lambda: {"name": queue, "ready": 1, "retained": 0} in api.get("/dead-letters")["queues"])
+    eventually(lambda: {"name": queue, "ready": 1, "retained": 0, "failed": 0} in api.get("/dead-letters")["queues"])

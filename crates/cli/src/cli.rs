@@ -5,9 +5,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, get, import, man, mutate,
-    namespace, permission, pod, policy, publish, queue, receive, schedule, server, session, test_server, time_zones,
-    timeline, user, version,
+    amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange, get,
+    import, man, mutate, namespace, permission, pod, policy, publish, queue, receive, schedule, server, session,
+    test_server, time_zones, timeline, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -96,6 +96,10 @@ pub enum Command {
     /// For a message that has left the queue, shows how and when it ended, as long as the queue's history covers it.
     #[command(after_help = get::EXIT_STATUS)]
     Get(get::GetArguments),
+    /// Show every attempt of a job with its error, across dead-letter queues
+    Attempts(attempts::AttemptsArguments),
+    /// Group dead letters, failed messages and retries by error
+    Errors(error_groups::ErrorsArguments),
     /// List the messages in a queue without consuming them
     Browse(browse::BrowseArguments),
     /// Count the messages that will become due in upcoming time windows
@@ -168,6 +172,8 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Expire(arguments) => Box::pin(mutate::expire(global, arguments)),
         Command::Retry(arguments) => Box::pin(mutate::retry(global, arguments)),
         Command::Redrive(arguments) => Box::pin(mutate::redrive(global, arguments)),
+        Command::Attempts(arguments) => Box::pin(attempts::run(global, arguments)),
+        Command::Errors(arguments) => Box::pin(error_groups::run(global, arguments)),
         Command::Get(arguments) => Box::pin(get::run(global, arguments)),
         Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),
         Command::Forecast(arguments) => Box::pin(browse::forecast(global, arguments)),

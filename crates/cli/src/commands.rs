@@ -1,6 +1,7 @@
 //! The subcommands. Each module implements a command or a group of related commands.
 
 pub mod amqp;
+pub mod attempts;
 pub mod backup;
 pub mod bench;
 pub mod binding;
@@ -9,6 +10,7 @@ pub mod cluster;
 pub mod completion;
 pub mod consume;
 pub mod dev;
+pub mod error_groups;
 pub mod exchange;
 pub mod get;
 pub mod import;

@@ -104,6 +104,10 @@ pub use dwell_proto::v1::{
     HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,
 };
 pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
+pub use dwell_proto::v1::{
+    ErrorGroup, GetJobHistoryResponse as JobHistory, HistoryGap, JobStage, LastFailure,
+    ListErrorGroupsResponse as ErrorGroups,
+};
 pub use dwell_proto::v1::{ErrorReason, Failure, FieldViolation};
 pub use dwell_proto::v1::{GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};

@@ -359,6 +359,7 @@ fn stored_message(sequence: u64) -> v1::StoredMessage {
 
 #[tonic::async_trait]
 impl Inventory for Service {
+    type ListErrorGroupsStream = Responses<v1::ListErrorGroupsResponse>;
     type RecallMatchingStream = Responses<v1::MutationProgress>;
     type RescheduleMatchingStream = Responses<v1::MutationProgress>;
     type ExpireMatchingStream = Responses<v1::MutationProgress>;
@@ -439,6 +440,20 @@ impl Inventory for Service {
             _ => return Err(Status::not_found("there is no such message")),
         };
         self.respond(v1::GetMessageResponse { message, additional, has_more })
+    }
+
+    async fn get_job_history(
+        &self,
+        _: Request<v1::GetJobHistoryRequest>,
+    ) -> Result<Response<v1::GetJobHistoryResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn list_error_groups(
+        &self,
+        _: Request<v1::ListErrorGroupsRequest>,
+    ) -> Result<Response<Self::ListErrorGroupsStream>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn get_history(&self, _: Request<v1::GetHistoryRequest>) -> Result<Response<v1::GetHistoryResponse>, Status> {

@@ -13,6 +13,7 @@ mod bulk;
 mod queue_settings;
 mod queues;
 mod dead_letters;
+mod failures;
 mod timeline;
 mod exchanges;
 mod protocol_data;
@@ -56,6 +57,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(bulk::routes())
         .merge(queues::routes())
         .merge(dead_letters::routes())
+        .merge(failures::routes())
         .merge(timeline::routes())
         .merge(exchanges::routes())
         .merge(schedules::routes())

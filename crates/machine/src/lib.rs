@@ -11,6 +11,7 @@
 //! |---|---|
 //! | [`limits`] | fixed limits and work budgets |
 //! | `name_pattern` | regular expressions for permissions and policies |
+//! | `error_pattern` | the part of an error that does not vary between messages |
 //! | `cron` | the cron expression parser |
 //! | `command`, `record`, `reply` | the data in log entries, in rows, and in replies and effects |
 //! | `store` | the [`Store`] trait, tables, keys and values |
@@ -24,6 +25,7 @@
 
 pub mod limits;
 mod name_pattern;
+mod error_pattern;
 mod cron;
 mod command;
 mod record;
@@ -45,9 +47,10 @@ pub use machine::authorization::RemovedRoute;
 pub use machine::browse::{Browse, Page};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
+pub use machine::error_groups::{ErrorGroup, ErrorScan};
 pub use machine::forecast::{DueCount, Forecast};
 pub use machine::growth::Growth;
-pub use machine::history::{HistoryPage, HistorySubject};
+pub use machine::history::{HistoryLink, HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
 pub use machine::status::{TimeZonesView, Usage};
@@ -57,8 +60,8 @@ pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
     AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
-    FiringProblem, FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MovedSchedule, MutationOutcome,
-    NamespaceRecord, Totals, UserRecord,
+    FiringProblem, FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, MovedSchedule,
+    MutationOutcome, NamespaceRecord, Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};
@@ -68,6 +71,7 @@ pub use reply::{
     RevokeReason, RoutedCopy, SettingDifference, TimeSet,
 };
 pub use state::catalog::{Catalog, read_catalog};
+pub use state::last_failures::LastFailure;
 pub use state::message_records::{read_delivered, read_message};
 pub use state::messages::MessageState;
 pub use store::digest::{DigestBuilder, StateDigest};

@@ -5,6 +5,7 @@ pub(crate) mod status;
 pub(crate) mod views;
 pub(crate) mod message_lookup;
 pub(crate) mod browse;
+pub(crate) mod error_groups;
 
 pub(crate) mod history;
 mod dry_run;

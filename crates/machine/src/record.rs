@@ -6,6 +6,7 @@ mod token_bucket;
 
 mod group;
 mod history;
+mod failure;
 mod message;
 mod lease;
 mod garbage;
@@ -19,6 +20,7 @@ mod topology;
 mod user;
 mod time_zones;
 
+pub use failure::*;
 pub use history::*;
 pub use message::*;
 pub use namespace::*;

@@ -22,6 +22,7 @@ mod ordering_groups;
 pub(crate) mod message_records;
 mod read_ahead;
 pub(crate) mod messages;
+pub(crate) mod last_failures;
 mod consumers;
 mod producers;
 mod topology;

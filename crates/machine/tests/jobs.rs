@@ -2,6 +2,7 @@
 
 mod debounce;
 mod demand;
+mod error_groups;
 mod failed;
 mod failure_details;
 mod fixture;

@@ -6,6 +6,7 @@ mod cluster;
 mod conflicts;
 mod consume;
 mod exchanges;
+mod failures;
 mod flow_control;
 mod history;
 mod inventory;

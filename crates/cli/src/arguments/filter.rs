@@ -26,6 +26,12 @@ pub struct ConditionArguments {
     /// Select messages with at most this priority
     #[arg(long, value_name = "PRIORITY")]
     priority_max: Option<u8>,
+    /// Select the messages in this group of `dwell errors`, by default in every state
+    #[arg(long, value_name = "GROUP")]
+    error_group: Option<String>,
+    /// Select messages that wait for another attempt after a failed one
+    #[arg(long)]
+    retrying: bool,
 }
 
 impl ConditionArguments {
@@ -33,18 +39,23 @@ impl ConditionArguments {
     pub fn are_given(&self) -> bool {
         let times = [self.due_from, self.due_before];
         let priorities = [self.priority_min, self.priority_max];
-        !self.headers.is_empty() || times.iter().any(Option::is_some) || priorities.iter().any(Option::is_some)
+        !self.headers.is_empty()
+            || times.iter().any(Option::is_some)
+            || priorities.iter().any(Option::is_some)
+            || self.error_group.is_some()
+            || self.retrying
     }
 
     /// Builds a filter from the conditions.
     pub fn filter(&self, zone: LocalZone<'_>) -> anyhow::Result<Filter> {
-        let mut filter = Filter::new();
+        let mut filter = if self.retrying { Filter::new().retrying() } else { Filter::new() };
         for (key, value) in &self.headers {
             filter = filter.header(key, value);
         }
         Ok(filter
             .set_if_some(zone.resolve_optional(self.due_from)?, Filter::due_from_ms)
             .set_if_some(zone.resolve_optional(self.due_before)?, Filter::due_before_ms)
+            .set_if_some(self.error_group.as_deref(), Filter::error_group)
             .set_if_some(self.priority_min, Filter::priority_min)
             .set_if_some(self.priority_max, Filter::priority_max))
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::arguments::filter::ConditionArguments;
 use crate::arguments::{GlobalArguments, ReadArguments, one_of};
-use crate::output::render::{deaths_text, headers_text, value_name};
+use crate::output::render::{failures_text, headers_text, value_name};
 use crate::output::{self, OutputFormat};
 use crate::time::{format_duration_ms, format_time_ms, parse_duration};
 
@@ -127,7 +127,7 @@ fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comf
             message.priority.to_string(),
             stored.attempt.to_string(),
             message.message_id.clone(),
-            deaths_text(&stored.deaths),
+            failures_text(stored),
             stored.body_bytes.to_string(),
         ];
         if headers {

@@ -1,6 +1,6 @@
 //! `dwell get`: shows messages with their history, even after they have left the queue.
 
-mod render;
+pub(super) mod render;
 mod search;
 
 use std::collections::BTreeMap;

@@ -35,6 +35,15 @@ pub fn deaths_text(deaths: &[Death]) -> String {
     deaths.iter().map(death).collect::<Vec<_>>().join("; ")
 }
 
+/// Formats the error of a message that is being retried, or else its dead-letter history.
+pub fn failures_text(stored: &StoredMessage) -> String {
+    match stored.last_failure.as_ref().filter(|failure| failure.reason().public_name().is_none()) {
+        Some(failure) if failure.error.is_empty() => "retrying".to_owned(),
+        Some(failure) => format!("retrying ({})", output::body_text(failure.error.as_bytes())),
+        None => deaths_text(&stored.deaths),
+    }
+}
+
 /// Returns the non-empty fields of a stored message as name-value pairs.
 pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
     let message = stored.message.clone().unwrap_or_default();
@@ -57,7 +66,7 @@ pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
         ("reply to", message.reply_to.clone()),
         ("content type", message.content_type.clone()),
         ("headers", headers_text(&message)),
-        ("failures", deaths_text(&stored.deaths)),
+        ("failures", failures_text(stored)),
         ("body bytes", stored.body_bytes.to_string()),
         ("body", output::body_text(&message.body)),
     ];

@@ -1,5 +1,6 @@
 //! Operations that inspect and modify stored messages without leasing them.
 
+mod failures;
 mod history;
 mod mutation;
 mod selection;

@@ -34,6 +34,10 @@ struct Search {
     due_from: Option<Timestamp>,
     /// The latest due time, exclusive.
     due_before: Option<Timestamp>,
+    /// The ID of an error group.
+    error_group: Option<String>,
+    /// Lists only messages that wait for another attempt after a failed one.
+    retrying: bool,
     /// Whether to include the bodies.
     with_bodies: bool,
     /// A message ID to look up in all states. Cannot be combined with other conditions.
@@ -64,7 +68,7 @@ async fn list_messages(
         if search != (Search { with_bodies: search.with_bodies, ..Search::default() }) {
             return Err(Problem::invalid_field(
                 "id",
-                "cannot be combined with `state`, `header`, `due_from` or `due_before`",
+                "cannot be combined with `state`, `header`, `due_from`, `due_before`, `error_group` or `retrying`",
             ));
         }
         return find_by_id(&caller, queue, id, search.with_bodies, paging).await.map(Json);
@@ -79,6 +83,8 @@ async fn list_messages(
             headers: parse_headers(&search.header)?,
             due_from_ms: search.due_from.map(Timestamp::ms),
             due_before_ms: search.due_before.map(Timestamp::ms),
+            error_group: search.error_group,
+            retrying: search.retrying,
             ..Default::default()
         }),
     };
@@ -155,11 +161,11 @@ proto_enum! {
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(default)]
 #[into_params(parameter_in = Query)]
-struct HistoryQuery {
+pub struct HistoryQuery {
     /// The message ID.
-    id: String,
+    pub id: String,
     /// The sequence number, instead of `id`.
-    sequence: u64,
+    pub sequence: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -177,7 +183,7 @@ struct History {
 }
 
 #[derive(Serialize, ToSchema)]
-struct HistoryEvent {
+pub struct HistoryEvent {
     kind: Option<HistoryEventKind>,
     at: Timestamp,
     sequence: u64,
@@ -194,9 +200,25 @@ struct HistoryEvent {
     disposition: Option<Disposition>,
 }
 
+impl From<v1::HistoryEvent> for HistoryEvent {
+    fn from(event: v1::HistoryEvent) -> HistoryEvent {
+        HistoryEvent {
+            kind: HistoryEventKind::from_proto(event.kind),
+            at: Timestamp(event.at_ms),
+            sequence: event.sequence,
+            attempt: present(event.attempt),
+            due_at: Timestamp::nonzero(event.due_at_ms),
+            error: present(event.error),
+            stack_trace: present(event.stack_trace),
+            worker: present(event.worker),
+            disposition: Disposition::from_proto(event.disposition),
+        }
+    }
+}
+
 /// Get a message's history
 ///
-/// Includes messages that have left the queue. By default, only the failures of a message without an ID are recorded.
+/// Includes messages that have left the queue. By default, a message without an ID is recorded from its first failure.
 #[utoipa::path(
     get, path = "/queues/{queue}/history", tag = "Messages", params(HistoryQuery),
     responses((status = 200, body = History))
@@ -208,16 +230,5 @@ async fn get_history(
 ) -> Result<Json<History>> {
     let request = v1::GetHistoryRequest { queue, message_id: query.id, sequence: query.sequence };
     let v1::GetHistoryResponse { events, truncated, enabled, complete, since_ms } = caller.read(request).await?;
-    let events = events.into_iter().map(|event| HistoryEvent {
-        kind: HistoryEventKind::from_proto(event.kind),
-        at: Timestamp(event.at_ms),
-        sequence: event.sequence,
-        attempt: present(event.attempt),
-        due_at: Timestamp::nonzero(event.due_at_ms),
-        error: present(event.error),
-        stack_trace: present(event.stack_trace),
-        worker: present(event.worker),
-        disposition: Disposition::from_proto(event.disposition),
-    });
-    Ok(Json(History { events: events.collect(), truncated, enabled, complete, since: Timestamp::nonzero(since_ms) }))
+    Ok(Json(History { events: convert_all(events), truncated, enabled, complete, since: Timestamp::nonzero(since_ms) }))
 }

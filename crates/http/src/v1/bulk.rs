@@ -42,6 +42,11 @@ pub struct Filter {
     pub due_from: Option<Timestamp>,
     /// The latest due time, exclusive.
     pub due_before: Option<Timestamp>,
+    /// The ID of an error group. Without `states`, this selects the group's messages in every state.
+    pub error_group: Option<String>,
+    /// Selects only messages that wait for another attempt after a failed one.
+    #[serde(default)]
+    pub retrying: bool,
 }
 
 /// Messages, selected by either `filter` or `all`.
@@ -68,6 +73,8 @@ impl Selection {
             absent_headers: filter.absent_headers,
             due_from_ms: filter.due_from.map(Timestamp::ms),
             due_before_ms: filter.due_before.map(Timestamp::ms),
+            error_group: filter.error_group,
+            retrying: filter.retrying,
             ..Default::default()
         });
         v1::Selection { queue, filter, revoke: self.revoke, all: self.all, dry_run: self.dry_run }

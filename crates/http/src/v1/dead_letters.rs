@@ -1,7 +1,6 @@
-//! Finds the queues that hold dead letters, and groups their messages by error.
+//! Finds the queues that hold dead letters or failed messages.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
@@ -11,11 +10,9 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::bulk::Filter;
-use super::message::{DeathReason, MessageState};
 use crate::caller::Caller;
-use crate::extract::{Json, Path};
-use crate::json::{Headers, ProtoEnum as _, Timestamp, present};
+use crate::extract::Json;
+use crate::json::present;
 use crate::problem::{ErrorCode, Result};
 use crate::state::AppState;
 
@@ -23,15 +20,10 @@ use crate::state::AppState;
 const QUEUES_MAX: usize = 1000;
 /// The maximum number of pages of bindings that are read to follow dead-letter exchanges.
 const BINDING_PAGES_MAX: usize = 100;
-/// The maximum number of pages of messages that are grouped.
-const MESSAGE_PAGES_MAX: usize = 10;
 const PAGE_SIZE: u32 = 1000;
-const GROUPS_MAX: usize = 100;
-/// The headers that describe a message's latest dead-lettering, and therefore select its group.
-const GROUP_HEADERS: [&str; 3] = ["x-last-death-queue", "x-last-death-reason", "x-last-death-error"];
 
 pub fn routes() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(list_dead_letter_queues)).routes(routes!(group_dead_letters))
+    OpenApiRouter::default().routes(routes!(list_dead_letter_queues))
 }
 
 #[derive(Serialize, ToSchema)]
@@ -48,12 +40,14 @@ struct DeadLetterQueue {
     ready: u64,
     /// The number of the queue's own dead letters that have no route to their destination.
     retained: u64,
+    /// The number of messages that the queue keeps as failed.
+    failed: u64,
 }
 
 /// List the queues that hold dead letters
 ///
 /// Returns the non-empty queues that another queue dead-letters to, directly or through exchanges, and the queues with
-/// retained dead letters. Routing keys are ignored. This reads all queues, so do not poll it frequently.
+/// retained or failed messages. Routing keys are ignored. This reads all queues, so do not poll it frequently.
 #[utoipa::path(get, path = "/dead-letters", tag = "Dead letters", responses((status = 200, body = DeadLetterQueues)))]
 async fn list_dead_letter_queues(caller: Caller) -> Result<Json<DeadLetterQueues>> {
     let destinations = Destinations::find(&caller).await?;
@@ -61,10 +55,10 @@ async fn list_dead_letter_queues(caller: Caller) -> Result<Json<DeadLetterQueues
     while queues.len() < QUEUES_MAX
         && let Some(queue) = all.try_next().await?
     {
-        let v1::QueueCounts { ready, retained, .. } = queue.counts.unwrap_or_default();
+        let v1::QueueCounts { ready, retained, failed, .. } = queue.counts.unwrap_or_default();
         let ready = if destinations.queues.contains(&queue.name) { ready } else { 0 };
-        if ready > 0 || retained > 0 {
-            queues.push(DeadLetterQueue { name: queue.name, ready, retained });
+        if ready > 0 || retained > 0 || failed > 0 {
+            queues.push(DeadLetterQueue { name: queue.name, ready, retained, failed });
         }
     }
     Ok(Json(DeadLetterQueues { truncated: destinations.truncated || queues.len() == QUEUES_MAX, queues }))
@@ -119,79 +113,4 @@ impl Destinations {
             }
         }
     }
-}
-
-#[derive(Serialize, ToSchema)]
-struct DeadLetterGroups {
-    /// The 100 largest groups, in descending order.
-    groups: Vec<DeadLetterGroup>,
-    /// The number of ready messages that were read.
-    examined: usize,
-    /// True if the queue has more messages or more groups. A dry run with a group's filter gives its exact size.
-    truncated: bool,
-}
-
-/// Dead letters with the same origin, reason and error.
-#[derive(Serialize, ToSchema)]
-struct DeadLetterGroup {
-    /// The queue that dead-lettered the messages.
-    origin: String,
-    reason: Option<DeathReason>,
-    /// The error that the consumer reported.
-    error: Option<String>,
-    messages: u64,
-    first_at: Timestamp,
-    last_at: Timestamp,
-    /// The filter for a bulk operation on this group.
-    filter: Filter,
-}
-
-/// Group a queue's dead letters by error
-///
-/// Reads at most the first 10,000 ready messages.
-#[utoipa::path(
-    get, path = "/queues/{queue}/dead-letters", tag = "Dead letters",
-    responses((status = 200, body = DeadLetterGroups))
-)]
-async fn group_dead_letters(caller: Caller, Path(queue): Path<String>) -> Result<Json<DeadLetterGroups>> {
-    let state = MessageState::Ready.to_proto();
-    let mut request = v1::BrowseMessagesRequest { queue, state, page_size: PAGE_SIZE, ..Default::default() };
-    let (mut groups, mut examined) = (BTreeMap::new(), 0);
-    for _ in 0..MESSAGE_PAGES_MAX {
-        let page = caller.read(request.clone()).await?;
-        examined += page.messages.len();
-        page.messages.into_iter().for_each(|message| add_to_group(&mut groups, message));
-        request.page_token = page.next_page_token;
-        // Errors that contain an ID form one group per message, so reading more would only use memory.
-        if request.page_token.is_empty() || groups.len() >= PAGE_SIZE as usize {
-            break;
-        }
-    }
-    let truncated = !request.page_token.is_empty() || groups.len() > GROUPS_MAX;
-    let mut groups: Vec<_> = groups.into_values().collect();
-    groups.sort_by_key(|group| Reverse(group.messages));
-    groups.truncate(GROUPS_MAX);
-    Ok(Json(DeadLetterGroups { groups, examined, truncated }))
-}
-
-fn add_to_group(groups: &mut BTreeMap<BTreeMap<String, String>, DeadLetterGroup>, stored: v1::StoredMessage) {
-    let Some(death) = stored.deaths.into_iter().next().filter(|death| !death.redriven) else { return };
-    let (mut headers, at) = (stored.message.unwrap_or_default().headers, Timestamp(death.last_at_ms));
-    headers.retain(|name, _| GROUP_HEADERS.contains(&name.as_str()));
-    let group = groups.entry(headers).or_insert_with_key(|headers| DeadLetterGroup {
-        origin: death.queue,
-        reason: DeathReason::from_proto(death.reason),
-        error: present(death.error),
-        messages: 0,
-        first_at: at,
-        last_at: at,
-        filter: Filter {
-            states: vec![MessageState::Ready],
-            headers: Headers(headers.clone()),
-            absent_headers: GROUP_HEADERS.into_iter().filter(|it| !headers.contains_key(*it)).map(Into::into).collect(),
-            ..Filter::default()
-        },
-    });
-    group.messages += 1;
-    (group.first_at, group.last_at) = (group.first_at.min(at), group.last_at.max(at));
 }

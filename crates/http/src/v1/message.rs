@@ -84,6 +84,8 @@ pub struct Message {
     consumer_id: Option<String>,
     /// The dead-letter history, newest first.
     deaths: Vec<Death>,
+    /// The failure that explains the message's state. Deliveries omit it.
+    last_failure: Option<LastFailure>,
 }
 
 impl From<v1::StoredMessage> for Message {
@@ -115,6 +117,7 @@ impl From<v1::StoredMessage> for Message {
             lease_deadline: Timestamp::nonzero(stored.lease_deadline_ms),
             consumer_id: present(stored.consumer_id),
             deaths: convert_all(stored.deaths),
+            last_failure: stored.last_failure.map(Into::into),
         }
     }
 }
@@ -175,6 +178,37 @@ impl From<v1::Death> for Death {
             first_at: Timestamp(death.first_at_ms),
             last_at: Timestamp(death.last_at_ms),
             redriven: death.redriven,
+        }
+    }
+}
+
+/// A summary of a message's last failure.
+#[derive(Serialize, ToSchema)]
+pub struct LastFailure {
+    /// The queue in which the message failed.
+    queue: String,
+    /// The reason that the queue gave up on the message, or null if the message is being retried.
+    reason: Option<DeathReason>,
+    /// The first 256 bytes of the error.
+    error: Option<String>,
+    worker: Option<String>,
+    at: Timestamp,
+    /// The number of failed attempts, including those in earlier queues.
+    attempts: u32,
+    /// The ID that filters use to select similar failures.
+    error_group: String,
+}
+
+impl From<v1::LastFailure> for LastFailure {
+    fn from(failure: v1::LastFailure) -> LastFailure {
+        LastFailure {
+            queue: failure.queue,
+            reason: DeathReason::from_proto(failure.reason),
+            error: present(failure.error),
+            worker: present(failure.worker),
+            at: Timestamp(failure.at_ms),
+            attempts: failure.attempts,
+            error_group: failure.error_group,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! `dwell --output json` prints the same types, so that a script can read either source.
 
 pub use super::exchanges::{Binding, Exchange};
+pub use super::failures::{ErrorGroup, JobHistory};
 pub use super::message::Message;
 pub use super::namespaces::Namespace;
 pub use super::queues::Queue;

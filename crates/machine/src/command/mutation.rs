@@ -170,6 +170,12 @@ pub struct Filter {
     /// bound.
     #[prost(uint64, tag = "6")]
     pub due_before_ms: u64,
+    /// The [error group](crate::LastFailure::error_group) that a message must belong to.
+    #[prost(fixed64, optional, tag = "20")]
+    pub error_group: Option<u64>,
+    /// Whether to match only messages that wait for another attempt after a failed one.
+    #[prost(bool, tag = "21")]
+    pub retrying: bool,
     /// The lowest priority to match.
     #[prost(uint32, tag = "7")]
     pub priority_min: u32,
@@ -195,6 +201,11 @@ impl Filter {
     pub(crate) fn matches_headers(&self, headers: &BTreeMap<String, String>) -> bool {
         self.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
             && !self.absent_headers.iter().any(|name| headers.contains_key(name))
+    }
+
+    /// Returns whether the filter has a condition on a message's last failure.
+    pub fn has_failure_condition(&self) -> bool {
+        self.retrying || self.error_group.is_some()
     }
 
     pub(crate) fn matches_priority(&self, priority: u32) -> bool {

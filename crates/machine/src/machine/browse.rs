@@ -8,7 +8,7 @@ use crate::command::Filter;
 use crate::limits::{BROWSE_PAGE_MAX, BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::reply::Refusal;
 use crate::state::{Located, MessageState, Queue, held, matches_filter, messages, scan_due, scan_index};
-use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key};
+use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key, malformed};
 
 /// The number of index rows to read per batch when a filter is set.
 const ROWS: usize = 250;
@@ -46,6 +46,8 @@ type Row = (Bytes, Entry);
 enum Entry {
     /// A message of the queue, or `None` if it no longer exists.
     Own(Option<Located>),
+    /// The sequence number of a message that is being retried, which may be in any state.
+    Retry(u64),
     /// An index row of a holding queue. Its message may be meant for other queues.
     Held((RowKey, Value)),
 }
@@ -110,11 +112,17 @@ impl Machine {
         bytes_read: &mut u64,
     ) -> StoreResult<Option<MessageView>> {
         match entry {
-            Entry::Own(Some(found)) if matches_filter(store, queue.id, &browse.filter, &found, bytes_read)? => {
+            Entry::Own(Some(found)) if matches_filter(store, queue, &browse.filter, &found, bytes_read)? => {
                 *bytes_read = bytes_read.saturating_add(found.ticket.read_bytes());
                 self.message_view(store, queue, found, browse.with_bodies)
             }
             Entry::Own(_) => Ok(None),
+            Entry::Retry(sequence) => {
+                let found = messages::locate(store, queue, sequence)?;
+                *bytes_read = bytes_read.saturating_add(found.as_ref().map_or(0, |it| it.ticket.read_bytes()));
+                let entry = Entry::Own(found.filter(|it| it.state == browse.state));
+                self.matching_view(store, queue, browse, entry, bytes_read)
+            }
             Entry::Held(row) => match self.state.upstream(queue.id).at_row(store, row, bytes_read)? {
                 Some(held) if held.matches(queue, &browse.filter) => {
                     self.held_view(store, queue, held, browse.with_bodies)
@@ -130,6 +138,7 @@ impl Browse {
     fn is_unfiltered(&self) -> bool {
         let Filter { due_from_ms, due_before_ms, priority_min, priority_max, .. } = &self.filter;
         !self.filter.has_header_condition()
+            && !self.filter.has_failure_condition()
             && (*due_from_ms, *due_before_ms, *priority_min, *priority_max) == (0, 0, 0, None)
     }
 }
@@ -151,6 +160,14 @@ fn rows(
 ) -> StoreResult<Vec<Row>> {
     let cursor = |table: Table, row_key: &[u8]| Bytes::from([&[table as u8], row_key].concat());
     let table = match browse.state {
+        MessageState::Scheduled | MessageState::Ready if browse.filter.retrying => {
+            let (table, from) = (Table::LastFailures, from.get(1..).unwrap_or_default());
+            let row = |(row_key, _): (RowKey, Value)| {
+                let (_, sequence) = key::parse_message(&row_key).ok_or_else(|| malformed(table, &row_key))?;
+                Ok((cursor(table, &row_key), Entry::Retry(sequence)))
+            };
+            return scan_index(store, queue, table, &browse.filter, from, limit)?.into_iter().map(row).collect();
+        }
         MessageState::Scheduled => Table::Due,
         MessageState::Ready => Table::Ready,
         MessageState::Retained => Table::Retained,

@@ -17,11 +17,22 @@ pub enum HistorySubject<'a> {
     Sequence(u64),
 }
 
+/// The same job in a queue that it moved from or to. A message gets a higher sequence number with each move.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryLink {
+    /// The sequence number in that queue.
+    pub sequence: u64,
+    /// The queue's name, or `None` if it has been deleted.
+    pub queue: Option<String>,
+}
+
 /// One part of a message's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryPage {
     /// The events, newest first. This can be empty even if older events follow.
     pub events: Vec<HistoryEvent>,
+    /// The moves that this part of the history records.
+    pub links: Vec<HistoryLink>,
     /// The cursor for older events, or `None` if the whole history has been searched.
     pub next: Option<u64>,
     /// Whether the queue records history.
@@ -57,16 +68,24 @@ impl Machine {
             before = queue.history.search_segment(store, wanted, before, &mut events, &mut bytes_read)?;
         }
         events.retain(|event| field(event) == wanted);
+        let links = events.extract_if(.., |event| event.linked_queue != 0);
+        let links = links.map(|link| self.history_link(link.linked_queue, link.linked_sequence)).collect();
         let enabled = !queue.history_settings().disabled;
         // The time of the last deleted event would suggest that the history still covers that event.
         let retained_from_ms = self.now_ms().saturating_sub(queue.history_settings().effective_retention_ms());
         let since_ms = if row.is_complete { row.since_ms } else { row.since_ms.max(retained_from_ms) };
         Ok(Some(HistoryPage {
             events,
+            links,
             next: (before > row.first_page).then_some(before),
             enabled,
             complete: enabled && row.is_complete,
             since_ms: if enabled && row.since_ms != 0 { since_ms } else { self.now_ms() },
         }))
+    }
+
+    /// Returns the link to the message with this queue ID and sequence number.
+    pub fn history_link(&self, queue: u64, sequence: u64) -> HistoryLink {
+        HistoryLink { sequence, queue: self.state.queues.live(queue).map(|queue| queue.name.to_string()) }
     }
 }

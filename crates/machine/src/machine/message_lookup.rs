@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::core::Machine;
 use crate::record::MessageRecord;
 use crate::state::held::IdPage;
+use crate::state::last_failures::{self, LastFailure};
 use crate::state::{Held, Located, MessageState, Queue, message_records, messages};
 use crate::store::{StoreRead, StoreResult};
 
@@ -36,6 +37,8 @@ pub struct MessageView {
     /// The ID of the consumer that holds the lease. Empty if the message is not leased or was fetched by a receive
     /// request.
     pub consumer_id: String,
+    /// The failure that explains the message's state, if any.
+    pub last_failure: Option<LastFailure>,
 }
 
 /// The result of looking up a message ID in a queue.
@@ -104,7 +107,7 @@ impl Machine {
         if let Some(MessageView { record, .. }) = &mut view {
             (record.priority, record.content.headers) = (priority, held.row.content.headers);
         }
-        Ok(view)
+        Ok(view.map(|view| MessageView { last_failure: None, ..view }))
     }
 
     pub(super) fn message_view(
@@ -124,6 +127,7 @@ impl Machine {
         if !with_body {
             (record.content.body, record.shared_body) = (Bytes::new(), 0);
         }
+        let last_failure = last_failures::read(store, queue, &Located { state, position, ticket }, &record)?;
         // The stored history of a retained or failed message does not include its latest death yet.
         if state.is_parked()
             && let Some(row) = messages::read_parked(store, queue, position.sequence)?
@@ -138,6 +142,7 @@ impl Machine {
             state,
             record,
             body_bytes: ticket.bytes,
+            last_failure,
             delivery_count: ticket.delivery_count,
             due_at_ms: position.due_at_ms,
             expires_at_ms: ticket.expires_at_ms,

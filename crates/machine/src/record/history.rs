@@ -30,6 +30,13 @@ pub struct HistoryEvent {
     /// The result for a message that expired, was rejected, ran out of attempts, was evicted or was routed.
     #[prost(enumeration = "Disposition", tag = "8")]
     pub disposition: i32,
+    /// The ID of a queue that the message moved from or to. If this is set, the record is only a
+    /// [link](crate::HistoryLink), and is not reported as an event.
+    #[prost(uint64, tag = "20")]
+    pub linked_queue: u64,
+    /// The message's sequence number in `linked_queue`.
+    #[prost(uint64, tag = "21")]
+    pub linked_sequence: u64,
     /// The stack trace of the error. May be empty.
     #[prost(string, tag = "13")]
     pub stack_trace: String,

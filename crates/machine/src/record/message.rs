@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::encoding::encoded_len;
+use super::failure::MovedFrom;
 use crate::command::{ConflictAction, Content, OnConflict};
 
 /// A row of [`crate::Table::Messages`]: the immutable part of a message.
@@ -98,6 +99,9 @@ pub struct MessageRecord {
     /// The TTL that the publisher requested, or 0 for none. A dead letter has none.
     #[prost(uint64, tag = "33")]
     pub published_ttl_ms: u64,
+    /// The message from which this one was dead-lettered or redriven.
+    #[prost(message, optional, boxed, tag = "34")]
+    pub moved_from: Option<Box<MovedFrom>>,
 }
 
 /// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
@@ -224,6 +228,10 @@ pub(crate) struct Ticket {
     /// do not clear this flag.
     #[prost(bool, tag = "28")]
     pub lease_lost: bool,
+    /// Whether an attempt has failed, here or in an earlier queue. Such a message has a history even without an ID, and
+    /// may have a row in [`crate::Table::LastFailures`].
+    #[prost(bool, tag = "33")]
+    pub has_failed: bool,
     /// The due time in the key of the message's record, or 0 if the record is stored in publish order.
     #[prost(uint64, tag = "9")]
     pub key_due_ms: u64,
@@ -489,6 +497,18 @@ impl MessageRecord {
         if !self.content.message_id.is_empty() {
             self.version = self.version_or(sequence);
         }
+    }
+
+    /// Returns the number of failed attempts in earlier queues.
+    #[inline]
+    pub(crate) fn earlier_attempts(&self) -> u32 {
+        self.moved_from.as_ref().map_or(0, |from| from.attempts)
+    }
+
+    /// Records the queue and sequence number that a dead-lettered or redriven message leaves.
+    pub(crate) fn leave(&mut self, queue: u64, sequence: u64, ticket: &Ticket) {
+        let attempts = self.earlier_attempts().saturating_add(ticket.delivery_count);
+        self.moved_from = Some(Box::new(MovedFrom { queue, sequence, attempts }));
     }
 
     /// Returns the conflict handling that applies to the stored message in a queue.

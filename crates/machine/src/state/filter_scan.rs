@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::due_scan::scan_due;
 use super::held::{self, Held, Upstream};
+use super::last_failures;
 use super::message_records;
 use super::messages;
 use super::messages::{Located, MessageState};
@@ -297,7 +298,7 @@ impl<'a> FilterScan<'a> {
         };
         let Some(found) = found else { return Ok(None) };
         if !self.existed_at_start(store, &found)?
-            || !matches_filter(store, self.queue_id, self.filter, &found, &mut self.progress.bytes_read)?
+            || !matches_filter(store, queue, self.filter, &found, &mut self.progress.bytes_read)?
         {
             return Ok(None);
         }
@@ -427,21 +428,25 @@ pub fn scan_index(
 /// check its headers, its size is added to `bytes_read`.
 pub fn matches_filter(
     store: &impl StoreRead,
-    queue_id: u64,
+    queue: &Queue,
     filter: &Filter,
     found: &Located,
     bytes_read: &mut u64,
 ) -> StoreResult<bool> {
+    if filter.retrying && !found.ticket.has_failed {
+        return Ok(false);
+    }
     let is_in_range =
         filter.matches_due_time(found.position.due_at_ms) && filter.matches_priority(found.ticket.priority);
-    if !filter.has_header_condition() {
+    if !filter.has_header_condition() && !filter.has_failure_condition() {
         return Ok(is_in_range);
     }
     *bytes_read = bytes_read.saturating_add(found.ticket.read_bytes());
     let message = if is_in_range {
-        message_records::read(store, queue_id, found.position.sequence, &found.ticket)?
+        message_records::read(store, queue.id, found.position.sequence, &found.ticket)?
     } else {
         None
     };
-    Ok(message.is_some_and(|it| filter.matches_headers(&it.content.headers)))
+    let message = message.filter(|it| filter.matches_headers(&it.content.headers));
+    message.map_or(Ok(false), |it| last_failures::matches(store, queue, filter, found, &it))
 }

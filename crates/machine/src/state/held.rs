@@ -55,6 +55,7 @@ impl Held {
     /// Returns whether the copy for `queue` matches a filter, regardless of the filter's states.
     pub fn matches(&self, queue: &Queue, filter: &Filter) -> bool {
         filter.matches_due_time(self.found.position.due_at_ms)
+            && !filter.has_failure_condition()
             && filter.matches_priority(self.seen_from(queue).ticket.priority)
             && filter.matches_headers(&self.row.content.headers)
     }

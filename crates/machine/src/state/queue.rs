@@ -469,12 +469,15 @@ impl Queue {
     /// Adds an event to a message's history, if the queue records one for this message.
     #[inline]
     pub fn record_event(&mut self, sequence: u64, ticket: &Ticket, event: impl FnOnce() -> HistoryEvent) {
-        if ticket.message_id != 0 || self.settings.history.is_some_and(|history| history.all_messages) {
+        if ticket.message_id != 0
+            || ticket.has_failed
+            || self.settings.history.is_some_and(|history| history.all_messages)
+        {
             self.push_event(sequence, ticket, event());
         }
     }
 
-    /// Records the end of an unacknowledged delivery. A failure with an error is recorded for any message.
+    /// Records the end of an unacknowledged delivery. An event with an error is recorded for any message.
     pub fn record_attempt(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
         let event = HistoryEvent { attempt: ticket.attempt(), ..event };
         if event.error.is_empty() && event.stack_trace.is_empty() {

@@ -94,11 +94,13 @@ pub enum Table {
     Garbage = 40,
     /// The sessions of the web console, keyed by session ID.
     ConsoleSessions = 41,
+    /// The latest failed attempt of each message that is being retried, keyed by queue and sequence number.
+    LastFailures = 42,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 41] = [
+    pub const ALL: [Table; 42] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -140,10 +142,11 @@ impl Table {
         Table::Overdue,
         Table::Garbage,
         Table::ConsoleSessions,
+        Table::LastFailures,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 42;
+    pub const TAGS_END: usize = 43;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

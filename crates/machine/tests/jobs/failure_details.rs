@@ -40,10 +40,21 @@ fn large_failures_stay_within_the_size_limits_and_leave_the_newest_event() {
     assert!(node.view().history_bytes <= 4096);
     assert_eq!(node.view().counts.failed, 3);
     let page = node.machine.history(&node.store, QUEUE, HistorySubject::Sequence(100), None).unwrap().unwrap();
-    assert_eq!(page.events[0].failure_bytes(), 1024 + 4096 / 16 + 255);
+    assert_eq!(page.events[0].disposition(), Disposition::Failed);
     let kept = node.machine.message(&node.store, QUEUE, 100).unwrap().unwrap();
     assert_eq!(kept.record.deaths[0].stack_trace, largest_failure().stack_trace);
     node.assert_deletes_cleanly();
+}
+
+#[test]
+fn a_stack_trace_takes_a_small_part_of_the_history() {
+    let history = Some(HistorySettings { bytes_max: 4096, ..Default::default() });
+    let mut node = Node::new(QueueSettings { history, ..Default::default() });
+    node.publish([job("a")]);
+    node.receive(1);
+    node.nack(0, largest_failure());
+    let page = node.machine.history(&node.store, QUEUE, HistorySubject::Sequence(1), None).unwrap().unwrap();
+    assert_eq!(page.events[0].failure_bytes(), 1024 + 4096 / 16 + 255);
 }
 
 #[test]

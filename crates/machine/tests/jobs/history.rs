@@ -84,9 +84,9 @@ fn history_covers_every_message_with_an_id() {
 }
 
 #[test]
-fn a_message_without_an_id_records_only_explained_failures_by_default() {
+fn a_message_without_an_id_is_recorded_from_its_first_failure_by_default() {
     let everything = vec![Published, Delivered, Failed, Delivered, Failed, Rejected];
-    for (all_messages, expected) in [(false, vec![Failed]), (true, everything)] {
+    for (all_messages, expected) in [(false, everything[2..].to_vec()), (true, everything)] {
         let mut node = Node::new(keeping(HistorySettings { all_messages, ..Default::default() }));
         node.attach(1, 1);
         node.publish([job("x")]);

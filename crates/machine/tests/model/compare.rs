@@ -379,7 +379,7 @@ fn without_messages(replies: &[Reply], pair: &Pair) -> Result<Vec<Reply>, TestCa
 /// Clears a record's shared body ID, because the reference model stores a separate body for each message.
 pub fn plain(record: MessageRecord) -> MessageRecord {
     let version = if record.content.message_id.is_empty() { 0 } else { record.version };
-    MessageRecord { shared_body: 0, version, ..record }
+    MessageRecord { shared_body: 0, version, moved_from: None, ..record }
 }
 
 /// Removes wakeup effects that are already in `known`, because several batches of one operation may wake the same

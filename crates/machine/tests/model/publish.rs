@@ -263,6 +263,7 @@ impl Reference {
             group: message.group.clone(),
             ttl_ms,
             published_ttl_ms: message.ttl_ms,
+            moved_from: None,
             published_expiry_ms: message.expires_at_ms,
             shared_body: 0,
             deaths: Vec::new(),

@@ -52,7 +52,7 @@ impl Pair {
             prop_assert_eq!(stored.as_ref(), Some(&message.record), "stored message {}", sequence);
             let name = &self.reference.queue(message.queue).name;
             let view = self.machine.message(&self.store, name, *sequence).map_err(fault)?;
-            let view = view.map(|view| MessageView { record: plain(view.record), ..view });
+            let view = view.map(|view| MessageView { record: plain(view.record), last_failure: None, ..view });
             prop_assert_eq!(view, Some(self.expected_view(*sequence)), "view of message {}", sequence);
         }
         Ok(())
@@ -123,11 +123,11 @@ impl Pair {
         let expected: Vec<MessageView> = with_id.map(|(sequence, _)| self.expected_view(*sequence)).collect();
         let found = self.machine.messages_by_id(&self.store, &queue.name, message_id, 0).map_err(fault)?;
         let Some(found) = found else { return Err(TestCaseError::fail("no queue")) };
-        let shown = found
-            .messages
-            .into_iter()
-            .filter(|view| !self.is_held(queue, view))
-            .map(|view| MessageView { record: plain(view.record), ..view });
+        let shown = found.messages.into_iter().filter(|view| !self.is_held(queue, view)).map(|view| MessageView {
+            record: plain(view.record),
+            last_failure: None,
+            ..view
+        });
         let shown: Vec<MessageView> = shown.collect();
         prop_assert_eq!(shown.len() == expected.len(), !found.has_more, "`has_more` for message ID {}", message_id);
         prop_assert_eq!(&shown[..], &expected[..shown.len()], "messages of {} with ID {}", queue.name, message_id);
@@ -230,7 +230,7 @@ impl Pair {
                     let content = Content { body: Bytes::new(), ..expected.record.content };
                     expected.record = MessageRecord { content, ..expected.record };
                 }
-                let view = MessageView { record: plain(view.record), ..view };
+                let view = MessageView { record: plain(view.record), last_failure: None, ..view };
                 prop_assert_eq!(&view, &expected, "message in page {} of {}", number, queue.name);
                 shown.push(view);
             }
@@ -274,6 +274,7 @@ impl Pair {
         MessageView {
             sequence,
             state: state_of(message),
+            last_failure: None,
             record,
             body_bytes: message.record.content.body.len() as u64,
             delivery_count: message.delivery_count,
@@ -386,6 +387,7 @@ impl Pair {
         prop_assert_eq!(rows(Table::Endings), endings, "rows of final outcomes");
         prop_assert!(rows(Table::Leases) <= with(|at| state_of(at) == MessageState::Leased), "runs of leases");
         prop_assert_eq!(rows(Table::Retained), with(Message::is_retained), "rows of retained dead letters");
+        prop_assert!(rows(Table::LastFailures) <= with(|message| !message.is_retained()), "rows of last failures");
         if rows(Table::Garbage) == 0 {
             prop_assert_eq!(rows(Table::Messages), reference.messages.len(), "rows of messages");
             let indexed: usize = [Table::Due, Table::Overdue, Table::Ready, Table::Waiting].map(rows).iter().sum();

@@ -7,6 +7,7 @@ mod conflict;
 mod consume;
 mod delivery_limits;
 mod enums;
+mod error_groups;
 mod exchanges;
 mod failed;
 mod history;
@@ -28,6 +29,7 @@ mod users;
 mod time_zones;
 
 pub use consume::{attach, demand, receive, set_credit};
+pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
 pub use history::history_subject;
 pub use inventory::{

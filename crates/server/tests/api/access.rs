@@ -289,6 +289,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "b",
         ),
         ("Inventory/GetHistory", v1::GetHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
+        ("Inventory/GetJobHistory", v1::GetJobHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
+        (
+            "Inventory/ListErrorGroups",
+            v1::ListErrorGroupsRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            "b",
+        ),
         ("Inventory/Forecast", v1::ForecastRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
         (
             "Schedules/DeclareSchedule",

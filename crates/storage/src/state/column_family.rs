@@ -51,6 +51,7 @@ impl Family {
             | Table::Producers
             | Table::Leases
             | Table::Places
+            | Table::LastFailures
             | Table::Exchanges
             | Table::Bindings
             | Table::BodyShares

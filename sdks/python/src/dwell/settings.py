@@ -73,7 +73,7 @@ class HistorySettings:
     bytes_max: int = 0
     """The maximum size of the history, from 4 KiB to 1 GiB. 0 means 16 MiB."""
     all_messages: bool = False
-    """If true, messages without an ID are recorded in full. By default, only their errors are."""
+    """If true, messages without an ID are recorded in full. By default, they are from their first failure."""
 
 
 class QueueSettings(ScalarSettings, total=False):

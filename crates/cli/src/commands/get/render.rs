@@ -56,6 +56,12 @@ impl Report<'_> {
         }
         let lines = self.gap().into_iter().chain(self.events.iter().copied().map(event_text));
         rows.extend(std::iter::once("history").chain(std::iter::repeat("")).zip(lines));
+        let has_moved =
+            |event: &HistoryEvent| event.kind() == Kind::Redriven || event.disposition() == Disposition::DeadLettered;
+        let mut deaths = self.stored.iter().flat_map(|stored| &stored.deaths);
+        if deaths.any(|death| death.queue != self.handle.queue) || self.ending().is_some_and(has_moved) {
+            rows.push(("see also", format!("dwell attempts {}", handle_text(&self.handle))));
+        }
         rows
     }
 
@@ -154,7 +160,7 @@ fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
     }
 }
 
-fn event_text(event: &HistoryEvent) -> String {
+pub fn event_text(event: &HistoryEvent) -> String {
     let details = [
         (event.attempt > 0).then(|| format!(", attempt {}", event.attempt)),
         (!event.worker.is_empty()).then(|| format!(", worker {}", body_text(event.worker.as_bytes()))),

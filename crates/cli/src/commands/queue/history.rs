@@ -24,7 +24,7 @@ pub struct HistoryArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Scope {
-    /// Record messages that have an ID, and the errors of other messages
+    /// Record messages that have an ID, and others from their first failure
     WithId,
     /// Record all messages
     All,

@@ -107,6 +107,18 @@ impl Filter {
         self
     }
 
+    /// Matches the messages with this [`error_group`](crate::LastFailure::error_group), by default in every state.
+    pub fn error_group(mut self, id: impl Into<String>) -> Filter {
+        self.0.error_group = Some(id.into());
+        self
+    }
+
+    /// Matches messages that wait for another attempt after a failed one.
+    pub fn retrying(mut self) -> Filter {
+        self.0.retrying = true;
+        self
+    }
+
     /// Matches messages with at least this priority.
     pub fn priority_min(mut self, priority: u8) -> Filter {
         self.0.priority_min = priority.into();

@@ -55,6 +55,7 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
             ..kind.into()
         };
         if command.reject {
+            row.ticket.has_failed = true;
             step.queues.modify(queue_id).record_attempt(lease.sequence, &row.ticket, failure);
             row.ticket.delivery_count = row.ticket.attempt();
             removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Died(DeathReason::Rejected))?;

@@ -66,6 +66,7 @@ pub fn send(
     };
     let mut draft = Draft::moved(letter, &row.ticket, due);
     draft.row.preserve_version(departure.sequence);
+    draft.row.leave(*queue_id, departure.sequence, &row.ticket);
     draft.row.confine_action(*queue_id);
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();

@@ -12,7 +12,7 @@ use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, PublishMessage};
 use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
 use crate::record::{
-    DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, Ticket, encode, min_nonzero,
+    DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, Ticket, encode, min_nonzero,
 };
 use crate::state::{Counter, Load, Located, MessageState, Meta, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult, key};
@@ -73,6 +73,7 @@ impl Draft {
             recall_pattern: message.recall_pattern,
             is_tracked: false,
             published_ttl_ms: message.ttl_ms,
+            moved_from: None,
             rank_offset: 0,
         };
         Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict, lease_lost: false }
@@ -205,6 +206,7 @@ fn register(
         rank_offset: row.rank_offset,
         lease_lost: draft.lease_lost,
         is_tracked: row.is_tracked,
+        has_failed: row.earlier_attempts() > 0,
         ..Ticket::default()
     };
     queue.record_activity(step.clock);
@@ -221,7 +223,20 @@ fn register(
         };
         queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms)?;
     }
+    if let Some(from) = &row.moved_from {
+        link_histories(step, from, queue_id, sequence, &ticket);
+    }
     Ok((ticket, overflows))
+}
+
+/// Records a move in both queues, so that either history leads to the other even after the message is gone.
+fn link_histories(step: &mut Step<'_, impl Store>, from: &MovedFrom, queue_id: u64, sequence: u64, ticket: &Ticket) {
+    let link =
+        |linked_queue, linked_sequence| HistoryEvent { linked_queue, linked_sequence, ..HistoryEvent::default() };
+    step.queues.modify(queue_id).record_event(sequence, ticket, || link(from.queue, from.sequence));
+    if step.queues.live(from.queue).is_some() {
+        step.queues.modify(from.queue).record_event(from.sequence, ticket, || link(queue_id, sequence));
+    }
 }
 
 #[inline]

@@ -5,7 +5,7 @@ use crate::record::{
     DeathReason, DeathRecord, DedupeKind, Disposition, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind,
     Ticket, Totals,
 };
-use crate::state::{exclusions, message_records, versions};
+use crate::state::{exclusions, last_failures, message_records, versions};
 use crate::store::{Store, StoreResult};
 
 /// The reason that a message is removed from its queue.
@@ -82,6 +82,9 @@ pub fn end(
     removal: Removal,
 ) -> StoreResult<()> {
     step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
+    if ticket.has_failed {
+        last_failures::erase(step.store, queue_id, sequence)?;
+    }
     if ticket.group != 0 {
         step.ordering_groups(queue_id).advance(ticket.group, sequence)?;
     }

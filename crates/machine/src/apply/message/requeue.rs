@@ -5,7 +5,7 @@ use super::{delay, overflow, ready, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::Backoff;
 use crate::record::{DeathReason, HistoryEvent, HistoryEventKind, LeaseRecord, Ticket};
-use crate::state::message_records;
+use crate::state::{last_failures, message_records};
 use crate::store::{Position, Store, StoreResult};
 
 /// The way in which a message is requeued. With a delay of 0, the message returns to its previous position in the
@@ -48,6 +48,8 @@ pub fn requeue(
         ticket.requeued = ticket.requeued.saturating_add(1);
         event.set_kind(if delay_ms > 0 { HistoryEventKind::Snoozed } else { HistoryEventKind::Returned });
     } else {
+        ticket.has_failed = true;
+        last_failures::write(step.store, queue_id, sequence, now_ms, &event);
         is_exhausted = use_attempt(&mut ticket, queue.settings().returns_max(), lease.is_shared, mode, event.kind());
     }
     ticket.debounced_since_ms = 0;
@@ -69,7 +71,7 @@ pub fn requeue(
     if delay_ms > 0 && !is_exhausted && lease.successor == 0 && !is_expired {
         event.due_at_ms = due_ms;
     }
-    queue.record_attempt(sequence, &lease.ticket, event);
+    queue.record_attempt(sequence, &Ticket { has_failed: ticket.has_failed, ..lease.ticket }, event);
     if is_exhausted {
         removal::end(step, queue_id, sequence, &ticket, Removal::Died(DeathReason::Exhausted))
     } else if lease.successor != 0 {

@@ -4,7 +4,7 @@ use crate::apply::message::{drain, reschedule};
 use crate::apply::step::Step;
 use crate::command::HistorySettings;
 use crate::record::{MessageRecord, encoded_len};
-use crate::state::{Queue, Timers, exclusions, messages, shared_bodies, versions};
+use crate::state::{Queue, Timers, exclusions, last_failures, messages, shared_bodies, versions};
 use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, WriteExt, decode, key};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
@@ -76,6 +76,7 @@ fn clean_up_message(
         reschedule::withdraw(step, queue_id, parked)?;
     }
     exclusions::erase(step.store, step.meta, queue_id, sequence)?;
+    last_failures::erase(step.store, queue_id, sequence)?;
     if message.is_tracked {
         versions::untrack(step.store, step.meta, key::hash(&message.content.message_id))?;
     }

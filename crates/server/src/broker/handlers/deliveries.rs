@@ -125,10 +125,23 @@ pub(super) fn stored_message_to_proto(namespace: &Namespace, queue: &str, view: 
         expires_at_ms: signed(view.expires_at_ms),
         lease_deadline_ms: signed(view.lease_deadline_ms),
         consumer_id: view.consumer_id,
+        last_failure: view.last_failure.map(last_failure_to_proto),
         exchange: parts.exchange,
         routing_key: parts.routing_key,
         group: parts.group,
         deaths: parts.deaths,
+    }
+}
+
+pub(super) fn last_failure_to_proto(failure: dwell_machine::LastFailure) -> v1::LastFailure {
+    v1::LastFailure {
+        queue: failure.queue,
+        reason: failure.reason.map(|reason| reason.to_api()).unwrap_or_default().into(),
+        error: failure.error,
+        worker: failure.worker,
+        at_ms: signed(failure.at_ms),
+        attempts: failure.attempts,
+        error_group: format!("{:016x}", failure.error_group),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Operations that inspect and mutate stored messages.
 
+mod error_groups;
 mod history;
+mod job_history;
 mod timeline;
 
 use dwell_api::MessageStream;
@@ -152,6 +154,30 @@ impl InventoryHandler {
         let permit = self.executor.read_permit(call.consistency()).await;
         self.in_flight.check_response_memory(call.principal.clone())?;
         history::read(&self.executor, permit, &request).await
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn get_job_history(
+        &self,
+        call: &CallContext,
+        request: v1::GetJobHistoryRequest,
+    ) -> Result<v1::GetJobHistoryResponse, RequestError> {
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        let v1::GetJobHistoryRequest { queue, sequence, message_id } = request;
+        let request = v1::GetHistoryRequest { queue, sequence, message_id };
+        let start = job_history::find_start(&self.executor, call, &request).await?;
+        let start = start.ok_or_else(|| message_not_found(&request.queue, &format!("ID `{}`", request.message_id)))?;
+        job_history::read(&self.executor, call, &self.namespace, start).await
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn list_error_groups(
+        &self,
+        call: &CallContext,
+        request: v1::ListErrorGroupsRequest,
+    ) -> Result<MessageStream<v1::ListErrorGroupsResponse>, RequestError> {
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        error_groups::start(&self.executor, call, request).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

@@ -7,6 +7,7 @@ use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
 
 use super::enums::required;
+use super::error_groups::error_group;
 use super::{
     Checked, count, header_names, headers, invalid, name, optional_name, optional_time, page_size, priority, time,
     under, within,
@@ -123,6 +124,7 @@ fn leaves_out(filter: &machine::Filter) -> bool {
     let is_any_time = filter.due_from_ms == 0 && filter.due_before_ms == 0;
     let is_any_priority = filter.priority_min == 0 && filter.priority_max.is_none_or(|max| max >= u8::MAX.into());
     !(is_any_state && !filter.has_header_condition() && is_any_time && is_any_priority)
+        || filter.has_failure_condition()
 }
 
 fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
@@ -133,12 +135,19 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
         // messages or none.
         due_from_ms: optional_time("due_from_ms", filter.due_from_ms, now_ms)?,
         due_before_ms: optional_time("due_before_ms", filter.due_before_ms, now_ms)?,
+        error_group: filter.error_group.as_deref().map(error_group).transpose()?,
+        retrying: filter.retrying,
         priority_min: priority("priority_min", filter.priority_min)?,
         priority_max: filter.priority_max.map(|max| priority("priority_max", max)).transpose()?,
         headers: filter.headers,
         absent_headers: filter.absent_headers,
         ..machine::Filter::default()
     };
+    // A group must be acted on as it was listed, although bulk operations skip some states by default.
+    if checked.has_failure_condition() && filter.states.is_empty() {
+        (checked.scheduled, checked.ready) = (true, true);
+        [checked.leased, checked.retained, checked.failed] = [!filter.retrying; 3];
+    }
     for wanted in filter.states {
         match required("states", wanted)? {
             machine::MessageState::Scheduled => checked.scheduled = true,

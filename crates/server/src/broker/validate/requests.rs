@@ -383,6 +383,8 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         absent_headers: vec!["tenant".to_owned()],
         due_from_ms: Some(SOON_MS),
         due_before_ms: Some(SOON_MS + 1),
+        error_group: Some("0123456789abcdef".to_owned()),
+        retrying: true,
         priority_min: 1,
         priority_max: Some(9),
     };

@@ -48,7 +48,7 @@ fn drop_old_stack_traces(events: &mut [HistoryEvent]) {
     }
 }
 
-async fn read_page(
+pub(super) async fn read_page(
     permit: ReadPermit<'_>,
     request: v1::GetHistoryRequest,
     before: Option<u64>,
@@ -60,7 +60,7 @@ async fn read_page(
     page.await?
 }
 
-fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
+pub(super) fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
     v1::HistoryEvent {
         kind: event.kind().to_api().into(),
         disposition: event.disposition,

@@ -1,0 +1,36 @@
+//! Records of a message's earlier attempts.
+
+use prost::Message;
+
+/// The message from which another one was dead-lettered or redriven.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MovedFrom {
+    /// The ID of its queue.
+    #[prost(uint64, tag = "1")]
+    pub queue: u64,
+    /// Its sequence number.
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    /// The number of failed attempts in that queue and all earlier ones.
+    #[prost(uint32, tag = "3")]
+    pub attempts: u32,
+}
+
+/// A row of [`crate::Table::LastFailures`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct LastFailureRecord {
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The start of the error.
+    #[prost(string, tag = "2")]
+    pub error: String,
+    /// The hash of the error's pattern.
+    #[prost(fixed64, tag = "3")]
+    pub pattern_hash: u64,
+    /// The start of the worker's name.
+    #[prost(string, tag = "4")]
+    pub worker: String,
+    /// Whether the error comes from the consumer.
+    #[prost(bool, tag = "5")]
+    pub is_reported: bool,
+}
