@@ -18,6 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/errors.proto",
         "dwell/v1/message.proto",
         "dwell/v1/messages.proto",
+        "dwell/v1/queue_health.proto",
         "dwell/v1/queues.proto",
         "dwell/v1/exchanges.proto",
         "dwell/v1/policies.proto",

@@ -519,6 +519,7 @@ impl Session {
         let Some(login) = &self.login else { return };
         let context = ChannelContext {
             account: login.account.clone(),
+            address: self.from,
             terms: self.connection.terms().clone(),
             exclusive: login.exclusive.clone(),
             unsettled: self.unsettled.clone(),

@@ -9,6 +9,7 @@ pub(crate) mod exclusive_owner;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
 pub(crate) mod producers;
+pub(crate) mod queue_health;
 pub(crate) mod schedules;
 pub(crate) mod scrub;
 pub(crate) mod time;
@@ -211,7 +212,7 @@ impl Client {
         self.read_pages(request, |page| (page.queues, page.next_page_token)).await
     }
 
-    /// Returns a queue's settings and message counts.
+    /// Returns a queue's settings, message counts and health.
     ///
     /// # Errors
     ///

@@ -24,6 +24,7 @@ use crate::config::options::{ConsumeOptions, random_id};
 use crate::connection::retry::Core;
 use crate::consumer::delivery::Delivery;
 use crate::types::error::Error;
+use crate::types::failure_report::worker_name;
 use crate::types::message::milliseconds;
 
 use self::command::Command;
@@ -82,6 +83,8 @@ impl Consumer {
         let attachment = Attachment {
             queue: queue.clone(),
             consumer_id: consumer_id.clone(),
+            worker: worker_name(options.worker.as_deref()),
+            client_address: options.client_address.map(|address| address.to_string()).unwrap_or_default(),
             credit: options.credit,
             session_timeout_ms: milliseconds(options.session_timeout),
             priority: options.priority,

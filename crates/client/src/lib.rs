@@ -103,6 +103,7 @@ pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,
     HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,
 };
+pub use dwell_proto::v1::{ConsumerState, QueueConsumer, QueueHealth, QueueRates, QueueSample, QueueStatus, WaitCause};
 pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
 pub use dwell_proto::v1::{
     ErrorGroup, GetJobHistoryResponse as JobHistory, HistoryGap, JobStage, LastFailure,

@@ -345,6 +345,20 @@ impl Queues for Service {
         self.respond(v1::ListQueuesResponse { queues: vec![queue], next_page_token: next.into() })
     }
 
+    async fn list_consumers(
+        &self,
+        _: Request<v1::ListConsumersRequest>,
+    ) -> Result<Response<v1::ListConsumersResponse>, Status> {
+        self.respond(Default::default())
+    }
+
+    async fn get_queue_samples(
+        &self,
+        _: Request<v1::GetQueueSamplesRequest>,
+    ) -> Result<Response<v1::GetQueueSamplesResponse>, Status> {
+        self.respond(Default::default())
+    }
+
     async fn describe_queue(
         &self,
         _: Request<v1::DescribeQueueRequest>,

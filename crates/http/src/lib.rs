@@ -12,7 +12,6 @@ mod session_store;
 mod backend;
 mod problem;
 mod json;
-mod rates;
 mod state;
 mod sessions;
 mod caller;

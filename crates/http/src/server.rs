@@ -20,7 +20,6 @@ use tower::ServiceExt as _;
 
 use crate::backend::Backend;
 use crate::metrics::{self, Metrics};
-use crate::rates::RateTracker;
 use crate::state::{App, Options};
 use crate::{browser_policy, console, management, proxies, v1};
 
@@ -77,7 +76,7 @@ impl Server {
     fn routes(self, backend: Arc<dyn Backend>) -> Router {
         // Like any other address, a proxy gets at most half of the port's connections.
         let proxied = ConnectionLimiter::new(self.options.connections_max.div_ceil(2));
-        let app = Arc::new(App { options: self.options, backend, rates: RateTracker::default(), proxied });
+        let app = Arc::new(App { options: self.options, backend, proxied });
         Router::new()
             .merge(v1::routes(&app))
             .merge(management::routes(&app))

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use dwell_transport::{ConnectionLimiter, TrustedProxies};
 
 use crate::backend::Backend;
-use crate::rates::RateTracker;
 
 /// The settings of the HTTP API.
 #[derive(Debug, Clone)]
@@ -27,7 +26,6 @@ pub type AppState = Arc<App>;
 pub struct App {
     pub options: Options,
     pub backend: Arc<dyn Backend>,
-    pub rates: RateTracker,
     /// The connections of trusted proxies, shared among the clients whose requests they carry.
     pub proxied: ConnectionLimiter,
 }

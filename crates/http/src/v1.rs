@@ -11,6 +11,7 @@ mod browse;
 mod mutations;
 mod bulk;
 mod queue_settings;
+mod queue_health;
 mod queues;
 mod dead_letters;
 mod failures;
@@ -56,6 +57,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(mutations::routes())
         .merge(bulk::routes())
         .merge(queues::routes())
+        .merge(queue_health::routes())
         .merge(dead_letters::routes())
         .merge(failures::routes())
         .merge(timeline::routes())

@@ -45,6 +45,7 @@ pub use cron::recurrence_error::RecurrenceError;
 pub use cron::translate::translate_cron;
 pub use machine::authorization::RemovedRoute;
 pub use machine::browse::{Browse, Page};
+pub use machine::consumers::{ConsumerState, ConsumerView};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
 pub use machine::error_groups::{ErrorGroup, ErrorScan};
@@ -56,6 +57,7 @@ pub use machine::restore::{bootstrap_namespace, rebootstrap};
 pub use machine::status::{TimeZonesView, Usage};
 pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};
 pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
+pub use machine::vitals::{GroupObstacle, LATE_AFTER_MS, Obstacle, Vitals, VitalsScan};
 pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{

@@ -3,6 +3,8 @@
 pub(crate) mod core;
 pub(crate) mod status;
 pub(crate) mod views;
+pub(crate) mod consumers;
+pub(crate) mod vitals;
 pub(crate) mod message_lookup;
 pub(crate) mod browse;
 pub(crate) mod error_groups;

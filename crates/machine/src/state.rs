@@ -49,7 +49,7 @@ pub(crate) use active_tzdb::ActiveTzdb;
 pub(crate) use catalog::{Catalog, read_catalog};
 pub(crate) use clock::Clock;
 pub(crate) use console_sessions::ConsoleSessions;
-pub(crate) use consumer::Consumer;
+pub(crate) use consumer::{Availability, Consumer};
 pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
 pub(crate) use due_scan::scan_due;

@@ -18,4 +18,5 @@ mod replace;
 mod revocation;
 mod sweep;
 mod versions;
+mod vitals;
 mod workload;

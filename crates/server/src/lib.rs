@@ -9,6 +9,7 @@
 //! | `lifecycle` | graceful shutdown and pause detection |
 //! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
+//! | `queue_health` | samples of queue statistics, and the status of queues |
 //! | `telemetry` | metrics and traces |
 //! | `auth` | authentication, permissions and the audit log |
 //! | `broker` | request validation and handlers |
@@ -24,6 +25,7 @@ mod status;
 mod lifecycle;
 mod admission;
 mod namespaces;
+mod queue_health;
 mod telemetry;
 mod auth;
 mod broker;

@@ -63,6 +63,7 @@ use crate::node::first_user::FirstUser;
 use crate::node::http_api::HttpApi;
 use crate::node::stores::Stores;
 use crate::node::system_group::SystemGroup;
+use crate::queue_health::QueueMonitor;
 use crate::router::admit::Router;
 use crate::router::fence::Fences;
 use crate::telemetry::metrics::PublishMetrics;
@@ -160,6 +161,7 @@ impl Node {
             catalog_sync,
             replica_health,
             restorer,
+            queue_monitor: QueueMonitor::default(),
             backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };
@@ -170,6 +172,8 @@ impl Node {
         resources.group.spawn(SchedulePermissions::new(&resources).enforce(None));
         resources.group.spawn(storage_limits::replicate(resources.clone()));
         resources.group.spawn(NamespaceDeleter::new(&resources).finish_pending());
+        let (monitor, sampled) = (resources.queue_monitor.clone(), replicas.clone());
+        resources.group.spawn(monitor.run(move || sampled.groups(), resources.replica_health.clone()));
         let fences = Arc::new(Fences::new(resources.group.clone(), &registry)?);
         let host = ReplicaManager { resources: resources.clone(), replicas, groups, storage, recovery, raft };
         let hosting_context = HostingContext {

@@ -70,6 +70,8 @@ impl Channel {
         let source = Arc::new(SourceQueue::new(&queue, arguments));
         let (queue, window) = (queue.name, self.credit_window(&source, no_ack));
         let options = ConsumeOptions::default()
+            .worker(&tag)
+            .client_address(self.context.address)
             .credit(window.credit())
             // Cap the consumer's flow-control credit at its prefetch count, because all consumers on a stream share a
             // fixed credit budget.

@@ -1,6 +1,7 @@
 //! The state of a channel.
 
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
@@ -31,6 +32,8 @@ pub(super) const BATCH_MAX: usize = 256;
 pub struct ChannelContext {
     /// The authenticated user's account.
     pub account: Arc<Account>,
+    /// The client's address.
+    pub address: Option<SocketAddr>,
     /// The negotiated limits and client capabilities.
     pub terms: Negotiated,
     /// The connection's exclusive queues.

@@ -1,6 +1,7 @@
 //! `dwell queue`: manages queues.
 
 mod failed;
+mod health;
 mod history;
 mod limits;
 mod render;
@@ -42,20 +43,37 @@ pub enum QueueCommand {
         #[command(flatten)]
         settings: Box<SettingsArguments>,
     },
-    /// List queues and their message counts
+    /// List queues with their message counts and status
     #[command(visible_alias = "ls")]
     List {
         /// List only queues whose names start with this prefix
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
+        /// List only late, failing and paused queues, in that order
+        #[arg(long)]
+        unhealthy: bool,
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Show the settings and statistics of a queue
+    /// Show the status, settings and statistics of a queue
     ///
     /// Messages are scheduled (not due yet), ready (waiting for a consumer), leased (being processed), failed (kept for
     /// `dwell retry`) or retained (dead letters that cannot be routed yet).
     Describe {
+        /// Queue name
+        queue: String,
+        #[command(flatten)]
+        read: ReadArguments,
+    },
+    /// List the consumers of a queue with their addresses and leases
+    Consumers {
+        /// Queue name
+        queue: String,
+        #[command(flatten)]
+        read: ReadArguments,
+    },
+    /// Show the depth, rates and lateness of a queue during the last hour
+    Samples {
         /// Queue name
         queue: String,
         #[command(flatten)]
@@ -125,8 +143,23 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
             let value = json!({ "queue": queue, "updated": true });
             output::print_declared(global.output, &format!("queue {queue}: updated"), value, &warnings)
         }
-        QueueCommand::List { prefix, read } => {
-            output::list(global.output, &read.client(global)?.list_queues(prefix).await?)
+        QueueCommand::List { prefix, unhealthy, read } => {
+            let mut queues = read.client(global)?.list_queues(prefix).await?;
+            if unhealthy {
+                queues.retain(health::is_unhealthy);
+                queues.sort_by_key(|queue| queue.health.as_ref().map(|health| health.status));
+                if queues.is_empty() {
+                    output::notice(global.output, "no queue is late, failing or paused");
+                    return Ok(());
+                }
+            }
+            output::list(global.output, &queues)
+        }
+        QueueCommand::Consumers { queue, read } => {
+            output::list(global.output, &read.client(global)?.list_consumers(queue).await?)
+        }
+        QueueCommand::Samples { queue, read } => {
+            output::list(global.output, &read.client(global)?.queue_samples(queue).await?)
         }
         QueueCommand::Describe { queue, read } => {
             let queue = read.client(global)?.describe_queue(queue).await?;

@@ -37,6 +37,8 @@ const OUTAGE_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Attachment {
     pub(super) queue: String,
     pub(super) consumer_id: String,
+    pub(super) worker: String,
+    pub(super) client_address: String,
     /// The consumer's current credit (prefetch count).
     pub(super) credit: u32,
     pub(super) session_timeout_ms: i64,
@@ -219,6 +221,8 @@ impl Driver {
         let attach = v1::Attach {
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
+            worker: self.attachment.worker.clone(),
+            client_address: self.attachment.client_address.clone(),
             // An exclusive owner receives no messages, so it must attach with zero credit.
             credit: if self.attachment.exclusive_owner { 0 } else { credit },
             paused: self.attachment.credit == 0 && !self.attachment.exclusive_owner,

@@ -36,15 +36,20 @@ impl FailureReport {
 
     /// Sets the worker's name, which defaults to `host:pid`. It is truncated to 255 bytes.
     pub fn worker(self, name: &str) -> FailureReport {
-        FailureReport { worker: truncated(name, WORKER_BYTES_MAX), ..self }
+        FailureReport { worker: worker_name(Some(name)), ..self }
     }
 }
 
 impl From<&str> for FailureReport {
     fn from(error: &str) -> FailureReport {
-        let worker = truncated(&DEFAULT_WORKER, WORKER_BYTES_MAX);
+        let worker = worker_name(None);
         FailureReport { error: truncated(error, ERROR_BYTES_MAX), stack_trace: String::new(), worker }
     }
+}
+
+/// Returns a worker's name, which defaults to `host:pid`, within the server's size limit.
+pub(crate) fn worker_name(name: Option<&str>) -> String {
+    truncated(name.unwrap_or(&DEFAULT_WORKER), WORKER_BYTES_MAX)
 }
 
 fn truncated(text: &str, bytes_max: usize) -> String {

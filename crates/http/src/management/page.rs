@@ -7,7 +7,6 @@ use super::name_filter::NameFilter;
 use super::queue::Queue;
 use super::scope::Scope;
 use crate::problem::{Problem, Result};
-use crate::rates::RateTracker;
 
 pub const PAGE_SIZE_DEFAULT: usize = 100;
 pub const PAGE_SIZE_MAX: usize = 500;
@@ -27,13 +26,7 @@ pub struct Page {
 
 impl Page {
     /// Counts all queues in `scope`, and keeps only those on the requested page.
-    pub async fn read(
-        scope: &Scope,
-        filter: &mut NameFilter,
-        tracker: &RateTracker,
-        number: usize,
-        size: usize,
-    ) -> Result<Page> {
+    pub async fn read(scope: &Scope, filter: &mut NameFilter, number: usize, size: usize) -> Result<Page> {
         if number == 0 || !(1..=PAGE_SIZE_MAX).contains(&size) {
             let detail = format!("`page` must be at least 1, and `page_size` must be between 1 and {PAGE_SIZE_MAX}");
             return Err(Problem::invalid(detail));
@@ -45,7 +38,7 @@ impl Page {
             page.total_count += batch.len();
             for entry in filter.apply(batch).await? {
                 if page.filtered_count / size + 1 == number {
-                    page.items.push(Queue::sampled(entry, tracker));
+                    page.items.push(Queue::new(entry));
                 }
                 page.filtered_count += 1;
             }

@@ -1,14 +1,11 @@
 //! The JSON representation of a queue.
 
-use std::time::Instant;
-
 use dwell_amqp::{QueueDeclaration, vhost_of};
 use dwell_proto::v1;
 use serde::Serialize;
 
 use super::scope::Entry;
 use crate::json::present;
-use crate::rates::{RateTracker, Rates};
 
 #[derive(Serialize)]
 pub struct Queue {
@@ -25,7 +22,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub fn new(Entry { namespace, queue }: Entry, rates: Option<Rates>) -> Queue {
+    pub fn new(Entry { namespace, queue }: Entry) -> Queue {
         let totals = queue.totals.unwrap_or_default();
         Queue {
             declaration: QueueDeclaration::from(&queue),
@@ -39,23 +36,13 @@ impl Queue {
                 publish: totals.published,
                 deliver_get: totals.delivered,
                 ack: totals.acknowledged,
-                rates: rates.map(|rates| RateDetails {
+                rates: queue.rates.map(|rates| RateDetails {
                     publish_details: Rate { rate: rates.published },
                     deliver_get_details: Rate { rate: rates.delivered },
                     ack_details: Rate { rate: rates.acknowledged },
                 }),
             },
         }
-    }
-
-    /// Records a sample of the queue's counters, and includes rates if there is an earlier one.
-    pub fn sampled(entry: Entry, tracker: &RateTracker) -> Queue {
-        let rates = tracker.observe(&entry.namespace, &entry.queue, Instant::now());
-        Queue::new(entry, rates)
-    }
-
-    pub fn has_rates(&self) -> bool {
-        self.message_stats.rates.is_some()
     }
 }
 

@@ -1,9 +1,7 @@
 //! Queues.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
-use axum::extract::State;
 use dwell_proto::v1;
 use http::StatusCode;
 use serde::de::IgnoredAny;
@@ -13,12 +11,12 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::common::{Declared, Paging};
+use super::queue_health::{QueueHealth, Rates};
 use super::queue_settings::QueueSettings;
 use crate::caller::Caller;
 use crate::extract::{Json, JsonBody, Path, Query};
 use crate::json::{Timestamp, present};
 use crate::problem::{Problem, Result};
-use crate::rates::Rates;
 use crate::state::AppState;
 
 pub fn routes() -> OpenApiRouter<AppState> {
@@ -34,15 +32,16 @@ pub fn routes() -> OpenApiRouter<AppState> {
 #[derive(Serialize, ToSchema)]
 pub struct Queue {
     name: String,
+    health: QueueHealth,
     counts: QueueCounts,
     /// The number of ready messages that additional workers could start, given the queue's limits and groups.
     deliverable: u64,
     /// The size of the message history.
     history_bytes: u64,
     totals: QueueTotals,
-    /// Null until this node has seen the queue's counters twice.
+    /// The rates during the last 5 to 10 seconds. Null in the first seconds after the leader has started.
     rates: Option<Rates>,
-    /// The due time of the oldest message that is waiting for a consumer. Its age is the queue's current lateness.
+    /// The due time of the oldest ready message. Its age is the queue's current lateness.
     oldest_due_at: Option<Timestamp>,
     /// The number of streaming consumers.
     consumers: u32,
@@ -62,16 +61,11 @@ pub struct Queue {
     created_at: Timestamp,
 }
 
-impl Queue {
-    fn with_rates(app: &AppState, caller: &Caller, queue: v1::Queue) -> Queue {
-        Queue { rates: app.rates.observe(caller.namespace(), &queue, Instant::now()), ..queue.into() }
-    }
-}
-
 impl From<v1::Queue> for Queue {
     fn from(queue: v1::Queue) -> Queue {
         Queue {
-            rates: None,
+            health: queue.health.unwrap_or_default().into(),
+            rates: queue.rates.map(Into::into),
             name: queue.name,
             counts: queue.counts.into(),
             deliverable: queue.deliverable,
@@ -188,6 +182,8 @@ impl From<v1::QueueTotals> for QueueTotals {
 struct QueueSearch {
     /// Text that the names must contain.
     name_contains: String,
+    /// If true, late queues come first, then failing and paused ones.
+    unhealthy_first: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -204,23 +200,21 @@ struct QueuePage {
     responses((status = 200, body = QueuePage))
 )]
 async fn list_queues(
-    State(app): State<AppState>,
     caller: Caller,
-    Query(query): Query<QueueSearch>,
+    Query(QueueSearch { name_contains, unhealthy_first }): Query<QueueSearch>,
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<QueuePage>> {
-    let request =
-        v1::ListQueuesRequest { name_contains: query.name_contains, page_size, page_token, ..Default::default() };
+    let request = v1::ListQueuesRequest { name_contains, unhealthy_first, page_size, page_token, ..Default::default() };
     let page = caller.read(request).await?;
-    let queues = page.queues.into_iter().map(|queue| Queue::with_rates(&app, &caller, queue)).collect();
+    let queues = page.queues.into_iter().map(Queue::from).collect();
     Ok(Json(QueuePage { queues, next_page_token: present(page.next_page_token) }))
 }
 
 /// Get a queue
 #[utoipa::path(get, path = "/queues/{queue}", tag = "Queues", responses((status = 200, body = Queue)))]
-async fn get_queue(State(app): State<AppState>, caller: Caller, Path(queue): Path<String>) -> Result<Json<Queue>> {
+async fn get_queue(caller: Caller, Path(queue): Path<String>) -> Result<Json<Queue>> {
     let found = caller.read(v1::DescribeQueueRequest { queue, ..Default::default() }).await?;
-    Ok(Json(Queue::with_rates(&app, &caller, found.queue.unwrap_or_default())))
+    Ok(Json(Queue::from(found.queue.unwrap_or_default())))
 }
 
 #[derive(Default, Deserialize, IntoParams)]

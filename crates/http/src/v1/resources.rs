@@ -6,6 +6,7 @@ pub use super::exchanges::{Binding, Exchange};
 pub use super::failures::{ErrorGroup, JobHistory};
 pub use super::message::Message;
 pub use super::namespaces::Namespace;
+pub use super::queue_health::{QueueConsumer, QueueSample};
 pub use super::queues::Queue;
 pub use super::schedules::{Firing, Schedule, ScheduleDetails, SchedulePreview};
 pub use super::timeline::{Forecast, Timeline};

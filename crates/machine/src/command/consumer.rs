@@ -68,6 +68,12 @@ pub struct Attach {
     /// The client instance that counts `epoch`. The epochs of different instances are not compared.
     #[prost(fixed64, tag = "16")]
     pub instance_id: u64,
+    /// The name that the client gives itself, such as `host:pid`.
+    #[prost(string, tag = "17")]
+    pub worker: String,
+    /// The client's network address, for display.
+    #[prost(string, tag = "18")]
+    pub address: String,
 }
 
 /// A command that marks a consumer's stream as disconnected.

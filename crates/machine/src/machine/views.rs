@@ -205,28 +205,11 @@ impl Machine {
     /// Returns up to `limit` queues whose names start with `prefix`. If `after` is set, the list resumes after that
     /// name.
     pub fn queues(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
-        self.queues_where(prefix, after, limit, |_| true)
-    }
-
-    /// Like [`Self::queues`], but returns only the queues whose names pass `filter`.
-    pub fn queues_where(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-        filter: impl Fn(&str) -> bool,
-    ) -> Vec<QueueView> {
         let queues = &self.state.queues;
-        ids_by_prefix(queues.names(), prefix, after, filter)
+        ids_by_prefix(queues.names(), prefix, after, |_| true)
             .take(limit)
             .map(|id| self.queue_view(&queues[id]))
             .collect()
-    }
-
-    /// Returns the time at which the oldest deliverable message of the queue with this ID became ready. `reads` is the
-    /// remaining budget of store reads. If it runs out, the result is only a lower bound.
-    pub fn oldest_ready_ms(&self, store: &impl StoreRead, id: u64, reads: &mut usize) -> StoreResult<Option<u64>> {
-        self.state.queues.live(id).map_or(Ok(None), |queue| queue.ready.ready_since_ms(store, reads))
     }
 
     /// Returns the consumer ID of a queue's exclusive owner.
@@ -362,7 +345,7 @@ impl Machine {
 }
 
 /// Finds the names that start with `prefix`, sort after `after` and pass `filter`. Returns their IDs in name order.
-fn ids_by_prefix<'a>(
+pub(super) fn ids_by_prefix<'a>(
     names: &'a BTreeMap<String, u64>,
     prefix: &'a str,
     after: Option<&'a str>,
@@ -400,7 +383,7 @@ mod tests {
         machine.apply(&mut store, 200, vec![Command::Release(Release::default())]).unwrap();
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105);
         let mut machine = Machine::open(&store).unwrap();
-        assert_eq!(machine.oldest_ready_ms(&store, machine.queue("q").unwrap().id, &mut 10).unwrap(), Some(105));
+        assert_eq!(machine.vitals(&store, "q").unwrap().unwrap().waiting_since_ms, Some(105));
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105, "the time must survive a restart");
         let receive = Receive { queue: "q".into(), messages_max: 2, ..Receive::default() };
         machine.apply(&mut store, 201, vec![Command::Receive(receive)]).unwrap();

@@ -63,6 +63,12 @@ pub(crate) struct ConsumerRecord {
     /// See [`crate::Attach::instance_id`].
     #[prost(fixed64, tag = "20")]
     pub instance_id: u64,
+    /// See [`crate::Attach::worker`].
+    #[prost(string, tag = "21")]
+    pub worker: String,
+    /// See [`crate::Attach::address`].
+    #[prost(string, tag = "22")]
+    pub address: String,
 }
 
 /// A row of [`crate::Table::Producers`].

@@ -178,6 +178,8 @@ impl<S: Store> ConsumerHandler<'_, S> {
             cancelled: command.cancelled,
             epoch: command.epoch,
             instance_id: command.instance_id,
+            worker: command.worker.clone(),
+            address: command.address.clone(),
             supports_demand: command.supports_demand,
             demand: (command.supports_demand && self.queue.settings().delivers_on_demand()).then_some(0),
             ..ConsumerRecord::default()

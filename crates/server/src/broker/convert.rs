@@ -44,6 +44,7 @@ macro_rules! machine_enum {
 with_variants!(BackoffKind, machine_enum);
 with_variants!(ConflictAction, machine_enum);
 with_variants!(ConflictOutcome, machine_enum);
+with_variants!(ConsumerState, machine_enum);
 with_variants!(DeathReason, machine_enum);
 with_variants!(ExchangeKind, machine_enum);
 with_variants!(FiringOutcome, machine_enum);

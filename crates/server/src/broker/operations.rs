@@ -103,6 +103,8 @@ operations! {
         DeclareQueueRequest => queues.declare_queue, declared;
         UpdateQueueRequest => queues.update_queue, updated;
         DeleteQueueRequest => queues.delete_queue, |it| vec![Configure(&it.queue)];
+        ListConsumersRequest => queues.list_consumers, |it| vec![List(&it.queue)];
+        GetQueueSamplesRequest => queues.get_queue_samples, |it| vec![List(&it.queue)];
         ListQueuesRequest => queues.list_queues, |_| vec![Admitted];
         DescribeQueueRequest => queues.describe_queue, |it| match it.renew {
             // A responder checks whether a requester is still waiting. The queue's random name is its authorization.

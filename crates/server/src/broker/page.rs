@@ -1,5 +1,7 @@
 //! Pagination for list requests.
 
+use crate::broker::error::Invalid;
+
 /// The size in bytes at which a page of results is considered full.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
@@ -43,6 +45,11 @@ impl<T> Page<T> {
 /// Converts a page token to the name of the last item on the previous page. Returns `None` if the token is empty.
 pub fn after(page_token: String) -> Option<String> {
     (!page_token.is_empty()).then_some(page_token)
+}
+
+/// Returns the error for a page token that the server did not issue.
+pub fn invalid_token() -> Invalid {
+    Invalid { field: "page_token".into(), problem: "must be the `next_page_token` of an earlier response".into() }
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::restore::Restorer;
 use crate::namespaces::scrubber::Scrubber;
+use crate::queue_health::QueueMonitor;
 use crate::telemetry::metrics::PublishMetrics;
 use crate::telemetry::traces::Traces;
 
@@ -65,6 +66,8 @@ pub struct Resources {
     pub restorer: Restorer,
     /// The scrubber, which verifies the checksums of this node's replicas.
     pub scrubber: Scrubber,
+    /// The recent samples of this node's queues.
+    pub queue_monitor: QueueMonitor,
     /// The limiter for concurrent backups on this node.
     pub backups: BackupLimiter,
 }

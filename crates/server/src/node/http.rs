@@ -30,6 +30,7 @@ use crate::config::Config;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::{LAG_MAX, ReplicaHealth};
+use crate::queue_health::QueueMonitor;
 use crate::telemetry::metrics::{QueueLatency, Replica, Scraper};
 
 /// The clock offset above which `/readyz` includes a warning. The offset measures how far cluster time is from the
@@ -81,6 +82,8 @@ pub struct Node {
     pub registry: Registry,
     /// The per-queue latency histograms of the `default` namespace.
     pub queue_latency: QueueLatency,
+    /// The recent samples of this node's queues.
+    pub queue_monitor: QueueMonitor,
     /// The state of this node's copy of the namespaces and users.
     pub catalog_sync: CatalogSync,
     /// The monitor that detects diverged and stalled replicas.
@@ -122,12 +125,18 @@ async fn check_host(
 }
 
 async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {
-    let Node { group, registry, queue_latency, replicas, .. } = node;
-    let system = Replica { namespace: Namespace::default(), group, registry, queue_latency };
+    let Node { group, registry, queue_latency, queue_monitor, replicas, .. } = node;
+    let system = Replica { namespace: Namespace::default(), group, registry, queue_latency, queue_monitor };
     let counted = |replica: &Arc<replicas::Replica>| {
-        let Resources { namespace, group, dispatcher, .. } = &replica.resources;
+        let Resources { namespace, group, dispatcher, queue_monitor, .. } = &replica.resources;
         let (namespace, group, registry) = (namespace.clone(), group.clone(), replica.registry.clone());
-        Replica { namespace, group, registry, queue_latency: dispatcher.queue_latency() }
+        Replica {
+            namespace,
+            group,
+            registry,
+            queue_latency: dispatcher.queue_latency(),
+            queue_monitor: queue_monitor.clone(),
+        }
     };
     match scraper.render(&system, || replicas.watch().borrow().values().map(counted).collect()).await {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),

@@ -84,6 +84,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
         group: group.clone(),
         registry,
         queue_latency: node.resources.dispatcher.queue_latency(),
+        queue_monitor: node.resources.queue_monitor.clone(),
         catalog_sync: node.resources.catalog_sync.clone(),
         replica_health: node.resources.replica_health.clone(),
         replicas: replicas.clone(),

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use super::target::Target;
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::per_user_limits::PerUserLimits;
-use crate::admission::principal::Principal;
+use crate::admission::principal::{Principal, set_address_header};
 use crate::auth::{Access, Caller, Login};
 use crate::broker::context::CallContext;
 use crate::broker::error::RequestError;
@@ -92,6 +92,10 @@ impl Router {
         // Remove these headers from client calls, because only cluster nodes may set them.
         for key in [metadata::CALLER, metadata::CALLER_ADDRESS, metadata::GROUP] {
             call.head.headers_mut().remove(key);
+        }
+        if call.returns_leases() {
+            // Consumers are listed with their address, even without authentication.
+            set_address_header(&mut call.head);
         }
         let login = if call.is_public() { None } else { self.authenticate(&mut call).await? };
         let slot = self.in_flight.open_call(call.principal(), call.is_public())?;

@@ -236,6 +236,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Queues/UpdateQueue", v1::UpdateQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "c"),
         ("Queues/DescribeQueue", v1::DescribeQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
         ("Queues/ListQueues", list(), ""),
+        ("Queues/ListConsumers", v1::ListConsumersRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
+        ("Queues/GetQueueSamples", v1::GetQueueSamplesRequest { queue: q() }.encode_to_vec(), "v"),
         ("Exchanges/DeclareExchange", exchange.encode_to_vec(), "c"),
         (
             "Exchanges/DeclareExchange",

@@ -185,3 +185,18 @@ async fn a_waiting_consumer_receives_a_burst_that_the_queue_could_not_hold() {
         receive(&mut consumer, 1000).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_that_share_a_stream_are_listed_with_their_own_tags_and_addresses() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let ((_first, one), (_second, other)) = (follower_channel(&cluster).await, follower_channel(&cluster).await);
+    declare(&one, "jobs", &[]).await;
+    let consumers = [consume(&one, "jobs", no_ack()).await, consume(&other, "jobs", no_ack()).await];
+
+    let listed = cluster.client().list_consumers("jobs").await.unwrap();
+    assert_ne!(listed[0].address, listed[1].address);
+    for (listed, consumer) in listed.iter().zip(&consumers) {
+        assert_eq!(listed.worker, consumer.tag().as_str());
+        assert!(listed.address.parse::<std::net::SocketAddr>().is_ok(), "{listed:?}");
+    }
+}

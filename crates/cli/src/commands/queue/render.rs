@@ -4,6 +4,7 @@ use dwell_client::{ExclusiveOwner, Queue, rate};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
+use super::health::status_text;
 use crate::arguments::choice_name;
 use crate::output::{self, Listed, OutputFormat};
 use crate::time::format_time_ms;
@@ -18,7 +19,6 @@ impl Listed<10> for Queue {
 
     fn row(&self) -> [String; 10] {
         let counts = self.counts.unwrap_or_default();
-        let paused = self.settings.as_ref().is_some_and(|settings| settings.paused);
         [
             self.name.clone(),
             counts.scheduled.to_string(),
@@ -28,7 +28,7 @@ impl Listed<10> for Queue {
             counts.retained.to_string(),
             counts.bytes.to_string(),
             self.consumers.to_string(),
-            if paused { "paused" } else { "active" }.to_owned(),
+            self.health.as_ref().map(status_text).unwrap_or_default(),
             self.warnings.join("; "),
         ]
     }
@@ -44,8 +44,11 @@ pub fn print_one(format: OutputFormat, queue: &Queue) -> anyhow::Result<()> {
 
 fn rows(queue: &Queue) -> Vec<(String, String)> {
     let counts = queue.counts.unwrap_or_default();
+    let health = queue.health.clone().unwrap_or_default();
     let mut rows = vec![
         ("queue", queue.name.clone()),
+        ("status", status_text(&health)),
+        ("explanation", health.explanation),
         ("scheduled", counts.scheduled.to_string()),
         ("ready", counts.ready.to_string()),
         ("leased", counts.leased.to_string()),

@@ -296,6 +296,20 @@ impl ReadyIndex {
         Ok(firsts.min_by_key(|first| first.0).map(|(position, ticket)| (position.unranked(ticket.rank_offset), ticket)))
     }
 
+    /// Returns the oldest message of any priority, whether or not it can be delivered. `reads` is the remaining budget
+    /// of store reads. If it runs out, lanes are skipped.
+    pub fn peek_oldest(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<(Position, Ticket)>> {
+        let mut oldest = None;
+        for lane in self.ungrouped.iter().chain(self.released.iter()) {
+            oldest = lane.peek(store, reads)?.into_iter().chain(oldest).min_by_key(|first| first.0);
+        }
+        for lane in self.waiting.iter() {
+            let first = lane.peek(store, reads)?.map(|(at, ticket)| (at.unranked(ticket.rank_offset), ticket));
+            oldest = first.into_iter().chain(oldest).min_by_key(|first| first.0);
+        }
+        Ok(oldest)
+    }
+
     /// Returns up to `limit` messages of at most `priority_max`, lowest priority and oldest first.
     pub fn lowest(&self, store: &impl StoreRead, priority_max: u8, limit: usize) -> StoreResult<Vec<Ticket>> {
         let mut messages = Vec::new();

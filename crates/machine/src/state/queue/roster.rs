@@ -90,6 +90,16 @@ impl Roster {
         self.members.difference(&self.cancelled).copied()
     }
 
+    /// Returns the keys above `key` of all consumers, including cancelled ones.
+    pub fn members_after(&self, key: u64) -> impl Iterator<Item = u64> {
+        self.members.range(key.saturating_add(1)..).copied()
+    }
+
+    /// Returns whether a consumer waits to become the single active consumer.
+    pub fn is_standby(&self, key: u64) -> bool {
+        self.is_single_active && self.active != key
+    }
+
     pub fn subscriber_count(&self) -> u64 {
         (self.members.len() - self.cancelled.len()) as u64
     }

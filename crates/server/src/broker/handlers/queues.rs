@@ -1,14 +1,15 @@
 //! Queue operations.
 
+mod activity;
+mod list;
 mod settings;
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal,
-    Reply, SettingDifference, StoreError, Totals, UpdateQueue,
+    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, QueueView, Refusal, Reply,
+    SettingDifference, Totals, UpdateQueue, Vitals,
 };
 use dwell_proto::v1;
-use dwell_storage::state::StateStore;
 
 use self::settings::settings_of;
 use crate::auth::Requirement;
@@ -16,15 +17,12 @@ use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, inspected};
-use crate::broker::page::{Page, after};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::redeclaration;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
-
-/// The maximum number of store reads that one request uses to find the oldest ready messages.
-const OLDEST_READY_READS_MAX: usize = 256;
+use crate::queue_health::{Assessment, QueueMonitor};
 
 /// Handles requests that manage queues.
 #[derive(Clone)]
@@ -32,6 +30,7 @@ pub struct QueuesHandler {
     executor: Executor,
     admission: WriteAdmission,
     namespace: Namespace,
+    monitor: QueueMonitor,
 }
 
 impl QueuesHandler {
@@ -40,6 +39,7 @@ impl QueuesHandler {
             executor: Executor::new(resources),
             admission: WriteAdmission::new(resources),
             namespace: resources.namespace.clone(),
+            monitor: resources.queue_monitor.clone(),
         }
     }
 
@@ -111,43 +111,19 @@ impl QueuesHandler {
         }
     }
 
-    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
-    pub async fn list_queues(
-        &self,
-        call: &CallContext,
-        request: v1::ListQueuesRequest,
-    ) -> Result<v1::ListQueuesResponse, RequestError> {
-        let page_size = validate::page_size(request.page_size)?;
-        let after = after(request.page_token);
-        let (caller, prefix) = (call.caller.clone(), request.prefix);
-        let queues = self.executor.read_permit(call.consistency()).await.read(move |machine, store| {
-            let queues = caller.with_permissions(|meets| {
-                machine.queues_where(&prefix, after.as_deref(), page_size + 1, |name| {
-                    name.contains(&request.name_contains) && meets(&Requirement::List(name))
-                })
-            });
-            report(machine, store, queues)
-        });
-        let page = Page::new(queues.await??, page_size);
-        Ok(v1::ListQueuesResponse {
-            next_page_token: page.last().map(|queue| queue.name.clone()).unwrap_or_default(),
-            queues: page.items,
-        })
-    }
-
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
     pub async fn describe_queue(
         &self,
         call: &CallContext,
         request: v1::DescribeQueueRequest,
     ) -> Result<v1::DescribeQueueResponse, RequestError> {
-        let queue = self.describe(call.consistency(), request.queue).await?;
+        let vitals = self.vitals(call.consistency(), request.queue.clone()).await?;
+        let queue = self.report(call, vec![self.monitor.assess(self.executor.group(), vitals)]).await?.pop();
+        let queue = queue.ok_or(Refusal::QueueNotFound { queue: request.queue })?;
         if request.renew && call.caller.meets(&Requirement::Renew(&queue.name)) {
             self.renew(&queue).await?;
         }
-        let permit = self.executor.read_permit(Consistency::Stale).await;
-        let mut queues = permit.read(move |machine, store| report(machine, store, vec![queue])).await??;
-        Ok(v1::DescribeQueueResponse { queue: queues.pop() })
+        Ok(v1::DescribeQueueResponse { queue: Some(queue) })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
@@ -162,12 +138,34 @@ impl QueuesHandler {
 
     /// Restarts a queue's idle timer. A queue with a session needs no log entry, because closing the session restarts
     /// the timer.
-    async fn renew(&self, queue: &QueueView) -> Result<(), RequestError> {
-        if queue.settings.idle_ttl_ms == 0 || queue.consumers > 0 || queue.exclusive_owner.is_some() {
+    async fn renew(&self, queue: &v1::Queue) -> Result<(), RequestError> {
+        let has_session = queue.consumers > 0 || queue.exclusive_owner() != v1::ExclusiveOwner::Unspecified;
+        if has_session || queue.settings.as_ref().is_none_or(|settings| settings.idle_ttl_ms == 0) {
             return Ok(());
         }
         let no_change = UpdateQueue { queue: queue.name.clone(), ..Default::default() };
         self.executor.execute(Command::UpdateQueue(no_change)).await
+    }
+
+    async fn vitals(&self, consistency: Consistency, queue: String) -> Result<Vitals, RequestError> {
+        validate::name("queue", &queue)?;
+        let (permit, name) = (self.executor.read_permit(consistency).await, queue.clone());
+        let vitals = permit.read(move |machine, store| machine.vitals(store, &name)).await??;
+        vitals.ok_or_else(|| Refusal::QueueNotFound { queue }.into())
+    }
+
+    /// Returns the API form of assessed queues, except for those that have since been deleted.
+    async fn report(&self, call: &CallContext, queues: Vec<Assessment>) -> Result<Vec<v1::Queue>, RequestError> {
+        let read = self.executor.read_permit(Consistency::Stale).await.read(move |machine, _| {
+            let mut inspector = Inspector::new(machine);
+            let views = queues.into_iter().filter_map(|health| Some((machine.queue(&health.vitals.name)?, health)));
+            inspected(Vec::from_iter(views), |(queue, _)| inspector.queue(queue))
+        });
+        let queues = read.await?.into_iter();
+        Ok(call.caller.with_permissions(|meets| {
+            let may_browse = |health: &Assessment| meets(&Requirement::Browse(&health.vitals.name));
+            queues.map(|((queue, health), warnings)| queue_of(queue, warnings, &health, may_browse(&health))).collect()
+        }))
     }
 
     async fn queue_warnings(&self, queue: String) -> Result<Vec<String>, RequestError> {
@@ -191,17 +189,7 @@ fn difference_warning(cause: &str, differences: &[SettingDifference]) -> Option<
     (!settings.is_empty()).then(|| format!("{cause} has set {}", settings.join("; ")))
 }
 
-/// Converts queues to their API form, with their configuration problems and the age of their oldest message.
-fn report(machine: &Machine, store: &StateStore, queues: Vec<QueueView>) -> Result<Vec<v1::Queue>, StoreError> {
-    let (mut inspector, mut reads) = (Inspector::new(machine), OLDEST_READY_READS_MAX);
-    let convert = |(queue, warnings): (QueueView, _)| {
-        let oldest_ready_ms = machine.oldest_ready_ms(store, queue.id, &mut reads)?;
-        Ok(queue_of(queue, warnings, oldest_ready_ms))
-    };
-    inspected(queues, |queue| inspector.queue(queue)).into_iter().map(convert).collect()
-}
-
-fn queue_of(queue: QueueView, warnings: Vec<String>, oldest_ready_ms: Option<u64>) -> v1::Queue {
+fn queue_of(queue: QueueView, warnings: Vec<String>, health: &Assessment, may_browse: bool) -> v1::Queue {
     let exclusive_owner = match queue.exclusive_owner {
         None => v1::ExclusiveOwner::Unspecified,
         Some(ExclusiveOwner::Attached) => v1::ExclusiveOwner::Attached,
@@ -227,7 +215,9 @@ fn queue_of(queue: QueueView, warnings: Vec<String>, oldest_ready_ms: Option<u64
         has_suspect: queue.has_suspect,
         version: queue.version,
         history_bytes: queue.history_bytes,
-        oldest_due_at_ms: oldest_ready_ms.map_or(0, signed),
+        oldest_due_at_ms: health.vitals.waiting_since_ms.map_or(0, signed),
+        health: Some(health.to_api(may_browse)),
+        rates: health.rates(),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Validates requests to attach a consumer, set its prefetch limit (credit) and receive messages.
 
+use std::net::SocketAddr;
+
 use dwell_machine as machine;
 use dwell_machine::limits::{
     CONSUMER_LEASES_MAX, CREDIT_MAX, RECEIVE_MESSAGES_MAX, RECEIVE_WAIT_MS_MAX, SESSION_TIMEOUT_MS_DEFAULT,
@@ -7,7 +9,7 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 
 use super::settle::lease;
-use super::{Checked, count, invalid, name, optional_name, timeout, within};
+use super::{Checked, count, invalid, name, optional_name, text, timeout, within};
 
 /// Validates a request to attach a consumer to a queue. The caller must set the attachment ID, and must generate a
 /// consumer ID if the client did not provide one.
@@ -15,6 +17,14 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
     name("attach.queue", &attach.queue)?;
     optional_name("attach.consumer_id", &attach.consumer_id)?;
     optional_name("attach.exclusive_owner_id", &attach.exclusive_owner_id)?;
+    text("attach.worker", &attach.worker)?;
+    let address = match attach.client_address.parse::<SocketAddr>() {
+        Ok(address) => address.to_string(),
+        Err(_) if attach.client_address.is_empty() => String::new(),
+        Err(_) => {
+            return invalid("attach.client_address", "must be an IP address and a port, such as `192.0.2.1:5000`");
+        }
+    };
     let session_timeout_ms =
         timeout("attach.session_timeout_ms", attach.session_timeout_ms, SESSION_TIMEOUT_MS_DEFAULT)?;
     count("attach.holding", attach.holding.len(), 0, CONSUMER_LEASES_MAX as usize)?;
@@ -30,6 +40,8 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         session_timeout_ms,
         holding: attach.holding.into_iter().map(lease).collect(),
         attachment: 0,
+        worker: attach.worker,
+        address,
         priority: attach.priority,
         exclusive: attach.exclusive,
         exclusive_owner: attach.exclusive_owner,

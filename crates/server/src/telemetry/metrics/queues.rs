@@ -2,7 +2,11 @@
 
 use dwell_machine::QueueView;
 use dwell_metrics::RegistryExt as _;
+use dwell_proto::enums::ApiEnum as _;
+use dwell_proto::v1::QueueStatus;
 use prometheus::{GaugeVec, Opts, Registry};
+
+use crate::queue_health::Assessment;
 
 /// The maximum number of queues that get their own time series, across all namespaces. This limits the size of a
 /// Prometheus scrape.
@@ -15,6 +19,7 @@ pub struct ExportedQueues<'a> {
     pub queues: &'a [QueueView],
     /// The time at which each queue's oldest ready message became ready, by queue name.
     pub ready_since: &'a [(String, u64)],
+    pub health: &'a [Assessment],
 }
 
 /// Divides `budget` equally among the namespaces, and redistributes any share that a namespace does not use. `budget`
@@ -39,6 +44,21 @@ pub fn record_ages(exported: &[ExportedQueues<'_>], now_ms: u64, scrape: &Regist
         for (queue, since_ms) in *ready_since {
             let age_ms = if *since_ms == 0 { 0 } else { now_ms.saturating_sub(*since_ms) };
             ages.with_label_values(&[*namespace, queue]).set(age_ms as f64 / 1000.0);
+        }
+    }
+    Ok(())
+}
+
+/// Records the status of each queue.
+pub fn record_statuses(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prometheus::Result<()> {
+    let help = "Always 1. The labels give the queue's status (`late`, `failing`, `paused`, `waiting` or `healthy`) and, \
+                if it is late, the cause, such as `no_consumers`.";
+    let statuses = scrape.gauge_vec("dwell_queue_status", help, &["namespace", "queue", "status", "cause"])?;
+    for ExportedQueues { namespace, health, .. } in exported {
+        for queue in *health {
+            let cause = queue.cause().public_name().filter(|_| queue.status() == QueueStatus::Late);
+            let [status, cause] = [queue.status().public_name(), cause].map(Option::unwrap_or_default);
+            statuses.with_label_values(&[*namespace, &queue.vitals.name, status, cause]).set(1);
         }
     }
     Ok(())

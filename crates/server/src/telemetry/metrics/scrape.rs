@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group, ReadError};
-use dwell_machine::{QueueView, TimeZoneSource, TimeZonesView, Usage};
+use dwell_machine::{QueueView, TimeZoneSource, TimeZonesView, Usage, VitalsScan};
 use dwell_metrics::RegistryExt as _;
 use futures::future::join_all;
 use prometheus::proto::MetricFamily;
@@ -14,9 +14,10 @@ use tokio::sync::Mutex;
 
 use super::namespaces::{NAMESPACES_MAX, ReplicaSample, record_namespaces};
 use super::queue_latency::{Histograms, QueueLatency};
-use super::queues::{ExportedQueues, QUEUES_MAX, record_ages, record_queues, shares};
+use super::queues::{ExportedQueues, QUEUES_MAX, record_ages, record_queues, record_statuses, shares};
 use super::totals::Totals;
 use crate::namespaces::namespace::Namespace;
+use crate::queue_health::{Assessment, QueueMonitor};
 
 /// The maximum time that a scrape waits for a state machine. If a state machine hangs, the other metrics must remain
 /// available to diagnose the problem.
@@ -34,6 +35,8 @@ pub struct Replica {
     pub registry: Registry,
     /// The latency histograms of the replica's queues.
     pub queue_latency: QueueLatency,
+    /// The recent samples of this node's queues.
+    pub queue_monitor: QueueMonitor,
 }
 
 /// A renderer for Prometheus metrics. It retains a replica's counter values after the replica is removed from the node.
@@ -138,6 +141,7 @@ struct Queues {
     ready_since: Vec<(String, u64)>,
     /// The names of the queues that have latency samples, by queue ID.
     names: FxHashMap<u64, String>,
+    health: Vec<Assessment>,
 }
 
 impl Queues {
@@ -147,12 +151,28 @@ impl Queues {
         }
         let timed = replica.queue_latency.queues();
         let ready_since = replica.group.reads().ready_since(limit).await?;
+        let health = assess(replica, limit).await?;
         let read = replica.group.read(Consistency::Stale, move |machine| {
             let names = timed.into_iter().filter_map(|id| Some((id, machine.queue_name(id)?.to_owned())));
-            Queues { queues: machine.queues("", None, limit), ready_since, names: names.take(limit).collect() }
+            Queues { queues: machine.queues("", None, limit), ready_since, names: names.take(limit).collect(), health }
         });
         read.await
     }
+}
+
+/// Assesses the first `limit` queues of a replica.
+async fn assess(Replica { group, queue_monitor, .. }: &Replica, limit: usize) -> Result<Vec<Assessment>, ReadError> {
+    let mut rest = Some(VitalsScan { prefix: String::new(), after: None, limit, finds_obstacles: true });
+    let mut queues = Vec::new();
+    while let Some(scan) = rest {
+        let read = group
+            .reads()
+            .read_rows(Consistency::Stale, move |machine, store| machine.scan_vitals(store, &scan, |_| true));
+        let page;
+        (page, rest) = read.await?.map_err(|error| ReadError::Stopped(error.to_string()))?;
+        queues.extend(page.into_iter().map(|vitals| queue_monitor.assess(group, vitals)));
+    }
+    Ok(queues)
 }
 
 /// Records per-queue metrics for the namespaces that export them, and returns the queues' latency histograms.
@@ -171,12 +191,13 @@ async fn record_exported_queues(
         join_all(answering.iter().zip(limits).map(|(replica, limit)| with_timeout(Queues::read(replica, limit)))).await;
     let (mut exported, mut times) = (Vec::new(), Histograms::default());
     for (replica, read) in answering.iter().zip(&read) {
-        let Some(Queues { queues, ready_since, names }) = read else { continue };
+        let Some(Queues { queues, ready_since, names, health }) = read else { continue };
         let namespace = replica.namespace.name();
         replica.queue_latency.collect(namespace, names, &mut times);
-        exported.push(ExportedQueues { namespace, queues, ready_since });
+        exported.push(ExportedQueues { namespace, queues, ready_since, health });
     }
     record_queues(&exported, scrape)?;
+    record_statuses(&exported, scrape)?;
     record_ages(&exported, now_ms, scrape)?;
     Ok(times.into_families())
 }

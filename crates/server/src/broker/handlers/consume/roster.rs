@@ -1,7 +1,7 @@
 //! Adds consumers to a stream, and removes them when they leave or fail.
 
-use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
+use dwell_proto::{metadata, v1};
 use futures::future::FutureExt;
 
 use super::attachment::{Attached, DetachReason};
@@ -37,6 +37,11 @@ impl ConsumerStream {
                 return Ok(());
             }
         };
+        // Any client can claim to be a gateway, so always show the connection's address. A node's own gateway has none.
+        if let Some(peer) = self.call.metadata.get(metadata::CALLER_ADDRESS).and_then(|it| it.to_str().ok()) {
+            attach.address =
+                if attach.address.is_empty() { peer.to_owned() } else { format!("{} via {peer}", attach.address) };
+        }
         attach.attachment = rand::random();
         attach.is_new_client = !reconnecting && attach.holding.is_empty() && started.unwrap_or(0) == 0;
         if attach.consumer_id.is_empty() {

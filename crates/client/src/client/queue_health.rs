@@ -1,0 +1,28 @@
+//! The consumers and recent statistics of queues.
+
+use dwell_proto::v1;
+
+use crate::client::{Client, PAGE};
+use crate::types::error::Error;
+
+impl Client {
+    /// Returns the streaming consumers of a queue, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
+    pub async fn list_consumers(&self, queue: impl Into<String>) -> Result<Vec<v1::QueueConsumer>, Error> {
+        let queue: String = queue.into();
+        let request = |page_token| v1::ListConsumersRequest { queue: queue.clone(), page_size: PAGE, page_token };
+        self.read_pages(request, |page| (page.consumers, page.next_page_token)).await
+    }
+
+    /// Returns a queue's depth, rates and lateness during the last hour, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
+    pub async fn queue_samples(&self, queue: impl Into<String>) -> Result<Vec<v1::QueueSample>, Error> {
+        Ok(self.read(v1::GetQueueSamplesRequest { queue: queue.into() }).await?.samples)
+    }
+}

@@ -1,0 +1,250 @@
+//! Finds how long a queue's messages have been waiting, and what they are waiting for.
+
+use std::sync::Arc;
+
+use super::core::Machine;
+use super::views::ids_by_prefix;
+use crate::command::{Filter, RateLimit};
+use crate::record::{Counts, DeathReason, GroupRecord, MessageRecord, Ticket, Totals};
+use crate::state::{HOLDING_QUEUE_MARKER, Queue, Suspects, message_records, scan_due};
+use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, key};
+
+/// The time after which a ready message is late.
+pub const LATE_AFTER_MS: u64 = 10_000;
+/// The maximum number of queues on a page.
+const PAGE_QUEUES_MAX: usize = 500;
+/// The number of store reads after which a page ends.
+const PAGE_READS_MAX: u64 = 128;
+/// The message size that counts as one more read.
+const BYTES_PER_READ: u64 = 16 * 1024;
+
+/// The values from which a queue's health is assessed.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Vitals {
+    /// The queue's ID.
+    pub id: u64,
+    /// The queue's name.
+    pub name: String,
+    /// The cluster time at which the queue was created.
+    pub created_at_ms: u64,
+    /// Whether the queue is paused.
+    pub is_paused: bool,
+    /// The current message counts.
+    pub counts: Counts,
+    /// The cumulative counters.
+    pub totals: Totals,
+    /// The due time of the oldest waiting message, even if its group holds it back.
+    pub waiting_since_ms: Option<u64>,
+    /// The reason that this message waits. See [`VitalsScan::finds_obstacles`].
+    pub obstacle: Option<Obstacle>,
+}
+
+/// The reason that a due message has not been delivered.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Obstacle {
+    /// The queue is paused.
+    Paused,
+    /// The queue has this many leases, which is its limit.
+    ConcurrencyLimit(u32),
+    /// The queue's rate limit has no token.
+    RateLimit(RateLimit),
+    /// The group with this name cannot start another message.
+    Group(String, GroupObstacle),
+    /// A message with the same ID is leased.
+    EarlierVersion,
+    /// The message needs an idle consumer.
+    Suspect,
+    /// The queue has no consumers and no leases.
+    NoConsumers,
+    /// The consumers that could take the message are disconnected.
+    Disconnected,
+    /// The consumers, or the clients that hold leases, are not asking for more.
+    Busy,
+    /// The queue has no consumers, and the message is a dead letter of another queue.
+    DeadLetter,
+    /// The queue only delays the message until it expires, a common pattern with RabbitMQ.
+    AwaitingExpiry,
+    /// A delayed exchange does not route because the disk is nearly full.
+    LowDisk,
+}
+
+/// The reason that a group cannot start another message.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum GroupObstacle {
+    /// The message with this sequence number is leased.
+    Running(u64),
+    /// The message with this sequence number is scheduled to run again.
+    Retrying(u64),
+    /// The group has this many leases, which is its limit.
+    ConcurrencyLimit(u32),
+    /// The group's rate limit has no token.
+    RateLimit(RateLimit),
+}
+
+/// The parameters and position of a scan over queues in name order.
+#[derive(Debug, Clone)]
+pub struct VitalsScan {
+    /// The prefix of the names.
+    pub prefix: String,
+    /// The name after which the scan starts.
+    pub after: Option<String>,
+    /// The number of queues after which the scan ends.
+    pub limit: usize,
+    /// Whether to set [`Vitals::obstacle`], which can require reading a message.
+    pub finds_obstacles: bool,
+}
+
+impl Machine {
+    /// Returns the vitals of a queue, or `None` if it does not exist.
+    pub fn vitals(&self, store: &impl StoreRead, queue: &str) -> StoreResult<Option<Vitals>> {
+        self.state
+            .queues
+            .find(queue)
+            .map(|queue| Probe { machine: self, store, reads: 0 }.vitals(queue, true))
+            .transpose()
+    }
+
+    /// Returns the vitals of the next queues whose names pass `filter`, and the rest of the scan, if any. The number of
+    /// queues and store reads is bounded.
+    pub fn scan_vitals(
+        &self,
+        store: &impl StoreRead,
+        scan: &VitalsScan,
+        filter: impl Fn(&str) -> bool,
+    ) -> StoreResult<(Vec<Vitals>, Option<VitalsScan>)> {
+        let (mut probe, mut page) = (Probe { machine: self, store, reads: 0 }, Vec::<Vitals>::new());
+        let queues = &self.state.queues;
+        for id in ids_by_prefix(queues.names(), &scan.prefix, scan.after.as_deref(), filter).take(scan.limit) {
+            if page.len() == PAGE_QUEUES_MAX || probe.reads >= PAGE_READS_MAX {
+                let (after, limit) = (page.last().map(|last| last.name.clone()), scan.limit - page.len());
+                return Ok((page, Some(VitalsScan { after, limit, ..scan.clone() })));
+            }
+            page.push(probe.vitals(&queues[id], scan.finds_obstacles)?);
+        }
+        Ok((page, None))
+    }
+}
+
+/// A reader of vitals that counts its store reads.
+struct Probe<'a, S> {
+    machine: &'a Machine,
+    store: &'a S,
+    reads: u64,
+}
+
+impl<S: StoreRead> Probe<'_, S> {
+    fn vitals(&mut self, queue: &Queue, finds_obstacle: bool) -> StoreResult<Vitals> {
+        let (waiting_since_ms, obstacle) = match self.counted(|store, reads| queue.ready.peek_oldest(store, reads))? {
+            Some((position, ticket)) => {
+                (Some(position.due_at_ms), finds_obstacle.then(|| self.obstacle(queue, position, &ticket)).transpose()?)
+            }
+            None => self.unrouted_since_ms(queue)?.map(|since_ms| (since_ms, Obstacle::LowDisk)).unzip(),
+        };
+        Ok(Vitals {
+            id: queue.id,
+            name: queue.name.clone(),
+            created_at_ms: queue.created_at_ms,
+            is_paused: queue.settings().paused,
+            counts: queue.counts(),
+            totals: queue.totals,
+            waiting_since_ms,
+            obstacle,
+        })
+    }
+
+    fn obstacle(&mut self, queue: &Queue, oldest: Position, ticket: &Ticket) -> StoreResult<Obstacle> {
+        let (state, settings, roster) = (&self.machine.state, queue.settings(), &queue.roster);
+        if settings.paused {
+            return Ok(Obstacle::Paused);
+        }
+        if queue.free_slots() == 0 {
+            return Ok(Obstacle::ConcurrencyLimit(settings.concurrency_max));
+        }
+        // A message that is held back is the cause only if the queue keeps up with the others.
+        let is_attended = roster.has_consumers() || queue.leases.count() > 0;
+        let others_since_ms = self.counted(|store, reads| queue.ready.ready_since_ms(store, reads))?;
+        let keeps_up = |since_ms: u64| is_attended && since_ms.saturating_add(LATE_AFTER_MS) > state.clock.now_ms();
+        if others_since_ms.is_none_or(|since_ms| since_ms > oldest.due_at_ms && keeps_up(since_ms))
+            && let Some(obstacle) = self.hold(queue, oldest.sequence, ticket)?
+        {
+            return Ok(obstacle);
+        }
+        if let Some(limit) = settings.rate_limit.filter(|_| queue.token_wait_ms(&state.clock) > 0) {
+            return Ok(Obstacle::RateLimit(limit));
+        }
+        let can_consume = |key| !roster.is_standby(key) && state.consumers.get(key).is_some_and(|it| it.is_attached());
+        Ok(if roster.subscriber_count() == 0 {
+            self.without_consumers(queue, oldest.sequence, ticket)?
+        } else if !roster.subscribers().any(can_consume) {
+            Obstacle::Disconnected
+        } else if queue.ready.has_suspect() && !queue.ready.has_next(Suspects::Skipped) {
+            Obstacle::Suspect
+        } else {
+            Obstacle::Busy
+        })
+    }
+
+    /// Returns what keeps a message from an available consumer.
+    fn hold(&mut self, queue: &Queue, sequence: u64, ticket: &Ticket) -> StoreResult<Option<Obstacle>> {
+        if queue.leases.is_successor(sequence) {
+            return Ok(Some(Obstacle::EarlierVersion));
+        }
+        self.reads += 1;
+        let group: Option<GroupRecord> = self.store.get_record(Table::Groups, &key::group(queue.id, ticket.group))?;
+        let Some(group) = group.filter(|group| ticket.group != 0 && group.turn.is_none()) else { return Ok(None) };
+        let (settings, now_ms) = (queue.settings(), self.machine.state.clock.elapsed_ms());
+        let (slots, has_current) = (settings.group_concurrency_max.max(1), group.current != 0 && group.retry.is_none());
+        let lacks_token = |limit: &RateLimit| group.bucket.unwrap_or_default().available(*limit, now_ms) == 0;
+        let obstacle = match settings.group_rate_limit.filter(lacks_token) {
+            _ if slots == 1 && has_current && queue.leases.get(group.current).is_none() => {
+                GroupObstacle::Retrying(group.current)
+            }
+            Some(limit) => GroupObstacle::RateLimit(limit),
+            None if slots == 1 && has_current => GroupObstacle::Running(group.current),
+            None => GroupObstacle::ConcurrencyLimit(slots),
+        };
+        let name = self.message(queue, sequence, ticket)?.map(|message| message.group.clone());
+        Ok(Some(Obstacle::Group(name.unwrap_or_default(), obstacle)))
+    }
+
+    fn without_consumers(&mut self, queue: &Queue, sequence: u64, ticket: &Ticket) -> StoreResult<Obstacle> {
+        let (settings, was_consumed) = (queue.settings(), queue.totals.acknowledged > 0);
+        if settings.amqp.is_some() && settings.dead_letter.is_some() && ticket.expires_at_ms != 0 && !was_consumed {
+            return Ok(Obstacle::AwaitingExpiry);
+        }
+        let message = self.message(queue, sequence, ticket)?;
+        let deaths = message.as_ref().map_or(&[][..], |message| &message.deaths);
+        // A message is work if it has returned for a retry, or has expired out of a delay queue into a work queue.
+        let is_dead_letter = deaths.iter().all(|death| death.queue != queue.name)
+            && deaths.first().is_some_and(|latest| latest.reason() != DeathReason::Expired || !was_consumed);
+        Ok(match queue.leases.count() {
+            _ if is_dead_letter => Obstacle::DeadLetter,
+            0 => Obstacle::NoConsumers,
+            _ => Obstacle::Busy,
+        })
+    }
+
+    /// Returns the due time of the oldest message that a delayed exchange holds back for lack of disk space.
+    fn unrouted_since_ms(&mut self, queue: &Queue) -> StoreResult<Option<u64>> {
+        if !self.machine.is_routing_paused() || queue.declared_with != HOLDING_QUEUE_MARKER {
+            return Ok(None);
+        }
+        self.reads += 1;
+        let due = Filter { due_before_ms: self.machine.now_ms().saturating_add(1), ..Filter::default() };
+        let first = scan_due(self.store, [queue], &due, &[], 1)?.pop();
+        Ok(first.and_then(|(row_key, _)| key::parse_position(&row_key)).map(|position| position.due_at_ms))
+    }
+
+    fn message(&mut self, queue: &Queue, sequence: u64, ticket: &Ticket) -> StoreResult<Option<Arc<MessageRecord>>> {
+        self.reads += 1 + ticket.size() / BYTES_PER_READ;
+        message_records::read(self.store, queue.id, sequence, ticket)
+    }
+
+    /// Runs `read` with an unlimited budget of reads, so that its result is exact, and counts those that it used.
+    fn counted<T>(&mut self, read: impl FnOnce(&S, &mut usize) -> T) -> T {
+        let mut budget = usize::MAX;
+        let value = read(self.store, &mut budget);
+        self.reads += (usize::MAX - budget) as u64;
+        value
+    }
+}

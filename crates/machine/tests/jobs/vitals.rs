@@ -1,0 +1,125 @@
+//! Tests the reasons for which messages wait, and the list of consumers.
+
+use dwell_machine::*;
+
+use super::fixture::*;
+
+fn vitals(node: &Node, queue: &str) -> Vitals {
+    node.machine.vitals(&node.store, queue).unwrap().unwrap()
+}
+
+fn obstacle(node: &Node) -> Option<Obstacle> {
+    vitals(node, QUEUE).obstacle
+}
+
+fn declare(node: &mut Node, queue: &str) {
+    node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.into(), ..Default::default() }));
+}
+
+#[test]
+fn the_obstacle_follows_the_consumers() {
+    let mut node = Node::plain();
+    assert_eq!(obstacle(&node), None);
+    node.publish(vec![job("a"); 3]);
+    assert_eq!(obstacle(&node), Some(Obstacle::NoConsumers));
+    node.attach(1, 1);
+    assert_eq!(obstacle(&node), Some(Obstacle::Busy));
+    node.apply(Command::Detach(Detach { consumer: 1, attachment: 1, ..Detach::default() }));
+    assert_eq!(obstacle(&node), Some(Obstacle::Disconnected));
+    node.update("paused", QueueSettings { paused: true, ..Default::default() });
+    assert_eq!(obstacle(&node), Some(Obstacle::Paused));
+}
+
+#[test]
+fn a_reached_limit_is_the_obstacle() {
+    let (limit, plain) = (rate(1, HOUR_MS).rate_limit.unwrap(), QueueSettings::default);
+    let of_group = |obstacle| Obstacle::Group("A".into(), obstacle);
+    for (settings, message, expected) in [
+        (QueueSettings { concurrency_max: 1, ..plain() }, job("a"), Obstacle::ConcurrencyLimit(1)),
+        (rate(1, HOUR_MS), job("a"), Obstacle::RateLimit(limit)),
+        (
+            QueueSettings { group_concurrency_max: 2, ..plain() },
+            member("A"),
+            of_group(GroupObstacle::ConcurrencyLimit(2)),
+        ),
+        (
+            QueueSettings { group_rate_limit: Some(limit), ..plain() },
+            member("A"),
+            of_group(GroupObstacle::RateLimit(limit)),
+        ),
+    ] {
+        let mut node = Node::new(settings);
+        node.publish(vec![message; 3]);
+        node.receive(10);
+        assert_eq!(obstacle(&node), Some(expected));
+    }
+}
+
+#[test]
+fn a_blocked_group_is_late_and_names_the_message_that_blocks_it() {
+    let mut node = Node::plain();
+    node.run_until(1000);
+    node.attach(1, 10);
+    node.publish([member("A1"), member("A2")]);
+    let first = node.runs[0].lease.sequence;
+    assert_eq!(obstacle(&node), Some(Obstacle::Group("A".into(), GroupObstacle::Running(first))));
+    node.fail(0, HOUR_MS);
+    node.run_until(60_000);
+    node.publish(vec![job("other"); 11]);
+    node.reopen();
+    assert_eq!(vitals(&node, QUEUE).waiting_since_ms, Some(1000));
+    assert_eq!(obstacle(&node), Some(Obstacle::Group("A".into(), GroupObstacle::Retrying(first))));
+    node.run_until(60_000 + LATE_AFTER_MS);
+    assert_eq!(obstacle(&node), Some(Obstacle::Busy), "messages outside the group are late too");
+}
+
+#[test]
+fn a_replacement_waits_for_the_running_version() {
+    let mut node = Node::plain();
+    node.attach(1, 10);
+    node.upsert(replacing("old", 0));
+    node.upsert(replacing("new", 0));
+    assert_eq!(obstacle(&node), Some(Obstacle::EarlierVersion));
+}
+
+#[test]
+fn a_dead_letter_needs_no_consumer() {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+    let mut node = Node::new(QueueSettings { dead_letter, ..Default::default() });
+    declare(&mut node, "dead");
+    node.publish([job("a")]);
+    node.receive(1);
+    node.nack(0, Nack { reject: true, ..Nack::default() });
+    assert_eq!(vitals(&node, "dead").obstacle, Some(Obstacle::DeadLetter));
+}
+
+#[test]
+fn a_scan_of_vitals_visits_each_queue_once_in_bounded_pages() {
+    let mut node = Node::plain();
+    let names: Vec<String> = (0..300).map(|number| format!("q{number:03}")).collect();
+    for name in &names {
+        declare(&mut node, name);
+        node.publish([PublishMessage { routing_key: name.clone(), ..job("a") }]);
+    }
+    let mut rest = Some(VitalsScan { prefix: "q".into(), after: None, limit: 290, finds_obstacles: true });
+    let mut seen = Vec::new();
+    while let Some(scan) = rest {
+        let page;
+        (page, rest) = node.machine.scan_vitals(&node.store, &scan, |_| true).unwrap();
+        assert!(page.len() <= 128);
+        seen.extend(page.into_iter().map(|vitals| vitals.name));
+    }
+    assert_eq!(seen, names[..290]);
+}
+
+#[test]
+fn consumers_are_listed_with_their_state_and_leases() {
+    let mut node = Node::new(QueueSettings { single_active_consumer: true, ..Default::default() });
+    node.attach(1, 2);
+    node.attach(2, 2);
+    node.publish(vec![job("a"); 3]);
+    let after =
+        |key| Vec::from_iter(node.machine.consumers(QUEUE, key, 9).unwrap().iter().map(|it| (it.state, it.leases)));
+    assert_eq!(after(0), [(ConsumerState::Busy, 2), (ConsumerState::Standby, 0)]);
+    assert_eq!(after(1), [(ConsumerState::Standby, 0)]);
+}

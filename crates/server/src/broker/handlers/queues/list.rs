@@ -1,0 +1,88 @@
+//! Lists queues by name or by status.
+
+use std::collections::BTreeMap;
+
+use dwell_consensus::group::Consistency;
+use dwell_machine::{StoreError, Vitals, VitalsScan};
+use dwell_proto::v1::{self, QueueStatus};
+
+use super::QueuesHandler;
+use crate::auth::Requirement;
+use crate::broker::context::CallContext;
+use crate::broker::error::RequestError;
+use crate::broker::page::{Page, after, invalid_token};
+use crate::broker::validate;
+
+impl QueuesHandler {
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn list_queues(
+        &self,
+        call: &CallContext,
+        request: v1::ListQueuesRequest,
+    ) -> Result<v1::ListQueuesResponse, RequestError> {
+        let page_size = validate::page_size(request.page_size)?;
+        let v1::ListQueuesRequest { prefix, page_token, name_contains, unhealthy_first, .. } = request;
+        let mut scan = VitalsScan { prefix, after: after(page_token), limit: page_size + 1, finds_obstacles: true };
+        let mut start = None;
+        if unhealthy_first {
+            (start, scan.limit) = (scan.after.take().map(|token| parse_token(&token)).transpose()?, usize::MAX);
+        }
+        let (mut first, mut rest, mut consistency) = (BTreeMap::new(), Some(scan), call.consistency());
+        while let Some(scan) = rest {
+            let page;
+            (page, rest) = self.scan(call, consistency, scan, name_contains.clone()).await?;
+            // Later reads of this replica are at least as current as the first.
+            consistency = Consistency::Stale;
+            for queue in page.into_iter().map(|vitals| self.monitor.assess(self.executor.group(), vitals)) {
+                let key = (if unhealthy_first { rank(queue.status()) } else { 0 }, queue.vitals.name.clone());
+                if start.as_ref().is_none_or(|start| key > *start) {
+                    first.insert(key, queue);
+                }
+                if first.len() > page_size + 1 {
+                    first.pop_last();
+                }
+            }
+        }
+        let page = Page::new(Vec::from_iter(first), page_size);
+        let next_page_token = match page.last() {
+            Some(((rank, name), _)) if unhealthy_first => format!("{rank}:{name}"),
+            Some(((_, name), _)) => name.clone(),
+            None => String::new(),
+        };
+        let queues = self.report(call, page.items.into_iter().map(|(_, queue)| queue).collect()).await?;
+        Ok(v1::ListQueuesResponse { queues, next_page_token })
+    }
+
+    /// Reads the next queues that the user may list.
+    async fn scan(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        scan: VitalsScan,
+        name_contains: String,
+    ) -> Result<(Vec<Vitals>, Option<VitalsScan>), RequestError> {
+        let caller = call.caller.clone();
+        let read = self.executor.read_permit(consistency).await.read(move |machine, store| -> Result<_, StoreError> {
+            caller.with_permissions(|meets| {
+                machine
+                    .scan_vitals(store, &scan, |name| name.contains(&name_contains) && meets(&Requirement::List(name)))
+            })
+        });
+        Ok(read.await??)
+    }
+}
+
+fn rank(status: QueueStatus) -> u8 {
+    match status {
+        QueueStatus::Late => 0,
+        QueueStatus::Failing => 1,
+        QueueStatus::Paused => 2,
+        // A busy queue alternates between these, and should keep its place.
+        QueueStatus::Waiting | QueueStatus::Healthy | QueueStatus::Unspecified => 3,
+    }
+}
+
+fn parse_token(token: &str) -> Result<(u8, String), RequestError> {
+    let key = token.split_once(':').and_then(|(rank, name)| Some((rank.parse().ok()?, name.to_owned())));
+    Ok(key.ok_or_else(invalid_token)?)
+}

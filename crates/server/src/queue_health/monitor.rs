@@ -1,0 +1,174 @@
+//! Samples the queues of all replicas on this node. Followers sample too, so a new leader already has the last hour.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_consensus::group::{Consistency, Group};
+use dwell_consensus::types::GroupId;
+use dwell_machine::{Vitals, VitalsScan};
+use dwell_proto::v1;
+use parking_lot::Mutex;
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::assessment::Assessment;
+use super::series::{RETENTION_MS, Sample, Series};
+use crate::namespaces::completeness;
+use crate::namespaces::replica_health::ReplicaHealth;
+
+/// The pause between two rounds of samples.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The time between the samples that are kept, unless the node has too many.
+const SLOT_MS_MIN: u64 = 15_000;
+/// The maximum number of samples on a node, besides two per queue. They use 8 MB, and at most as much again in spare
+/// capacity.
+const SAMPLES_MAX: usize = 100_000;
+/// The maximum wait for one read, so that a stalled replica does not stop the sampling of the others.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of unapplied log entries above which a replica is not sampled, because its state is not current.
+const LAG_MAX: u64 = 1000;
+
+/// The recent samples of the queues on this node. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct QueueMonitor(Arc<Mutex<Samples>>);
+
+#[derive(Default)]
+struct Samples {
+    replicas: FxHashMap<GroupId, ReplicaSamples>,
+    /// The number of times that the slots have been doubled to stay within [`SAMPLES_MAX`].
+    doublings: u32,
+}
+
+#[derive(Default)]
+struct ReplicaSamples {
+    /// The applied log index at the start of the last complete round.
+    applied_index: Option<u64>,
+    queues: FxHashMap<u64, Series>,
+}
+
+impl QueueMonitor {
+    /// Assesses a queue of `group`, given its current vitals.
+    pub fn assess(&self, group: &Group, vitals: Vitals) -> Assessment {
+        let now_ms = group.clock.now_ms();
+        let current = Sample::new(&vitals, now_ms);
+        let activity = self.0.lock().series(group.group_id, vitals.id).map(|series| series.activity(&current));
+        let activity = activity.unwrap_or_else(|| Series::new(&vitals, now_ms).activity(&current));
+        Assessment { vitals, activity, now_ms }
+    }
+
+    /// Returns a queue's samples of the last hour, followed by its current vitals.
+    pub fn samples(&self, group: &Group, vitals: &Vitals) -> Vec<v1::QueueSample> {
+        let samples = self.0.lock();
+        let now_ms = group.clock.now_ms();
+        let series = samples.series(group.group_id, vitals.id).cloned().unwrap_or_else(|| Series::new(vitals, now_ms));
+        series.ending_with(Sample::new(vitals, now_ms), samples.slot_ms())
+    }
+
+    /// Samples the replicas that `groups` returns. Never returns.
+    pub async fn run(self, groups: impl Fn() -> Vec<Group>, health: ReplicaHealth) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let mut hosted = FxHashSet::default();
+            for group in groups() {
+                hosted.insert(group.group_id);
+                let index = group.progress().known_committed_index().saturating_sub(LAG_MAX);
+                if completeness::check(&group, &health, index).is_ok() && self.sample(&group).await.is_none() {
+                    tracing::debug!(group = ?group.group_id, "could not sample the queues of a replica");
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            let mut samples = self.0.lock();
+            samples.replicas.retain(|group_id, _| hosted.contains(group_id));
+            samples.fit(SAMPLES_MAX);
+        }
+    }
+
+    /// Takes one sample of each queue of a replica. Returns `None` if a read fails.
+    async fn sample(&self, group: &Group) -> Option<()> {
+        let applied_index = Some(group.progress().last_applied()?.index);
+        if self.update(group, |replica, _, _| replica.applied_index == applied_index) {
+            self.update(group, |replica, now_ms, slot_ms| {
+                replica.queues.values_mut().for_each(|series| series.repeat(now_ms, slot_ms));
+            });
+            return Some(());
+        }
+        let mut rest =
+            Some(VitalsScan { prefix: String::new(), after: None, limit: usize::MAX, finds_obstacles: false });
+        let mut existing = FxHashSet::default();
+        while let Some(scan) = rest {
+            let read = group
+                .reads()
+                .read_rows(Consistency::Stale, move |machine, store| machine.scan_vitals(store, &scan, |_| true));
+            let page;
+            (page, rest) = tokio::time::timeout(READ_TIMEOUT, read).await.ok()?.ok()?.ok()?;
+            existing.extend(page.iter().map(|vitals| vitals.id));
+            self.update(group, |replica, now_ms, slot_ms| replica.record(&page, now_ms, slot_ms));
+        }
+        self.update(group, |replica, _, _| {
+            replica.queues.retain(|id, _| existing.contains(id));
+            replica.applied_index = applied_index;
+        });
+        Some(())
+    }
+
+    /// Calls `change` with a replica's samples, the cluster time and the slot width.
+    fn update<T>(&self, group: &Group, change: impl FnOnce(&mut ReplicaSamples, u64, u64) -> T) -> T {
+        let mut samples = self.0.lock();
+        let slot_ms = samples.slot_ms();
+        change(samples.replicas.entry(group.group_id).or_default(), group.clock.now_ms(), slot_ms)
+    }
+}
+
+impl ReplicaSamples {
+    fn record(&mut self, queues: &[Vitals], now_ms: u64, slot_ms: u64) {
+        for vitals in queues {
+            let series = self.queues.entry(vitals.id).or_insert_with(|| Series::new(vitals, now_ms));
+            series.push(Sample::new(vitals, now_ms), slot_ms);
+        }
+    }
+}
+
+impl Samples {
+    fn slot_ms(&self) -> u64 {
+        SLOT_MS_MIN << self.doublings
+    }
+
+    fn series(&self, group_id: GroupId, queue_id: u64) -> Option<&Series> {
+        self.replicas.get(&group_id)?.queues.get(&queue_id)
+    }
+
+    fn count(&self) -> usize {
+        self.replicas.values().flat_map(|replica| replica.queues.values()).map(Series::extra_samples).sum()
+    }
+
+    /// Widens the slots until at most `count_max` samples remain, or narrows them if there is ample room.
+    fn fit(&mut self, count_max: usize) {
+        if self.doublings > 0 && self.count() < count_max / 4 {
+            self.doublings -= 1;
+        }
+        while self.slot_ms() < RETENTION_MS && self.count() > count_max {
+            self.doublings += 1;
+            let slot_ms = self.slot_ms();
+            let all = self.replicas.values_mut().flat_map(|replica| replica.queues.values_mut());
+            all.for_each(|series| series.thin(slot_ms));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_busy_queues_lower_the_resolution_until_they_are_idle() {
+        let mut samples = Samples::default();
+        let mut queues: Vec<_> = (0..20).map(|id| Vitals { id, ..Vitals::default() }).collect();
+        for now_ms in (0..3 * RETENTION_MS).step_by(5000) {
+            queues.iter_mut().for_each(|queue| queue.totals.published = now_ms.min(RETENTION_MS));
+            let slot_ms = samples.slot_ms();
+            samples.replicas.entry(GroupId::default()).or_default().record(&queues, now_ms, slot_ms);
+            samples.fit(500);
+            assert!(samples.count() <= 500);
+        }
+        assert_eq!((samples.count(), samples.slot_ms()), (0, SLOT_MS_MIN));
+    }
+}
