@@ -26,6 +26,8 @@ type ConsumerOptions struct {
 	// AlwaysPrefetch prefetches even if the queue has a work timeout, rate limit or concurrency limit. Those then apply
 	// when a message is prefetched. By default, such a queue delivers one message per waiting caller.
 	AlwaysPrefetch bool
+
+	worker string // the name of the worker that owns the consumer, if it has one
 }
 
 // Consumer is a stream of messages from one queue. Once attached, it reconnects indefinitely and keeps its leases, which

@@ -147,6 +147,7 @@ func (c *Consumer) attachRequest() *pb.ConsumeRequest {
 	attach := &pb.Attach{
 		Queue: c.queue.name, ConsumerId: c.id, Epoch: c.epoch, Credit: uint32(c.options.Prefetch), Paused: c.stopped,
 		SessionTimeoutMs: millis(c.options.SessionTimeout), SupportsDemand: !c.options.AlwaysPrefetch,
+		Worker: truncate(cmp.Or(c.options.worker, defaultWorkerName()), workerBytesMax),
 	}
 	select {
 	case <-c.attached:

@@ -103,7 +103,7 @@ type QueueInfo struct {
 	Version uint32
 	// Warnings describes configuration problems that cause messages to be lost or retained.
 	Warnings []string
-	// Details is the server's full description, including the settings and cumulative counters.
+	// Details is the server's full description, including the health, settings and cumulative counters.
 	Details *pb.Queue
 }
 

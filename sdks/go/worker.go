@@ -28,7 +28,7 @@ type Middleware func(next Handler) Handler
 
 // WorkerOptions holds the options of [Queue.Work].
 type WorkerOptions struct {
-	// Name identifies the worker in the failures that it reports. It is truncated to 255 bytes. Defaults to host:pid.
+	// Name identifies the worker in failures and consumer lists. It is truncated to 255 bytes. Defaults to host:pid.
 	Name string
 	// Middleware wraps the handler. The first element is the outermost.
 	Middleware []Middleware
@@ -102,7 +102,7 @@ func (q *Queue) work(ctx context.Context, handler Handler, o WorkerOptions) erro
 	for _, wrap := range slices.Backward(o.Middleware) {
 		handler = wrap(handler)
 	}
-	consumer, err := q.startConsumer(ConsumerOptions{Prefetch: prefetch, AlwaysPrefetch: o.AlwaysPrefetch}, true)
+	consumer, err := q.startConsumer(ConsumerOptions{Prefetch: prefetch, AlwaysPrefetch: o.AlwaysPrefetch, worker: o.Name}, true)
 	if err != nil {
 		return err
 	}

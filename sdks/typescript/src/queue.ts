@@ -6,10 +6,11 @@ import { type ReceiveOptions, receive } from "./consume/receive.js";
 import { Worker, type WorkerOptions } from "./consume/worker.js";
 import { MessageContent } from "./content.js";
 import type { Context } from "./context.js";
-import { integer, record, rejectUnknown, text, toNumbers } from "./convert.js";
+import { type EnumName, enumName, integer, record, rejectUnknown, text, toNumbers } from "./convert.js";
 import { InvalidArgument } from "./errors.js";
 import { Due, InventoryService, type NewTime } from "./generated/dwell/v1/inventory.js";
 import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
+import { QueueHealth, QueueStatus, WaitCause } from "./generated/dwell/v1/queue_health.js";
 import { Queue as ProtoQueue, QueuesService, QueueTotals } from "./generated/dwell/v1/queues.js";
 import { type History, history, type MessageRef, type Mutation, mutate } from "./inventory.js";
 import { type MatchingOptions, mutateMatching, type Progress } from "./matching.js";
@@ -66,6 +67,11 @@ export interface QueueInfo extends Record<keyof QueueCounts, number> {
   /** The number of ready messages that additional workers could start, given the queue's limits and groups. */
   deliverable: number;
   consumers: number;
+  status: EnumName<typeof QueueStatus>;
+  /** The reason that messages wait, if any do. */
+  cause: EnumName<typeof WaitCause> | undefined;
+  /** The status, its cause and the remedy, in sentences. */
+  explanation: string;
   paused: boolean;
   /** The highest version that the queue was declared with. */
   version: number;
@@ -131,12 +137,16 @@ export class Queue<T = unknown> {
     const request = { queue: this.name, renew: false };
     const { queue } = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
     const { counts, totals, deliverable, consumers, warnings, settings, version } = ProtoQueue.create(queue);
+    const { status, cause, explanation } = QueueHealth.create(queue?.health);
     return {
       ...toNumbers(QueueCounts.create(counts)),
       totals: toNumbers(QueueTotals.create(totals)),
       paused: settings?.paused ?? false,
       deliverable: Number(deliverable),
       consumers,
+      status: enumName(QueueStatus, status),
+      cause: cause ? enumName(WaitCause, cause) : undefined,
+      explanation,
       warnings,
       version,
     };

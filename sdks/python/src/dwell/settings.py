@@ -10,12 +10,12 @@ from typing import Any, Literal
 
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 
-from dwell.enums import number
+from dwell.enums import number, word
 from dwell.errors import InvalidArgument
 from dwell.outgoing import Named, name_of
 from dwell.rate_limits import RateLimit, parse_rate_limit
 from dwell.times import Duration, from_epoch_milliseconds, milliseconds
-from dwell.v1 import queues_pb2
+from dwell.v1 import queue_health_pb2, queues_pb2
 from dwell.v1.scalar_settings import ScalarSettings
 
 _log = logging.getLogger("dwell")
@@ -199,6 +199,12 @@ class QueueInfo:
     """True if a message that may have crashed a consumer waits for an idle consumer."""
     version: int = 0
     """The highest version with which the queue has been declared."""
+    status: str = "healthy"
+    """One of "late", "failing", "paused", "waiting" and "healthy"."""
+    cause: str | None = None
+    """The reason that messages wait, such as "no_consumers"."""
+    explanation: str = ""
+    """The status, its cause and the remedy, in sentences."""
 
 
 def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
@@ -222,6 +228,9 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         history_bytes=queue.history_bytes,
         has_suspect=queue.has_suspect,
         version=queue.version,
+        status=word(queue_health_pb2.QueueStatus, queue.health.status),
+        cause=word(queue_health_pb2.WaitCause, queue.health.cause) if queue.health.cause else None,
+        explanation=queue.health.explanation,
     )
 
 

@@ -1,5 +1,6 @@
 // The description of a failed attempt that the server stores with the message.
 
+import { hostname } from "node:os";
 import { inspect, types } from "node:util";
 import { rejectUnknown, text } from "../convert.js";
 
@@ -15,6 +16,11 @@ export interface FailureOptions {
   stackTrace?: string;
   /** Defaults to the `name` of the worker that received the message, if any. Truncated to 255 bytes. */
   worker?: string;
+}
+
+/** Returns a worker's name within the server's limit. */
+export function workerName(name = `${hostname()}:${process.pid}`): string {
+  return truncate(name, WORKER_BYTES_MAX);
 }
 
 /** Thrown by a handler to fail its message without further attempts. */

@@ -15,6 +15,7 @@ import type { Connection } from "../transport/connection.js";
 import { fromStatus } from "../transport/refusal.js";
 import { retryDelay, TransientFailure, timeoutError } from "../transport/status.js";
 import type { Transport } from "../transport/transport.js";
+import { workerName } from "./failure.js";
 import { Flow } from "./flow.js";
 import { Inbox } from "./inbox.js";
 import { Lease, REQUEUE, type Settlement } from "./lease.js";
@@ -34,6 +35,7 @@ export interface SubscriptionOptions {
   prefetch: number;
   sessionTimeoutMs: number;
   alwaysPrefetch: boolean;
+  worker?: string;
   /** Whether the first attach is retried indefinitely, like later ones. */
   waitForCluster: boolean;
 }
@@ -176,6 +178,7 @@ export class Subscription {
       const attach = Attach.create({
         queue: this.queue,
         consumerId: this.#consumerId,
+        worker: workerName(this.options.worker),
         credit: prefetch,
         sessionTimeoutMs: BigInt(sessionTimeoutMs),
         supportsDemand: !alwaysPrefetch,

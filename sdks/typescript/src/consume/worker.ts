@@ -1,11 +1,10 @@
 import { EventEmitter } from "node:events";
-import { hostname } from "node:os";
 import type { Context } from "../context.js";
 import { integer, text } from "../convert.js";
 import { LeaseLost } from "../errors.js";
 import { type Duration, milliseconds, timerDelay } from "../time.js";
 import { type ConsumeOptions, subscriptionOptions } from "./consumer.js";
-import { logText, Reject } from "./failure.js";
+import { logText, Reject, workerName } from "./failure.js";
 import { type Handler, type Middleware, withMiddleware } from "./handler.js";
 import { type Lease, REQUEUE } from "./lease.js";
 import { Message } from "./message.js";
@@ -75,7 +74,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   /** @internal */
   constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions<T>) {
     super();
-    const { name = `${hostname()}:${process.pid}`, middleware = [], shutdownTimeout, ...limits } = options;
+    const { name = workerName(), middleware = [], shutdownTimeout, ...limits } = options;
     const { concurrency = 1, prefetch = Math.min(Math.max(2 * concurrency, 16), 10_000), signal, ...rest } = limits;
     integer(prefetch, "prefetch", integer(concurrency, "concurrency", 1, 10_000), 10_000);
     this.name = text(name, "name");
@@ -83,7 +82,8 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     this.#context = context;
     this.#queue = queue;
     this.#handler = withMiddleware(handler, middleware);
-    this.#subscription = context.subscribe(queue, subscriptionOptions({ prefetch, ...rest }, true), signal);
+    const subscription = { ...subscriptionOptions({ prefetch, ...rest }, true), worker: this.name };
+    this.#subscription = context.subscribe(queue, subscription, signal);
     this.done = this.#run(concurrency, shutdownMs);
     context.workers.add(this);
     this.done

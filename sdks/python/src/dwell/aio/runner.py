@@ -106,7 +106,9 @@ async def _work(client: Client, worker: Worker[Handler], stop: asyncio.Event) ->
     free = asyncio.Semaphore(worker.concurrency)
     running: set[asyncio.Task[None]] = set()
     errors: list[BaseException] = []
-    options = ConsumerOptions(worker.prefetch, always_prefetch=worker.always_prefetch, wait_for_cluster=True)
+    options = ConsumerOptions(
+        worker.prefetch, always_prefetch=worker.always_prefetch, worker=worker.name, wait_for_cluster=True
+    )
     subscription = client.session.subscription(worker.queue, options)
     consumer = Consumer(client.session, subscription)
 

@@ -27,8 +27,13 @@ def with_report(settlement: Settlement, error: object, worker: str) -> Settlemen
     return settlement._replace(
         error=_truncate(text, _ERROR_BYTES_MAX),
         stack_trace=_stack_trace(error),
-        worker=_truncate(worker or f"{socket.gethostname()}:{os.getpid()}", _WORKER_BYTES_MAX),
+        worker=worker_name(worker),
     )
+
+
+def worker_name(name: str) -> str:
+    """Returns `name` within the API's limit, or `host:pid` if it is empty."""
+    return _truncate(name or f"{socket.gethostname()}:{os.getpid()}", _WORKER_BYTES_MAX)
 
 
 def _chain(error: object) -> Iterator[object]:

@@ -29,6 +29,7 @@ from dwell.v1.methods import CONSUME
 from dwell.wire.cluster import Cluster, RetryBackoff
 from dwell.wire.connections import Connection
 from dwell.wire.delivery_buffer import DeliveryBuffer
+from dwell.wire.failure_report import worker_name
 from dwell.wire.failures import Failure, deadline_error
 from dwell.wire.flow_control import FlowControl
 from dwell.wire.leased import LeasedDelivery
@@ -63,6 +64,7 @@ class ConsumerOptions:
     prefetch: int
     session_timeout_ms: int = 0
     always_prefetch: bool = False
+    worker: str = ""
     wait_for_cluster: bool = False
     """If true, the first attach is retried indefinitely, like later ones. Otherwise, the client's timeout applies."""
 
@@ -376,6 +378,7 @@ class Subscription:
         attach = messages_pb2.Attach(
             queue=self.queue,
             consumer_id=self._consumer_id,
+            worker=worker_name(self._options.worker),
             credit=self._options.prefetch,
             session_timeout_ms=self._options.session_timeout_ms,
             supports_demand=not self._options.always_prefetch,
