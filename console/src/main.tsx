@@ -4,6 +4,7 @@ import "./styles/layout.css";
 import "./styles/controls.css";
 import "./styles/content.css";
 import "./styles/timeline.css";
+import "./styles/queues.css";
 
 import { QueryClientProvider } from "@tanstack/preact-query";
 import { render } from "preact";

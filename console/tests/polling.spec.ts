@@ -13,9 +13,17 @@ test("a page loads each resource once, and polls only while it is visible", asyn
   await page.goto("/queues/emails");
   await expect(ui.value("Ready")).toHaveText("0");
   await ui.expectText("Healthy");
+  await ui.loaded();
   await page.clock.fastForward("02:00");
   await broker.publish("emails", [{}]);
-  expect(requests.sort()).toEqual(["cluster", "namespaces", "queues/emails", "session"]);
+  expect(requests.sort()).toEqual([
+    "cluster",
+    "namespaces",
+    "queues/emails",
+    "queues/emails/consumers",
+    "queues/emails/samples",
+    "session",
+  ]);
 
   await page.evaluate(setVisibility, "visible");
   await page.clock.fastForward("02:00");

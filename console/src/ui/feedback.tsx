@@ -27,7 +27,7 @@ export function Notice({ tone, children }: RenderableProps<{ tone: Tone }>) {
 }
 
 /** A message from the server, which quotes names in backticks. */
-function ServerText({ text }: { text: string }) {
+export function ServerText({ text }: { text: string }) {
   const parts = capitalize(text)
     .replace(/[^.?]$/, "$&.")
     .split(/`([^`]*)`/);

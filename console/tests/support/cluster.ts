@@ -21,6 +21,7 @@ export class Cluster {
   private readonly directory = mkdtempSync(join(tmpdir(), "dwell-console-"));
   private readonly supervisor: ChildProcess;
   private readonly exited: Promise<unknown>;
+  private readonly workers: ChildProcess[] = [];
   private output = "";
 
   static async start(options: ClusterOptions): Promise<Cluster> {
@@ -68,6 +69,12 @@ export class Cluster {
     });
   }
 
+  /** Starts a consumer that takes two messages and never settles them. */
+  startStuckWorker(queue: string) {
+    const env = { ...ENVIRONMENT, DWELL_SERVER: this.find(/DWELL_SERVER=(\S+)/) };
+    this.workers.push(spawn(BINARY, ["consume", queue, "--no-ack", "--credit=2"], { env, stdio: "ignore" }));
+  }
+
   /** Kills a node's original process, and suspends the supervisor so that it stays down until `restartNodes`. */
   kill(node: number) {
     this.supervisor.kill("SIGSTOP");
@@ -79,6 +86,7 @@ export class Cluster {
   }
 
   async stop() {
+    for (const worker of this.workers) worker.kill("SIGKILL");
     this.supervisor.kill("SIGTERM");
     this.supervisor.kill("SIGCONT");
     await this.exited;

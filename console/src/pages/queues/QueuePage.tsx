@@ -8,6 +8,9 @@ import { Card, Page, Properties, Stat, Stats } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { Time } from "../../ui/time";
 import { STATES } from "../messages/search";
+import { Consumers } from "./Consumers";
+import { Diagnosis } from "./Diagnosis";
+import { Graphs } from "./Graphs";
 import { QueueActions } from "./QueueActions";
 import { describeLimits, lateness, QueueStatus } from "./summary";
 
@@ -24,9 +27,14 @@ export function QueuePage({ name }: { name: string }) {
       <Loaded resource={resource}>
         {(queue) => (
           <>
+            <Diagnosis queue={queue} />
             <Warnings warnings={queue.warnings} />
-            {queue.has_suspect && <Notice tone="info">A message waits for an idle consumer after a crash.</Notice>}
+            {queue.has_suspect && queue.health.cause !== "suspect" && (
+              <Notice tone="info">A message waits for an idle consumer after a crash.</Notice>
+            )}
             <Depth queue={queue} />
+            <Graphs queue={name} />
+            <Consumers queue={queue} />
             <div class="columns">
               <Activity queue={queue} />
               <Settings queue={queue} />
@@ -57,6 +65,7 @@ function Depth({ queue }: { queue: Queue }) {
 
 function Activity({ queue }: { queue: Queue }) {
   const rates: Record<string, number> = queue.rates ?? {};
+  const rows = Object.entries(queue.totals).filter(([event, total]) => total > 0 || event in rates);
   const columns: Column<[string, number]>[] = [
     { title: "Messages", cell: ([event]) => humanize(event) },
     { title: "Rate", layout: "end", cell: ([event]) => formatRate(rates[event]) },
@@ -64,7 +73,7 @@ function Activity({ queue }: { queue: Queue }) {
   ];
   return (
     <Card title="Activity" actions={<a href={href("/", { queue: queue.name })}>View timeline</a>}>
-      <Table rows={Object.entries(queue.totals)} columns={columns} rowKey={([event]) => event} />
+      <Table rows={rows} columns={columns} rowKey={([event]) => event} />
     </Card>
   );
 }

@@ -12,25 +12,29 @@ import { Page } from "../../ui/layout";
 import { Permitted } from "../../ui/Permitted";
 import { type Column, Pager, Table } from "../../ui/table";
 import { CreateQueueDialog } from "./CreateQueueDialog";
-import { describeLimits, lateness, QueueStatus } from "./summary";
+import { lateness, QueueStatus } from "./summary";
 
 const COLUMNS: Column<Queue>[] = [
   { title: "Name", layout: "text", cell: ({ name }) => <a href={queueHref(name)}>{name}</a> },
   { title: "Status", cell: (queue) => <QueueStatus queue={queue} /> },
-  { title: "Scheduled", layout: "end", cell: ({ counts }) => counts.scheduled },
   { title: "Ready", layout: "end", cell: ({ counts }) => counts.ready },
+  { title: "Lateness", layout: "end", cell: lateness },
+  { title: "Scheduled", layout: "end", cell: ({ counts }) => counts.scheduled },
   { title: "Leased", layout: "end", cell: ({ counts }) => counts.leased },
   { title: "Failed", layout: "end", cell: ({ counts }) => counts.failed },
-  { title: "Lateness", layout: "end", cell: lateness },
   { title: "Published", layout: "end", cell: ({ rates }) => rates && formatRate(rates.published) },
   { title: "Acked", layout: "end", cell: ({ rates }) => rates && formatRate(rates.acknowledged) },
   { title: "Consumers", layout: "end", cell: ({ consumers }) => consumers },
-  { title: "Limits", layout: "text", cell: ({ settings }) => describeLimits(settings) },
 ];
 
 export function QueuesPage() {
   const { params } = useParams();
-  const query = { name_contains: useDebounced(params.search), page_size: PAGE_SIZE, page_token: params.page };
+  const query = {
+    name_contains: useDebounced(params.search),
+    page_size: PAGE_SIZE,
+    page_token: params.page,
+    unhealthy_first: true,
+  };
   const resource = useResource(["queues", query], () => listQueues(query), { pollMs: POLL_MS, keepPrevious: true });
   const actions = (
     <>
@@ -47,8 +51,12 @@ export function QueuesPage() {
       <Empty title="No queues yet">Create one here, or declare it from a client.</Empty>
     );
   return (
-    <Page title="Queues" subtitle="Lateness is how long the oldest ready message has been waiting." actions={actions}>
-      <div class="card">
+    <Page
+      title="Queues"
+      subtitle="Late and failing queues come first. Lateness is how long the oldest ready message has been waiting."
+      actions={actions}
+    >
+      <div class="card queue-table">
         <Loaded resource={resource}>
           {({ queues }) => <Table rows={queues} columns={COLUMNS} rowKey={({ name }) => name} empty={empty} />}
         </Loaded>

@@ -1,21 +1,39 @@
-import type { Queue, QueueSettings, RateLimit } from "../../api/schema";
+import type { Queue, QueueHealth, QueueSettings, RateLimit } from "../../api/schema";
 import { now } from "../../lib/clock";
-import { formatBytes, formatCount, plural } from "../../lib/format";
+import { formatBytes, formatCount, humanize, plural } from "../../lib/format";
 import { formatDuration, toMs } from "../../lib/time";
 import { Badge } from "../../ui/feedback";
 
-export function QueueStatus({ queue: { settings, warnings } }: { queue: Queue }) {
+const TONES = { late: "danger", failing: "danger", paused: "warning", waiting: undefined, healthy: "success" } as const;
+
+export const statusTone = ({ status }: QueueHealth) => TONES[status ?? "waiting"];
+
+/** Returns the cause, unless it is the brief wait for a worker that any busy queue has. */
+export const notableCause = ({ status, cause }: QueueHealth) =>
+  status === "waiting" && cause === "slow_handlers" ? null : cause;
+
+function statusLabel(health: QueueHealth): string {
+  const cause = notableCause(health);
+  if (cause && health.status === "late") return humanize(`late: ${cause}`);
+  return humanize(cause && health.status === "waiting" ? cause : health.status);
+}
+
+export function QueueStatus({ queue: { health, settings, warnings } }: { queue: Queue }) {
   return (
     <span>
-      {settings.paused ? <Badge tone="warning">Paused</Badge> : <Badge tone="success">Active</Badge>}{" "}
+      <Badge tone={statusTone(health)}>{statusLabel(health)}</Badge>{" "}
+      {settings.paused && health.status === "failing" && <Badge tone="warning">Paused</Badge>}{" "}
       {warnings.length > 0 && <Badge tone="danger">{plural(warnings.length, "warning")}</Badge>}
     </span>
   );
 }
 
 /** Returns the age of the oldest ready message. It does not tick between polls, because the message may be gone. */
-export function lateness({ oldest_due_at }: Queue) {
-  return oldest_due_at && formatDuration(now.peek() - toMs(oldest_due_at));
+export function lateness({ oldest_due_at, health }: Queue) {
+  if (!oldest_due_at) return null;
+  return (
+    <span class={health.status === "late" ? "late" : "muted"}>{formatDuration(now.peek() - toMs(oldest_due_at))}</span>
+  );
 }
 
 const formatRateLimit = ({ count, interval }: RateLimit) => `${formatCount(count)} per ${interval}`;

@@ -10,6 +10,7 @@ import { IconButton, Tabs } from "../../ui/controls";
 import { Loaded, Notice } from "../../ui/feedback";
 import { Card, Page, Stat, Stats } from "../../ui/layout";
 import { QueuePicker } from "../../ui/QueuePicker";
+import { Attention } from "../queues/Attention";
 import { BarMessages } from "./BarMessages";
 import { Histogram } from "./Histogram";
 import { NextFirings } from "./NextFirings";
@@ -36,6 +37,7 @@ export function TimelinePage() {
   );
   return (
     <Page title="Timeline" actions={actions}>
+      <Attention />
       <Loaded resource={resource}>
         {(timeline) => (
           <>

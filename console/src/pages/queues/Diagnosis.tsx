@@ -1,0 +1,26 @@
+import type { Queue } from "../../api/schema";
+import { href, messageHref } from "../../lib/navigation";
+import { Notice, ServerText } from "../../ui/feedback";
+import { Permitted } from "../../ui/Permitted";
+import { notableCause, statusTone } from "./summary";
+
+/** The server's explanation of a queue's status, with links to the messages that it concerns. */
+export function Diagnosis({ queue: { name, health, counts } }: { queue: Queue }) {
+  const { status, cause, blocking_sequence } = health;
+  if (status === "healthy" || (status === "waiting" && !notableCause(health))) return null;
+  const messages = (state: string) => href("/messages", { queue: name, state });
+  const hasBusyLeases = counts.leased > 0 && (cause === "concurrency_limit" || cause === "slow_handlers");
+  return (
+    <Notice tone={statusTone(health) ?? "info"}>
+      <ServerText text={health.explanation} />
+      <Permitted to="browse" on={name}>
+        <div class="row">
+          {blocking_sequence && <a href={messageHref(name, blocking_sequence)}>Open the blocking message</a>}
+          {hasBusyLeases && <a href={messages("leased")}>Show the running messages</a>}
+          {counts.failed > 0 && <a href={messages("failed")}>Show the failed messages</a>}
+          {cause === "dead_letters" && <a href={href("/dead-letters", { queue: name })}>Show the dead letters</a>}
+        </div>
+      </Permitted>
+    </Notice>
+  );
+}
