@@ -1,8 +1,9 @@
-//! Web console benchmarks: the latency of the timeline, and the effect of open consoles on throughput.
+//! Web console benchmarks: the latency of the timeline, and the effect of open consoles and searches on other clients.
 
 mod api_client;
 mod backlog;
 mod latency;
+mod search;
 mod throughput;
 
 use std::path::Path;
@@ -21,7 +22,7 @@ pub struct ConsoleArguments {
     /// Number of rounds. The cases of a benchmark take turns in each round
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Number of scheduled messages for the `timeline` benchmark
+    /// Number of scheduled messages for the `timeline` and `search` benchmarks
     #[arg(long, value_parser = parse_count, default_value = "10m")]
     pending: u64,
     /// Number of queues for the `queues` benchmark
@@ -40,6 +41,8 @@ enum Part {
     Queues,
     /// Compare throughput with and without open consoles
     Throughput,
+    /// Compare another queue's confirm latency with and without running searches
+    Search,
 }
 
 /// Runs the selected benchmarks and prints a table for each.
@@ -50,6 +53,7 @@ pub async fn run(arguments: &ConsoleArguments, dwell: &Path) -> anyhow::Result<(
         let table = match part {
             Part::Timeline => latency::by_messages(dwell, pending, rounds).await,
             Part::Queues => latency::by_queues(dwell, queues, rounds).await,
+            Part::Search => search::by_searches(dwell, pending, rounds).await,
             Part::Throughput => throughput::by_consoles(dwell, consoles, rounds).await,
         };
         println!("{}", table.with_context(|| format!("{part:?}"))?);

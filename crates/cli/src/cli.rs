@@ -6,8 +6,8 @@ use futures::future::LocalBoxFuture;
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
     amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange, get,
-    import, man, mutate, namespace, permission, pod, policy, publish, queue, receive, schedule, server, session,
-    test_server, time_zones, timeline, user, version,
+    import, man, mutate, namespace, permission, pod, policy, publish, queue, receive, schedule, search, server,
+    session, test_server, time_zones, timeline, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -87,7 +87,7 @@ pub enum Command {
     Expire(mutate::SelectorArguments),
     /// Deliver failed messages again, with all their attempts
     ///
-    /// To retry a message later, or by its sequence number, use `dwell reschedule`.
+    /// To retry a message later, use `dwell reschedule`.
     Retry(mutate::RetryArguments),
     /// Move dead letters back to their original queue, or to another queue
     Redrive(mutate::RedriveArguments),
@@ -102,6 +102,11 @@ pub enum Command {
     Errors(error_groups::ErrorsArguments),
     /// List the messages in a queue without consuming them
     Browse(browse::BrowseArguments),
+    /// Find messages in all queues and states, by ID prefix or header
+    ///
+    /// To change the matches, pass the same conditions and --all-queues to `dwell recall`, `reschedule` or `retry`.
+    #[command(after_help = search::EXIT_STATUS)]
+    Search(search::SearchArguments),
     /// Count the messages that will become due in upcoming time windows
     Forecast(browse::ForecastArguments),
     /// Show a histogram of when scheduled messages become due
@@ -176,6 +181,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Errors(arguments) => Box::pin(error_groups::run(global, arguments)),
         Command::Get(arguments) => Box::pin(get::run(global, arguments)),
         Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),
+        Command::Search(arguments) => Box::pin(search::run(global, arguments)),
         Command::Forecast(arguments) => Box::pin(browse::forecast(global, arguments)),
         Command::Timeline(arguments) => Box::pin(timeline::run(global, arguments)),
         Command::Schedule(command) => Box::pin(schedule::run(global, command)),

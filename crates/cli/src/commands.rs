@@ -24,6 +24,7 @@ pub mod publish;
 pub mod queue;
 pub mod receive;
 pub mod schedule;
+pub mod search;
 pub mod server;
 pub mod session;
 pub mod test_server;

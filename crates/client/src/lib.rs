@@ -96,8 +96,8 @@ pub use dwell_proto::v1::{
     Move, MovedSchedule, MutationOutcome, MutationProgress, Namespace, OriginalState, Permission, PlacedNode,
     PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts, QueueSettings as DeclaredQueueSettings,
     QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved, Schedule,
-    ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules, TimeZoneSource,
-    User, binding::Destination, clock_status, schedule_definition::Recurrence,
+    ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, SearchProgress, StoredMessage, TimeZoneRules,
+    TimeZoneSource, User, binding::Destination, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,

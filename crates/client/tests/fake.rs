@@ -378,6 +378,7 @@ impl Inventory for Service {
     type RescheduleMatchingStream = Responses<v1::MutationProgress>;
     type ExpireMatchingStream = Responses<v1::MutationProgress>;
     type RedriveMatchingStream = Responses<v1::MutationProgress>;
+    type SearchMessagesStream = Responses<v1::SearchProgress>;
 
     async fn recall(&self, request: Request<v1::RecallRequest>) -> Result<Response<v1::MutationResponse>, Status> {
         let answer = {
@@ -416,6 +417,13 @@ impl Inventory for Service {
         &self,
         _: Request<v1::RedriveMatchingRequest>,
     ) -> Result<Response<Self::RedriveMatchingStream>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn search_messages(
+        &self,
+        _: Request<v1::SearchMessagesRequest>,
+    ) -> Result<Response<Self::SearchMessagesStream>, Status> {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 

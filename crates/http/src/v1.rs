@@ -9,10 +9,12 @@ mod publish;
 mod leases;
 mod browse;
 mod mutations;
+mod ndjson;
 mod bulk;
 mod queue_settings;
 mod queue_health;
 mod queues;
+mod search;
 mod dead_letters;
 mod failures;
 mod timeline;
@@ -56,6 +58,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(browse::routes())
         .merge(mutations::routes())
         .merge(bulk::routes())
+        .merge(search::routes())
         .merge(queues::routes())
         .merge(queue_health::routes())
         .merge(dead_letters::routes())

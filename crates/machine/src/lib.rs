@@ -54,6 +54,7 @@ pub use machine::growth::Growth;
 pub use machine::history::{HistoryLink, HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
+pub use machine::search::{Search, SearchMatch, SearchPurpose, SearchStep};
 pub use machine::status::{TimeZonesView, Usage};
 pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};
 pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};

@@ -16,6 +16,7 @@ mod queue_limits;
 mod recall_permission;
 mod replace;
 mod revocation;
+mod search;
 mod sweep;
 mod versions;
 mod vitals;

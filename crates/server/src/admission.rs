@@ -7,5 +7,6 @@ pub mod per_user_limits;
 pub mod principal;
 pub mod publish_throttle;
 pub mod resource_usage;
+pub mod search_pacer;
 pub mod units;
 pub mod watermarks;

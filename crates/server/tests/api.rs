@@ -16,6 +16,7 @@ mod queue_health;
 mod queues;
 mod scaler;
 mod schedules;
+mod search;
 mod per_user_limits;
 mod time;
 mod time_zones;

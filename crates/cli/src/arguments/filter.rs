@@ -1,6 +1,7 @@
 //! Options for filtering the messages in a queue.
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use dwell_client::Filter;
 
 use super::builder::SetIfSome as _;
@@ -11,6 +12,9 @@ use super::time::{LocalZone, Time};
 #[derive(Debug, Default, Args)]
 #[group(id = "conditions", multiple = true)]
 pub struct ConditionArguments {
+    /// Select messages whose ID starts with PREFIX
+    #[arg(long, visible_alias = "id-prefix", value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
+    message_id_prefix: Option<String>,
     /// Select messages with this header (repeatable)
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
@@ -44,6 +48,7 @@ impl ConditionArguments {
             || priorities.iter().any(Option::is_some)
             || self.error_group.is_some()
             || self.retrying
+            || self.message_id_prefix.is_some()
     }
 
     /// Builds a filter from the conditions.
@@ -53,6 +58,7 @@ impl ConditionArguments {
             filter = filter.header(key, value);
         }
         Ok(filter
+            .set_if_some(self.message_id_prefix.clone(), Filter::message_id_prefix)
             .set_if_some(zone.resolve_optional(self.due_from)?, Filter::due_from_ms)
             .set_if_some(zone.resolve_optional(self.due_before)?, Filter::due_before_ms)
             .set_if_some(self.error_group.as_deref(), Filter::error_group)

@@ -20,6 +20,15 @@ pub fn sequences(namespace: &str, first: &str, others: &[String]) -> anyhow::Res
     Ok((first.to_owned(), others.iter().map(parse).collect::<Result<_, _>>()?))
 }
 
+/// Like [`sequences`], but returns a handle for each message.
+pub fn handles(namespace: &str, first: &str, others: &[String]) -> anyhow::Result<Vec<Handle>> {
+    let (queue, sequences) = sequences(namespace, first, others)?;
+    Ok(sequences
+        .into_iter()
+        .map(|sequence| Handle { namespace: String::new(), queue: queue.clone(), sequence })
+        .collect())
+}
+
 /// Parses the arguments that identify a single message.
 pub fn handle(namespace: &str, first: &str, sequence: Option<&String>) -> anyhow::Result<Handle> {
     let others: Vec<String> = sequence.into_iter().cloned().collect();
@@ -40,7 +49,7 @@ fn single_queue(namespace: &str, handles: Vec<Handle>) -> anyhow::Result<(String
 }
 
 /// Parses `NAMESPACE/QUEUE/SEQUENCE`. The queue name may contain slashes.
-fn parse_handle(text: &str) -> Option<Handle> {
+pub fn parse_handle(text: &str) -> Option<Handle> {
     let (namespace, rest) = text.split_once('/')?;
     let (queue, sequence) = rest.rsplit_once('/')?;
     Some(Handle { namespace: namespace.to_owned(), queue: queue.to_owned(), sequence: sequence.parse().ok()? })

@@ -3,18 +3,20 @@
 mod due_time;
 mod change;
 mod progress;
+mod scope;
 
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use dwell_client::{Client, MessageState, MutationOutcome, MutationResult, Selection, Target};
+use dwell_client::{Client, Filter, MessageState, MutationOutcome, MutationResult, Selection, Target};
 
 use self::change::Change;
 use self::due_time::{DueTime, Requested};
-use self::progress::{REDRIVEN, report};
+use self::progress::{REDRIVEN, check_complete, report};
+use self::scope::{FilterArguments, ScopeArguments};
 use crate::arguments::filter::ConditionArguments;
-use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, one_of, target};
+use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, target};
 use crate::errors::revoked::Revoked;
 use crate::output::render::{handle_text, value_name};
 use crate::output::{self, OutputFormat, json_fields};
@@ -30,15 +32,8 @@ Exit status:
 /// Options that select the messages to recall, reschedule or expire.
 #[derive(Debug, Default, Args)]
 pub struct SelectorArguments {
-    /// Queue name, or a message handle as printed by `dwell publish`
-    #[arg(value_name = "QUEUE|HANDLE")]
-    queue: String,
-    /// Sequence numbers of messages in the queue, or additional message handles
-    #[arg(value_name = "SEQUENCE", conflicts_with_all = ["message_id", "all", "states", "conditions"])]
-    sequences: Vec<String>,
-    /// Select all messages with this message ID
-    #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with_all = ["all", "states", "conditions"])]
-    message_id: Option<String>,
+    #[command(flatten)]
+    scope: ScopeArguments,
     #[command(flatten)]
     filter: FilterArguments,
     /// Include messages that are leased to a consumer, revoking their leases
@@ -68,23 +63,9 @@ pub struct PurgeArguments {
 impl From<PurgeArguments> for SelectorArguments {
     fn from(PurgeArguments { queue, revoke, dry_run, confirm }: PurgeArguments) -> SelectorArguments {
         let filter = FilterArguments { all: true, ..FilterArguments::default() };
-        SelectorArguments { queue, filter, revoke, dry_run, confirm, ..SelectorArguments::default() }
+        let scope = ScopeArguments { queue: Some(queue), ..ScopeArguments::default() };
+        SelectorArguments { scope, filter, revoke, dry_run, confirm }
     }
-}
-
-/// Filter options for bulk operations. A message must match every specified option.
-#[derive(Debug, Default, Args)]
-struct FilterArguments {
-    /// Select all messages in the queue
-    #[arg(long, conflicts_with_all = ["states", "conditions"])]
-    all: bool,
-    /// Select messages in this state (repeatable)
-    ///
-    /// Without this option, only `dwell recall` includes retained and failed messages.
-    #[arg(long = "state", value_parser = one_of::<MessageState>())]
-    states: Vec<MessageState>,
-    #[command(flatten)]
-    conditions: ConditionArguments,
 }
 
 #[derive(Debug, Args)]
@@ -97,12 +78,9 @@ pub struct RescheduleArguments {
 
 #[derive(Debug, Args)]
 pub struct RetryArguments {
-    /// Queue name
-    queue: String,
-    /// Select the failed messages with this message ID
-    #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with_all = ["all", "conditions", "dry_run"])]
-    message_id: Option<String>,
-    /// Select all failed messages in the queue
+    #[command(flatten)]
+    scope: ScopeArguments,
+    /// Select all failed messages
     #[arg(long, conflicts_with = "conditions")]
     all: bool,
     #[command(flatten)]
@@ -114,10 +92,10 @@ pub struct RetryArguments {
 
 #[derive(Debug, Args)]
 pub struct RedriveArguments {
-    /// Queue that holds the dead letters
-    queue: String,
+    #[command(flatten)]
+    scope: ScopeArguments,
     /// Destination queue [default: the queue that each message was last dead-lettered from]
-    #[arg(long, value_name = "QUEUE")]
+    #[arg(long, value_name = "QUEUE", conflicts_with = "all_queues")]
     to_queue: Option<String>,
     #[command(flatten)]
     filter: FilterArguments,
@@ -157,35 +135,22 @@ enum Selector {
 
 impl SelectorArguments {
     fn selector(&self, namespace: &str, zone: LocalZone<'_>) -> anyhow::Result<Selector> {
-        if let Some(message_id) = &self.message_id {
-            return Ok(Selector::Named(self.revoking(Target::message_id(&self.queue, message_id), Target::revoke)));
+        if let (Some(queue), Some(message_id)) = (&self.scope.queue, &self.scope.message_id) {
+            return Ok(Selector::Named(self.revoking(Target::message_id(queue, message_id), Target::revoke)));
         }
-        if let Some(selection) = self.filter.selection(&self.queue, zone)? {
+        if let Some(selection) = self.filter.selection(&self.scope, zone)? {
             let selection = self.revoking(selection, Selection::revoke);
             return Ok(Selector::Matching(if self.dry_run { selection.dry_run() } else { selection }));
         }
         if self.dry_run {
             bail!("--dry-run requires --all or a filter such as --header KEY=VALUE");
         }
-        let (queue, sequences) = target::sequences(namespace, &self.queue, &self.sequences)?;
+        let (queue, sequences) = target::sequences(namespace, self.scope.first()?, &self.scope.sequences)?;
         Ok(Selector::Named(self.revoking(Target::sequences(queue, sequences), Target::revoke)))
     }
 
     fn revoking<T>(&self, selector: T, revoke: fn(T) -> T) -> T {
         if self.revoke { revoke(selector) } else { selector }
-    }
-}
-
-impl FilterArguments {
-    /// Returns the message selection, or `None` if neither `--all` nor a filter was specified. If the resulting filter
-    /// has no conditions, the server rejects it.
-    fn selection(&self, queue: &str, zone: LocalZone<'_>) -> anyhow::Result<Option<Selection>> {
-        if self.all {
-            return Ok(Some(Selection::all(queue)));
-        }
-        let is_given = !self.states.is_empty() || self.conditions.are_given();
-        let filter = self.states.iter().fold(self.conditions.filter(zone)?, |filter, state| filter.state(*state));
-        Ok(is_given.then(|| Selection::matching(queue, filter)))
     }
 }
 
@@ -202,27 +167,30 @@ pub async fn reschedule(global: &GlobalArguments, arguments: RescheduleArguments
 }
 
 pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyhow::Result<()> {
-    let RetryArguments { queue, message_id, all, conditions, dry_run } = arguments;
-    if let Some(id) = message_id {
-        let target = Target::message_id(&queue, &id).only_failed();
+    let RetryArguments { scope, all, conditions, dry_run } = arguments;
+    if let (Some(queue), Some(id), false) = (&scope.queue, &scope.message_id, dry_run) {
+        let target = Target::message_id(queue, id).only_failed();
         let outcomes = mutate_named(global.output, &global.client()?, target, Change::Retry).await?;
         ensure!(!outcomes.is_empty(), "no failed message has this ID; run `dwell get {queue} --message-id {id}`");
         // An older failure that gives way to a newer one with the same ID is not an error.
         let is_retried = outcomes.contains(&MutationOutcome::Done);
         return if is_retried { Ok(()) } else { conclude(&outcomes, Change::Retry, true) };
     }
-    if !all && !conditions.are_given() {
-        bail!("no messages selected; pass --message-id, --all, or a filter such as --header KEY=VALUE");
-    }
-    let selection = Selection::matching(queue, conditions.filter(global.zone())?.state(MessageState::Failed));
+    let failed = conditions.filter(global.zone())?.state(MessageState::Failed);
+    let selection = if all || conditions.are_given() || scope.message_id.is_some() {
+        scope.matching(failed)
+    } else {
+        scope.listed(global.namespace(), failed)?
+    };
     let selection = if dry_run { selection.dry_run() } else { selection };
     mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await
 }
 
 pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
-    let RedriveArguments { queue, to_queue, filter, dry_run } = arguments;
-    let Some(selection) = filter.selection(&queue, global.zone())? else {
-        bail!("no messages selected; pass --all to select all ready messages, or a filter such as --header KEY=VALUE");
+    let RedriveArguments { scope, to_queue, filter, dry_run } = arguments;
+    let selection = match filter.selection(&scope, global.zone())? {
+        Some(selection) => selection,
+        None => scope.listed(global.namespace(), Filter::new())?,
     };
     let selection = if dry_run { selection.dry_run() } else { selection };
     let client = global.client()?;
@@ -231,9 +199,14 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
     let not_redriven = last.without_origin + last.queue_missing + last.queue_full;
     if not_redriven > 0 && !dry_run {
         // The reason for skipping each message has already been printed.
-        bail!("{} could not be moved out of queue `{queue}`; see above", output::plural(not_redriven, "message"));
+        bail!("{} could not be redriven; see above", output::plural(not_redriven, "message"));
     }
-    Ok(())
+    if dry_run {
+        return Ok(());
+    }
+    ensure!(last.leased == 0, "{} could not be redriven", output::plural(last.leased, "leased message"));
+    ensure!(last.matched > 0 || scope.message_id.is_none(), "no dead letter in {} has this ID", scope.place());
+    check_complete(&last)
 }
 
 async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
@@ -242,13 +215,13 @@ async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Ch
     match selector {
         Selector::Named(target) => {
             let outcomes = mutate_named(global.output, &client, target, change).await?;
-            conclude(&outcomes, change, arguments.message_id.is_some())
+            conclude(&outcomes, change, arguments.scope.message_id.is_some())
         }
         Selector::Matching(selection) => {
             if arguments.confirm.will_ask() && !arguments.dry_run {
                 let loss = change.loss(&client, selection.clone()).await?;
                 let scope = if arguments.filter.all { ", including any that are not due yet" } else { "" };
-                arguments.confirm.ask(&format!("This {loss} in queue `{}`{scope}.", arguments.queue))?;
+                arguments.confirm.ask(&format!("This {loss} in {}{scope}.", arguments.scope.place()))?;
             }
             mutate_matching(global.output, &client, selection, change, arguments.dry_run).await
         }
@@ -328,7 +301,7 @@ async fn mutate_matching(
         // do not assume that every message was changed.
         bail!("{} could not be {}", output::plural(last.leased, "leased message"), change.done());
     }
-    if dry_run { Ok(()) } else { Revoked::check(last.revoked) }
+    if dry_run { Ok(()) } else { check_complete(&last).and_then(|()| Revoked::check(last.revoked)) }
 }
 
 fn is_unknown_id(mutated: &MutationResult) -> bool {
@@ -369,7 +342,6 @@ fn print(format: OutputFormat, mutated: &MutationResult, change: Change, due: Op
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use dwell_client::Filter;
 
     use super::*;
 
@@ -407,6 +379,15 @@ mod tests {
         assert!(error([Outcome::Revoked, Outcome::Done], true).is::<Revoked>());
         assert!(!error([Outcome::Replaced, Outcome::Revoked], false).is::<Revoked>());
         assert!(!error([Outcome::Leased, Outcome::Done], true).is::<Revoked>());
+    }
+
+    #[test]
+    fn all_queues_requires_a_condition_and_no_queue() {
+        let selection = Selection::in_all_queues(Filter::new().message_id_prefix("m"));
+        assert_eq!(parse("--all-queues --id-prefix m").unwrap(), Selector::Matching(selection));
+        for line in ["--all-queues", "--all-queues --all", "q --all-queues --header k=v", "--header k=v"] {
+            assert!(parse(line).is_err(), "{line}");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The result of a command that read from an incomplete replica.
+//! The result of a command that read from an incomplete replica, or could not search every queue.
 
 use dwell_client::IncompleteReads;
 
@@ -6,7 +6,7 @@ use dwell_client::IncompleteReads;
 /// without mistaking it for a whole one.
 #[derive(Debug, thiserror::Error)]
 #[error("data may be missing, because {0}")]
-pub struct Incomplete(String);
+pub struct Incomplete(pub String);
 
 impl Incomplete {
     pub const EXIT_STATUS: u8 = 4;

@@ -3,6 +3,7 @@
 mod failures;
 mod history;
 mod mutation;
+mod search;
 mod selection;
 
 use std::time::Duration;

@@ -34,6 +34,7 @@ fn json_name(name: &str) -> &str {
         "expression" => "cron",
         "horizons_ms" => "within",
         "message_id" => "id",
+        "message_id_prefix" => "id_prefix",
         "months" => "every_months",
         name => name.strip_suffix("_ms").unwrap_or(name),
     }

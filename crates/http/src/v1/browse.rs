@@ -18,6 +18,9 @@ use crate::json::{ProtoEnum as _, Timestamp, present, proto_enum};
 use crate::problem::{ErrorCode, Problem, Result};
 use crate::state::AppState;
 
+/// The length to which `with_previews` cuts bodies.
+const PREVIEW_BYTES: usize = 256;
+
 pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default().routes(routes!(list_messages)).routes(routes!(get_message)).routes(routes!(get_history))
 }
@@ -40,6 +43,8 @@ struct Search {
     retrying: bool,
     /// Whether to include the bodies.
     with_bodies: bool,
+    /// Whether to include the first 256 bytes of the bodies, as a search does.
+    with_previews: bool,
     /// A message ID to look up in all states. Cannot be combined with other conditions.
     id: Option<String>,
 }
@@ -50,7 +55,7 @@ struct MessagePage {
     next_page_token: Option<String>,
 }
 
-/// Browse or search messages
+/// Browse messages
 ///
 /// Scheduled messages are ordered by due time, and ready messages by priority and age. A page ends after 2 MiB, or
 /// after 2,000 messages have been examined.
@@ -66,10 +71,7 @@ async fn list_messages(
 ) -> Result<Json<MessagePage>> {
     if let Some(id) = search.id.take() {
         if search != (Search { with_bodies: search.with_bodies, ..Search::default() }) {
-            return Err(Problem::invalid_field(
-                "id",
-                "cannot be combined with `state`, `header`, `due_from`, `due_before`, `error_group` or `retrying`",
-            ));
+            return Err(Problem::invalid_field("id", "cannot be combined with other conditions or `with_previews`"));
         }
         return find_by_id(&caller, queue, id, search.with_bodies, paging).await.map(Json);
     }
@@ -78,7 +80,7 @@ async fn list_messages(
         state: search.state.unwrap_or(MessageState::Scheduled).to_proto(),
         page_size: paging.page_size,
         page_token: BASE64_URL_SAFE_NO_PAD.decode(paging.page_token).map_err(invalid_page_token)?.into(),
-        with_bodies: search.with_bodies,
+        with_bodies: search.with_bodies || search.with_previews,
         filter: Some(v1::Filter {
             headers: parse_headers(&search.header)?,
             due_from_ms: search.due_from.map(Timestamp::ms),
@@ -88,7 +90,10 @@ async fn list_messages(
             ..Default::default()
         }),
     };
-    let page = caller.read(request).await?;
+    let mut page = caller.read(request).await?;
+    if !search.with_bodies {
+        page.messages.iter_mut().flat_map(|stored| &mut stored.message).for_each(|it| it.body.truncate(PREVIEW_BYTES));
+    }
     let next_page_token = present(BASE64_URL_SAFE_NO_PAD.encode(page.next_page_token));
     Ok(Json(MessagePage { messages: convert_all(page.messages), next_page_token }))
 }

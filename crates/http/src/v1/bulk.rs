@@ -1,29 +1,32 @@
 //! Recalling, rescheduling and redriving all messages that match a filter.
 
-use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use dwell_api::{MessageStream, Operation};
 use dwell_proto::v1;
-use futures::stream;
 use http::HeaderMap;
-use http::header::{ACCEPT, CONTENT_TYPE};
 use serde::{Deserialize, Serialize};
+use tonic::Status;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::message::MessageState;
 use super::mutations::new_time;
+use super::ndjson::{self, Line};
 use crate::caller::Caller;
 use crate::extract::{Json, Path};
 use crate::json::{Duration, Headers, ProtoEnum as _, Timestamp};
 use crate::problem::{Problem, Result};
 use crate::state::AppState;
 
-const NDJSON: &str = "application/x-ndjson";
-
 pub fn routes() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(bulk_recall)).routes(routes!(bulk_reschedule)).routes(routes!(redrive))
+    OpenApiRouter::default()
+        .routes(routes!(bulk_recall))
+        .routes(routes!(bulk_reschedule))
+        .routes(routes!(redrive))
+        .routes(routes!(recall_across_queues))
+        .routes(routes!(reschedule_across_queues))
+        .routes(routes!(redrive_across_queues))
 }
 
 /// Conditions that a message must all meet.
@@ -33,6 +36,12 @@ pub struct Filter {
     /// By default, a redrive selects ready messages, a reschedule all but retained and failed ones, and a recall all.
     #[serde(default)]
     pub states: Vec<MessageState>,
+    /// The exact message ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The text that the message ID must start with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id_prefix: Option<String>,
     #[serde(default)]
     pub headers: Headers,
     /// The names of the headers that a message must not have.
@@ -49,11 +58,41 @@ pub struct Filter {
     pub retrying: bool,
 }
 
-/// Messages, selected by either `filter` or `all`.
+impl From<Filter> for v1::Filter {
+    fn from(filter: Filter) -> v1::Filter {
+        v1::Filter {
+            states: filter.states.into_iter().map(MessageState::to_proto).collect(),
+            message_id: filter.id.unwrap_or_default(),
+            message_id_prefix: filter.id_prefix.unwrap_or_default(),
+            headers: filter.headers.0,
+            absent_headers: filter.absent_headers,
+            due_from_ms: filter.due_from.map(Timestamp::ms),
+            due_before_ms: filter.due_before.map(Timestamp::ms),
+            error_group: filter.error_group,
+            retrying: filter.retrying,
+            ..Default::default()
+        }
+    }
+}
+
+/// The identity of a stored message.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Handle {
+    queue: String,
+    sequence: u64,
+}
+
+/// 1 to 1,000 messages in any queues and states. The path must not name a queue.
+#[derive(Deserialize, ToSchema)]
+struct Handles(#[serde(deserialize_with = "crate::json::list")] Vec<Handle>);
+
+/// Messages, selected by `filter`, `handles` or `all`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Selection {
     filter: Option<Filter>,
+    handles: Option<Handles>,
     /// Selects every message. An empty filter is rejected, so that it cannot do so by accident.
     #[serde(default)]
     all: bool,
@@ -66,18 +105,17 @@ struct Selection {
 }
 
 impl Selection {
-    fn in_queue(self, queue: String) -> v1::Selection {
-        let filter = self.filter.map(|filter| v1::Filter {
-            states: filter.states.into_iter().map(MessageState::to_proto).collect(),
-            headers: filter.headers.0,
-            absent_headers: filter.absent_headers,
-            due_from_ms: filter.due_from.map(Timestamp::ms),
-            due_before_ms: filter.due_before.map(Timestamp::ms),
-            error_group: filter.error_group,
-            retrying: filter.retrying,
-            ..Default::default()
-        });
-        v1::Selection { queue, filter, revoke: self.revoke, all: self.all, dry_run: self.dry_run }
+    /// Converts the selection. `queue` is empty if the path names none.
+    fn in_queue(self, queue: String) -> Result<v1::Selection> {
+        let Selection { filter, handles, all, revoke, dry_run } = self;
+        // An empty list must not widen the operation to everything that the filter matches.
+        if handles.as_ref().is_some_and(|it| it.0.is_empty()) {
+            return Err(Problem::invalid_field("handles", "must not be empty"));
+        }
+        let all_queues = queue.is_empty() && handles.is_none();
+        let handle = |Handle { queue, sequence }| v1::Handle { namespace: String::new(), queue, sequence };
+        let handles = handles.into_iter().flat_map(|it| it.0).map(handle).collect();
+        Ok(v1::Selection { queue, filter: filter.map(Into::into), revoke, all, all_queues, handles, dry_run })
     }
 }
 
@@ -95,7 +133,7 @@ async fn bulk_recall(
     headers: HeaderMap,
     Json(body): Json<Selection>,
 ) -> Result<Response> {
-    let selection = Some(body.in_queue(queue));
+    let selection = Some(body.in_queue(queue)?);
     run(&caller, &headers, v1::RecallMatchingRequest { selection }).await
 }
 
@@ -104,6 +142,7 @@ async fn bulk_recall(
 #[serde(deny_unknown_fields)]
 struct BulkReschedule {
     filter: Option<Filter>,
+    handles: Option<Handles>,
     #[serde(default)]
     all: bool,
     #[serde(default)]
@@ -127,8 +166,8 @@ async fn bulk_reschedule(
     headers: HeaderMap,
     Json(body): Json<BulkReschedule>,
 ) -> Result<Response> {
-    let BulkReschedule { filter, all, revoke, dry_run, delay, due_at } = body;
-    let selection = Some(Selection { filter, all, revoke, dry_run }.in_queue(queue));
+    let BulkReschedule { filter, handles, all, revoke, dry_run, delay, due_at } = body;
+    let selection = Some(Selection { filter, handles, all, revoke, dry_run }.in_queue(queue)?);
     let time = Some(new_time(delay, due_at)?);
     run(&caller, &headers, v1::RescheduleMatchingRequest { selection, time }).await
 }
@@ -138,6 +177,7 @@ async fn bulk_reschedule(
 #[serde(deny_unknown_fields)]
 struct Redrive {
     filter: Option<Filter>,
+    handles: Option<Handles>,
     #[serde(default)]
     all: bool,
     #[serde(default)]
@@ -160,9 +200,42 @@ async fn redrive(
     headers: HeaderMap,
     Json(body): Json<Redrive>,
 ) -> Result<Response> {
-    let Redrive { filter, all, dry_run, to_queue } = body;
-    let selection = Some(Selection { filter, all, revoke: false, dry_run }.in_queue(queue));
+    let Redrive { filter, handles, all, dry_run, to_queue } = body;
+    let selection = Some(Selection { filter, handles, all, revoke: false, dry_run }.in_queue(queue)?);
     run(&caller, &headers, v1::RedriveMatchingRequest { selection, to_queue }).await
+}
+
+/// Recall messages across queues
+///
+/// Recalls the `handles`, or else the matches of `filter` in all queues. Check `not_found` and `queues_denied`.
+#[utoipa::path(
+    post, path = "/bulk/recall", tag = "Bulk operations", request_body = Selection,
+    responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
+)]
+async fn recall_across_queues(caller: Caller, headers: HeaderMap, body: Json<Selection>) -> Result<Response> {
+    bulk_recall(caller, Path(String::new()), headers, body).await
+}
+
+/// Reschedule messages across queues
+///
+/// Messages are selected as in a recall across queues.
+#[utoipa::path(
+    post, path = "/bulk/reschedule", tag = "Bulk operations", request_body = BulkReschedule,
+    responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
+)]
+async fn reschedule_across_queues(caller: Caller, headers: HeaderMap, body: Json<BulkReschedule>) -> Result<Response> {
+    bulk_reschedule(caller, Path(String::new()), headers, body).await
+}
+
+/// Redrive messages across queues
+///
+/// Messages are selected as in a recall across queues. A failed or retained message is retried in its own queue.
+#[utoipa::path(
+    post, path = "/bulk/redrive", tag = "Bulk operations", request_body = Redrive,
+    responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
+)]
+async fn redrive_across_queues(caller: Caller, headers: HeaderMap, body: Json<Redrive>) -> Result<Response> {
+    redrive(caller, Path(String::new()), headers, body).await
 }
 
 /// The cumulative result of a bulk operation.
@@ -189,19 +262,22 @@ struct Progress {
     queue_full: u64,
     /// The messages that are dropped in favor of a newer message with their ID.
     superseded: u64,
+    /// The `handles` whose messages have left their queue, or do not match the filter.
+    not_found: u64,
+    /// The non-empty queues that were skipped because the user may not recall from them.
+    queues_denied: u64,
     /// The error that ended a streamed operation. One more batch may have been applied than the counts show.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Problem>,
 }
 
-impl Progress {
+impl Line<v1::MutationProgress> for Progress {
     fn is_final(&self) -> bool {
         self.done || self.error.is_some()
     }
 
-    /// Waits for the result of the next batch.
-    async fn advance(self, updates: &mut MessageStream<v1::MutationProgress>) -> Progress {
-        match updates.message().await {
+    fn advance(self, update: Result<Option<v1::MutationProgress>, Status>) -> Progress {
+        match update {
             Ok(Some(update)) => Progress {
                 done: update.done,
                 examined: update.examined,
@@ -214,6 +290,8 @@ impl Progress {
                 queue_missing: update.queue_missing,
                 queue_full: update.queue_full,
                 superseded: update.superseded,
+                not_found: update.not_found,
+                queues_denied: update.queues_denied,
                 error: None,
             },
             Ok(None) => Progress { error: Some(Problem::outcome_unknown("the operation was interrupted")), ..self },
@@ -228,27 +306,16 @@ where
 {
     let mut updates = caller.write(request).await?;
     // The first batch decides the status code, so that a missing queue results in 404 even for a stream.
-    let mut progress = Progress::default().advance(&mut updates).await;
-    let wants_stream = headers.get(ACCEPT).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(NDJSON));
-    if wants_stream && progress.error.is_none() {
-        return Ok(([(CONTENT_TYPE, NDJSON)], lines(progress, updates)).into_response());
+    let mut progress = Progress::default().advance(updates.message().await);
+    if ndjson::is_requested(headers) && progress.error.is_none() {
+        return Ok(ndjson::respond(progress, updates));
     }
     while !progress.is_final() {
-        progress = progress.advance(&mut updates).await;
+        progress = progress.advance(updates.message().await);
     }
     let Some(mut problem) = progress.error else { return Ok(Json(progress).into_response()) };
     if progress.mutated > 0 {
         problem.detail += &format!("; at least {} messages were changed before this error", progress.mutated);
     }
     Err(problem)
-}
-
-/// Returns `first` and all later updates, as one line of JSON each.
-fn lines(first: Progress, updates: MessageStream<v1::MutationProgress>) -> Body {
-    Body::from_stream(stream::unfold((first, updates, false), |(mut progress, mut updates, is_sent)| async move {
-        if is_sent {
-            progress = Some(progress).filter(|it| !it.is_final())?.advance(&mut updates).await;
-        }
-        Some((serde_json::to_string(&progress).map(|line| line + "\n"), (progress, updates, true)))
-    }))
 }

@@ -60,8 +60,11 @@ pub struct Message {
     state: Option<MessageState>,
     /// The ID that the publisher set.
     id: Option<String>,
-    /// The body, or null if it was not requested.
+    /// The body, or null if it was not requested or is longer than a preview.
     body: Option<String>,
+    /// In a preview, the first 256 bytes of a longer body, if they are text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body_start: Option<String>,
     encoding: Option<Encoding>,
     body_bytes: u64,
     content_type: Option<String>,
@@ -100,6 +103,7 @@ impl From<v1::StoredMessage> for Message {
             state: MessageState::from_proto(stored.state),
             id: present(content.message_id),
             body,
+            body_start: if has_body { None } else { text_start(&content.body) },
             encoding,
             body_bytes: stored.body_bytes,
             content_type: present(content.content_type),
@@ -119,6 +123,18 @@ impl From<v1::StoredMessage> for Message {
             deaths: convert_all(stored.deaths),
             last_failure: stored.last_failure.map(Into::into),
         }
+    }
+}
+
+/// Decodes the start of a body, which may end in the middle of a character. Returns `None` unless it is text.
+fn text_start(start: &[u8]) -> Option<String> {
+    let end = match str::from_utf8(start) {
+        Err(error) if error.error_len().is_none() => error.valid_up_to(),
+        _ => start.len(),
+    };
+    match Encoding::encode(&start[..end]) {
+        (text, Encoding::Text) => present(text),
+        (_, Encoding::Base64) => None,
     }
 }
 

@@ -9,4 +9,5 @@ pub use super::namespaces::Namespace;
 pub use super::queue_health::{QueueConsumer, QueueSample};
 pub use super::queues::Queue;
 pub use super::schedules::{Firing, Schedule, ScheduleDetails, SchedulePreview};
+pub use super::search::SearchResult;
 pub use super::timeline::{Forecast, Timeline};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::message::ProducerSequence;
+use super::message::{Content, ProducerSequence};
 
 /// An operation that recalls, reschedules or expires a stored message.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
@@ -156,6 +156,16 @@ pub struct Filter {
     /// Whether to match failed messages. A recall also matches them if no state is selected.
     #[prost(bool, tag = "11")]
     pub failed: bool,
+    /// The text that the message ID must start with.
+    #[prost(string, tag = "12")]
+    pub message_id_prefix: String,
+    /// The exact message ID, or empty for any.
+    #[prost(string, tag = "13")]
+    pub message_id: String,
+    /// If not empty, a bulk operation looks up these sequence numbers instead of scanning its queue. They must be in
+    /// ascending order.
+    #[prost(uint64, repeated, tag = "14")]
+    pub sequences: Vec<u64>,
     /// The headers that a message must have. Their values must match exactly.
     #[prost(btree_map = "string, string", tag = "4")]
     pub headers: BTreeMap<String, String>,
@@ -192,20 +202,30 @@ impl Reschedule {
 }
 
 impl Filter {
-    /// Returns whether the filter has a condition on headers, so that matching must read the message.
-    pub fn has_header_condition(&self) -> bool {
-        !self.headers.is_empty() || !self.absent_headers.is_empty()
+    /// Returns whether the filter has a condition on the ID or headers, so that matching must read the message.
+    pub fn has_content_condition(&self) -> bool {
+        !self.headers.is_empty()
+            || !self.absent_headers.is_empty()
+            || !self.message_id_prefix.is_empty()
+            || !self.message_id.is_empty()
     }
 
-    /// Returns whether a message with `headers` meets the conditions on headers.
-    pub(crate) fn matches_headers(&self, headers: &BTreeMap<String, String>) -> bool {
-        self.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
+    /// Returns whether a message meets the conditions on its ID and headers.
+    pub(crate) fn matches_content(&self, Content { message_id, headers, .. }: &Content) -> bool {
+        message_id.starts_with(&self.message_id_prefix)
+            && (self.message_id.is_empty() || self.message_id == *message_id)
+            && self.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
             && !self.absent_headers.iter().any(|name| headers.contains_key(name))
     }
 
     /// Returns whether the filter has a condition on a message's last failure.
     pub fn has_failure_condition(&self) -> bool {
         self.retrying || self.error_group.is_some()
+    }
+
+    /// Returns whether any state is selected.
+    pub fn names_a_state(&self) -> bool {
+        self.scheduled || self.ready || self.leased || self.retained || self.failed
     }
 
     pub(crate) fn matches_priority(&self, priority: u32) -> bool {

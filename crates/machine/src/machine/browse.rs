@@ -137,7 +137,7 @@ impl Browse {
     /// Returns whether the filter matches every message in the requested state.
     fn is_unfiltered(&self) -> bool {
         let Filter { due_from_ms, due_before_ms, priority_min, priority_max, .. } = &self.filter;
-        !self.filter.has_header_condition()
+        !self.filter.has_content_condition()
             && !self.filter.has_failure_condition()
             && (*due_from_ms, *due_before_ms, *priority_min, *priority_max) == (0, 0, 0, None)
     }

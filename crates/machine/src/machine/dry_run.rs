@@ -32,7 +32,7 @@ fn count(store: &impl StoreRead, state: &State, mut scan: FilterScan<'_>, now_ms
     while let Some(page) = scan.next_page(store, upstream)? {
         for row in page {
             let found = match scan.phase() {
-                Phase::Held | Phase::Rerouted => scan.visit_held(store, upstream, now_ms, row)?.map(|held| held.found),
+                phase if phase.is_upstream() => scan.visit_held(store, upstream, now_ms, row)?.map(|held| held.found),
                 _ => scan.visit(store, queues, now_ms, row)?,
             };
             let destination = match (scan.plan, scan.phase()) {

@@ -22,7 +22,7 @@ use super::versions::Arrival;
 use crate::command::{Filter, MutateMatching, Mutation, RedriveMatching, Reschedule};
 use crate::record::{MessageRecord, MutationOutcome};
 use crate::reply::{NotRedriven, Refusal, Reply};
-use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, corrupt, key};
+use crate::store::{RecordKey, RowKey, StoreRead, StoreResult, Table, Value, corrupt, key};
 
 /// The number of index entries to read at a time.
 const PAGE: usize = 250;
@@ -40,12 +40,27 @@ pub(crate) enum Phase {
     Leased = 4,
     Retained = 5,
     Failed = 6,
+    /// The messages in [`Filter::sequences`]. This phase and the next replace all others.
+    Listed = 8,
+    /// The messages in [`Filter::sequences`] that delayed exchanges hold for the queue.
+    ListedHeld = 9,
 }
 
 impl Phase {
     /// Returns whether the messages are in holding queues.
     pub fn is_upstream(self) -> bool {
-        matches!(self, Phase::Held | Phase::Rerouted)
+        matches!(self, Phase::Held | Phase::Rerouted | Phase::ListedHeld)
+    }
+
+    /// Returns the phase that visits a queue's own messages in `state`.
+    fn of(state: MessageState) -> Phase {
+        match state {
+            MessageState::Scheduled => Phase::Scheduled,
+            MessageState::Ready => Phase::Ready,
+            MessageState::Leased => Phase::Leased,
+            MessageState::Retained => Phase::Retained,
+            MessageState::Failed => Phase::Failed,
+        }
     }
 
     fn next(self) -> Option<Phase> {
@@ -56,7 +71,8 @@ impl Phase {
             Phase::Ready => Some(Phase::Leased),
             Phase::Leased => Some(Phase::Retained),
             Phase::Retained => Some(Phase::Failed),
-            Phase::Failed => None,
+            Phase::Listed => Some(Phase::ListedHeld),
+            Phase::Failed | Phase::ListedHeld => None,
         }
     }
 }
@@ -107,10 +123,16 @@ struct Cursor {
 
 impl Cursor {
     /// Decodes the cursor given in a command. An empty cursor starts a new scan, with `started_ms` as its start time.
-    fn resume(given: &Bytes, queue_id: u64, started_ms: u64, last_sequence: u64) -> Result<Cursor, Refusal> {
+    fn resume(
+        given: &Bytes,
+        filter: &Filter,
+        queue_id: u64,
+        started_ms: u64,
+        last_sequence: u64,
+    ) -> Result<Cursor, Refusal> {
         if given.is_empty() {
             return Ok(Cursor {
-                phase: Phase::Held,
+                phase: if filter.sequences.is_empty() { Phase::Held } else { Phase::Listed },
                 started_ms,
                 last_sequence,
                 last_routed: last_sequence,
@@ -144,6 +166,8 @@ impl Cursor {
             5 => Phase::Retained,
             6 => Phase::Failed,
             7 => Phase::Rerouted,
+            8 => Phase::Listed,
+            9 => Phase::ListedHeld,
             _ => return None,
         };
         let (started_ms, last_sequence) = key::parse_message(text.get(1..17)?)?;
@@ -188,7 +212,7 @@ impl<'a> FilterScan<'a> {
     pub fn mutation(queues: &Queues, meta: &Meta, now_ms: u64, command: &'a MutateMatching) -> Result<Self, Refusal> {
         let MutateMatching { queue, filter, revoke, cursor, mutation, .. } = command;
         let (queue_id, mut mutation) = (queues.resolve(queue)?, mutation.ok_or(Refusal::NothingToDo)?);
-        let cursor = Cursor::resume(cursor, queue_id, now_ms, meta.row().last_sequence)?;
+        let cursor = Cursor::resume(cursor, filter, queue_id, now_ms, meta.row().last_sequence)?;
         if let Mutation::Reschedule(to) = &mut mutation {
             // Measure the delay from the start of the scan, so that all batches set the same due time.
             *to = Reschedule { delay_ms: 0, due_at_ms: to.due_ms(cursor.started_ms).max(1) };
@@ -202,7 +226,7 @@ impl<'a> FilterScan<'a> {
         let RedriveMatching { queue, filter, cursor, to } = command;
         let queue_id = queues.resolve(queue)?;
         let plan = Plan::Redrive(if to.is_empty() { None } else { Some(queues.resolve(to)?) });
-        let cursor = Cursor::resume(cursor, queue_id, now_ms, meta.row().last_sequence)?;
+        let cursor = Cursor::resume(cursor, filter, queue_id, now_ms, meta.row().last_sequence)?;
         Ok(FilterScan { queue_id, filter, plan, progress: Progress::default(), revoke: false, cursor })
     }
 
@@ -213,10 +237,13 @@ impl<'a> FilterScan<'a> {
     /// Returns whether the filter requires scanning `phase`.
     pub fn includes(&self, phase: Phase) -> bool {
         let Filter { scheduled, ready, leased, retained, failed, .. } = *self.filter;
-        let is_any = !(scheduled || ready || leased || retained || failed);
+        let is_any = !self.filter.names_a_state();
         let is_purge = is_any && matches!(self.plan, Plan::Mutate(Mutation::Recall(_)));
         match phase {
-            Phase::Held | Phase::Rerouted => (is_any || scheduled) && matches!(self.plan, Plan::Mutate(_)),
+            Phase::Listed => true,
+            Phase::Held | Phase::Rerouted | Phase::ListedHeld => {
+                (is_any || scheduled) && matches!(self.plan, Plan::Mutate(_))
+            }
             Phase::Scheduled => is_any || scheduled,
             Phase::Ready => is_any || ready,
             Phase::Leased => is_any || leased,
@@ -250,10 +277,19 @@ impl<'a> FilterScan<'a> {
             Phase::Leased => Table::Leases,
             Phase::Rerouted | Phase::Retained => Table::Retained,
             Phase::Failed => Table::Failed,
+            Phase::Listed | Phase::ListedHeld => Table::Messages,
         }
     }
 
     fn rows(&self, store: &impl StoreRead, upstream: Upstream<'_>) -> StoreResult<Vec<(RowKey, Value)>> {
+        if self.phase() == Phase::ListedHeld && upstream.holding_queues().is_empty() {
+            return Ok(Vec::new());
+        }
+        if self.table() == Table::Messages {
+            let keys = self.filter.sequences.iter().map(|sequence| key::message(self.queue_id, *sequence));
+            let remaining = keys.filter(|it| it[..] >= self.cursor.from[..]).take(PAGE);
+            return Ok(remaining.map(|it| (RowKey::from(&it[..]), Bytes::new().into())).collect());
+        }
         if self.phase() == Phase::Held {
             return scan_due(
                 store,
@@ -294,6 +330,8 @@ impl<'a> FilterScan<'a> {
             Table::Leases => {
                 key::parse_message(&row_key).and_then(|(_, sequence)| messages::locate_leased(queue, sequence))
             }
+            Table::Messages => messages::locate(store, queue, RecordKey::parse(&row_key)?.sequence)?
+                .filter(|found| self.includes(Phase::of(found.state))),
             table => messages::locate_by_index(store, queue, table, &row_key, value)?,
         };
         let Some(found) = found else { return Ok(None) };
@@ -328,7 +366,14 @@ impl<'a> FilterScan<'a> {
     ) -> StoreResult<Option<Held>> {
         self.progress.examined += 1;
         self.cursor.from = key::successor(&held::with_queue(self.queue_id, &row.0));
-        let mut held = upstream.at_row(store, row, &mut self.progress.bytes_read)?.filter(|it| {
+        let bytes_read = &mut self.progress.bytes_read;
+        let held = match self.cursor.phase {
+            Phase::ListedHeld => {
+                upstream.find(store, &upstream.holding_queues(), RecordKey::parse(&row.0)?.sequence, bytes_read)?
+            }
+            _ => upstream.at_row(store, row, bytes_read)?,
+        };
+        let mut held = held.filter(|it| {
             it.found.position.sequence <= self.cursor.last_sequence
                 && it.matches(&upstream.queues[self.queue_id], self.filter)
         });
@@ -438,7 +483,7 @@ pub fn matches_filter(
     }
     let is_in_range =
         filter.matches_due_time(found.position.due_at_ms) && filter.matches_priority(found.ticket.priority);
-    if !filter.has_header_condition() && !filter.has_failure_condition() {
+    if !filter.has_content_condition() && !filter.has_failure_condition() {
         return Ok(is_in_range);
     }
     *bytes_read = bytes_read.saturating_add(found.ticket.read_bytes());
@@ -447,6 +492,6 @@ pub fn matches_filter(
     } else {
         None
     };
-    let message = message.filter(|it| filter.matches_headers(&it.content.headers));
+    let message = message.filter(|it| filter.matches_content(&it.content));
     message.map_or(Ok(false), |it| last_failures::matches(store, queue, filter, found, &it))
 }

@@ -3,7 +3,7 @@
 //! Nothing is indexed by destination, because bindings can change until a message is due. Instead, each candidate is
 //! routed when it is looked up, so publishing pays nothing for this view.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::messages::{Located, MessageState};
@@ -28,7 +28,7 @@ const LOOKUP_BYTES: u64 = 256;
 const FOREIGN_BYTES_MAX: u64 = 8 * MUTATE_BYTES_MAX;
 
 /// A message in a holding queue, which the current bindings route to a given queue.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Held {
     /// The ID of the holding queue.
     pub holding: u64,
@@ -57,7 +57,7 @@ impl Held {
         filter.matches_due_time(self.found.position.due_at_ms)
             && !filter.has_failure_condition()
             && filter.matches_priority(self.seen_from(queue).ticket.priority)
-            && filter.matches_headers(&self.row.content.headers)
+            && filter.matches_content(&self.row.content)
     }
 }
 
@@ -205,6 +205,18 @@ impl Upstream<'_> {
         found: Located,
         bytes_read: &mut u64,
     ) -> StoreResult<Option<Held>> {
+        let routed = self.targets(store, holding, found, bytes_read)?;
+        Ok(routed.and_then(|(held, targets)| targets.contains(&self.queue_id).then_some(held)))
+    }
+
+    /// Routes a held message, and returns it with the IDs of all queues that are waiting for it.
+    pub fn targets(
+        self,
+        store: &impl StoreRead,
+        holding: u64,
+        found: Located,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Option<(Held, BTreeSet<u64>)>> {
         let sequence = found.position.sequence;
         let excluded = exclusions::read(store, self.meta, holding, sequence)?;
         *bytes_read += size_of_val(&excluded[..]) as u64;
@@ -223,7 +235,7 @@ impl Upstream<'_> {
         for id in &excluded {
             targets.remove(id);
         }
-        Ok(targets.contains(&self.queue_id).then_some(Held { holding, found, row, is_shared: targets.len() > 1 }))
+        Ok(Some((Held { holding, found, row, is_shared: targets.len() > 1 }, targets)))
     }
 }
 

@@ -160,6 +160,6 @@ fn get(store: &impl StoreRead, record_key: RecordKey) -> StoreResult<Option<Arc<
     store.get(Table::Messages, &record_key.encode())?.map(decode_shared).transpose()
 }
 
-pub(super) fn decode_shared(value: Value) -> StoreResult<Arc<MessageRecord>> {
+pub fn decode_shared(value: Value) -> StoreResult<Arc<MessageRecord>> {
     value.shared_record().map_or_else(|| decode(Table::Messages, value).map(Arc::new), Ok)
 }

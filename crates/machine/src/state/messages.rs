@@ -29,7 +29,7 @@ impl MessageState {
 }
 
 /// A message's current state and its position in the queue.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Located {
     pub state: MessageState,
     pub position: Position,

@@ -181,13 +181,11 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
         retained: words.flag("retained"),
         failed: words.flag("failed"),
         headers: words.headers()?,
-        absent_headers: Vec::new(),
-        error_group: None,
-        retrying: false,
         due_from_ms: words.number("from", 0)?,
         due_before_ms: words.number("before", 0)?,
         priority_min: words.number("priority_min", 0)?,
         priority_max: words.text("priority_max").map(|priority| number(&priority)).transpose()?,
+        ..Filter::default()
     })
 }
 

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 
 use crate::admission::cpu_scheduler::CpuScheduler;
 use crate::admission::principal::{Principal, on_behalf_of};
+use crate::admission::search_pacer::SearchPacer;
 use crate::admission::units::format_bytes;
 use crate::status::{overloaded, unavailable};
 
@@ -74,6 +75,7 @@ pub struct PerUserLimits {
     public_calls: Shares<Principal>,
     reads: Shares<FairnessKey>,
     cpu_scheduler: CpuScheduler,
+    searches: SearchPacer,
     refused: IntCounterVec,
     refused_requests: IntCounter,
     refused_responses: IntCounter,
@@ -108,6 +110,7 @@ impl PerUserLimits {
             public_calls: Shares::new(PUBLIC_CALLS_MAX),
             reads: Shares::new(READS_MAX),
             cpu_scheduler: CpuScheduler::new(registry)?,
+            searches: SearchPacer::new(registry)?,
             refused_requests: refused.with_label_values(&["requests"]),
             refused,
             refused_responses,
@@ -167,6 +170,11 @@ impl PerUserLimits {
     /// Runs `work`, charging its CPU time and Raft proposals to a user. Use this for work that runs in a separate task.
     pub fn work<F: Future>(&self, fairness_key: FairnessKey, work: F) -> impl Future<Output = F::Output> + use<F> {
         self.cpu_scheduler.schedule(fairness_key, on_behalf_of(fairness_key, work))
+    }
+
+    /// Returns the limiter that all searches on this node share.
+    pub fn searches(&self) -> &SearchPacer {
+        &self.searches
     }
 
     /// Waits for a permit to read queue contents.

@@ -163,7 +163,12 @@ pub fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
 /// Returns whether `selection` selects exactly the ready messages, as AMQP's `queue.purge` does.
 pub fn is_purge(selection: &v1::Selection) -> bool {
     let ready = v1::Filter { states: vec![v1::MessageState::Ready.into()], ..Default::default() };
-    selection.filter == Some(ready) && !selection.revoke && !selection.all && !selection.dry_run
+    selection.filter == Some(ready)
+        && !selection.revoke
+        && !selection.all
+        && !selection.all_queues
+        && selection.handles.is_empty()
+        && !selection.dry_run
 }
 
 pub fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
@@ -201,7 +206,14 @@ pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
 /// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,
 /// because it reveals as much information as a real run.
 pub fn selected(selection: Option<&v1::Selection>) -> Requirements<'_> {
-    selection.map_or(vec![User], |selection| vec![Recall(&selection.queue)])
+    let needs: Requirements<'_> = selection.into_iter().flat_map(named_queues).map(Recall).collect();
+    if needs.is_empty() { vec![Requirement::Admitted] } else { needs }
+}
+
+/// Returns the queues that a selection names. With `all_queues`, the handler checks each queue instead.
+pub fn named_queues(selection: &v1::Selection) -> impl Iterator<Item = &str> {
+    let queue = (!selection.all_queues && selection.handles.is_empty()).then_some(selection.queue.as_str());
+    queue.into_iter().chain(selection.handles.iter().map(|handle| handle.queue.as_str()))
 }
 
 #[cfg(test)]
@@ -220,6 +232,17 @@ mod tests {
         assert_eq!(of(&[("queue", "a, b c")]), "any permission on `a`; any permission on `b c`");
         assert_eq!(of(&[("queueFromEnv", "a")]), "any permission on `a`");
         assert_eq!(of(&[("leadTime", "1m")]), "a login");
+    }
+
+    #[test]
+    fn a_selection_of_handles_requires_permission_on_each_queue_and_is_never_a_purge() {
+        let handles = ["a", "b"].map(|queue| v1::Handle { queue: queue.into(), ..Default::default() }).into();
+        let filter = Some(v1::Filter { states: vec![v1::MessageState::Ready.into()], ..Default::default() });
+        let selection = Some(v1::Selection { handles, filter, ..Default::default() });
+        let recall = v1::RecallMatchingRequest { selection: selection.clone() };
+        assert_eq!(recall.requirements(), [Recall("a"), Recall("b")]);
+        let redrive = v1::RedriveMatchingRequest { selection, to_queue: "q".into() };
+        assert_eq!(redrive.requirements(), [Recall("a"), Recall("b"), Read("a"), Read("b"), Write("q")]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Request handlers. Each type handles a group of related operations, which are documented in the `.proto` files.
 
 pub mod backups;
+pub mod bulk;
 pub mod cluster;
 pub mod consume;
 pub mod deliveries;
@@ -15,6 +16,7 @@ pub mod queues;
 pub mod receive;
 pub mod mutate;
 pub mod schedules;
+pub mod searcher;
 pub mod time;
 pub mod users;
 pub mod time_zones;

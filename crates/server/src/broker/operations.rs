@@ -11,8 +11,8 @@ use crate::auth::Requirement::{
     Administrator, Admitted, AnyPermission, Browse, Configure, List, Purge, Read, User, Write,
 };
 use crate::auth::requirements::{
-    PermissionRule, Requirements, binding, declared, is_purge, recalled, restored, selected, targets, targets_of,
-    updated, viewed,
+    PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, restored, selected, targets,
+    targets_of, updated, viewed,
 };
 use crate::broker::context::CallContext;
 use crate::broker::local::{Handler, Handling, LocalBroker};
@@ -143,7 +143,7 @@ operations! {
         RedriveMatchingRequest => inventory.redrive_matching, |it| {
             let mut needs = selected(it.selection.as_ref());
             if !it.to_queue.is_empty() {
-                needs.extend(it.selection.iter().map(|selection| Read(&selection.queue)));
+                needs.extend(it.selection.iter().flat_map(named_queues).map(Read));
                 needs.push(Write(&it.to_queue));
             }
             needs
@@ -154,6 +154,8 @@ operations! {
         ListErrorGroupsRequest => inventory.list_error_groups,
             |it| vec![if it.queue.is_empty() { AnyPermission } else { Browse(&it.queue) }];
         BrowseMessagesRequest => inventory.browse_messages, |it| vec![Browse(&it.queue)];
+        SearchMessagesRequest => inventory.search_messages,
+            |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
         ForecastRequest => inventory.forecast, |it| vec![viewed(&it.queue)];
         GetTimelineRequest => inventory.get_timeline,
             |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];

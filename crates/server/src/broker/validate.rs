@@ -33,7 +33,7 @@ pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
 pub use history::history_subject;
 pub use inventory::{
-    Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, timeline, wanted,
+    Named, Scope, Selected, Wanted, browse, forecast, new_time, redrive, search, selection, target, timeline, wanted,
 };
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};

@@ -290,6 +290,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::BrowseMessagesRequest { queue: q(), ..Default::default() }.encode_to_vec(),
             "b",
         ),
+        (
+            "Inventory/SearchMessages",
+            v1::SearchMessagesRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            "b",
+        ),
         ("Inventory/GetHistory", v1::GetHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
         ("Inventory/GetJobHistory", v1::GetJobHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
         (

@@ -119,6 +119,13 @@ impl Database {
         self.seek(table, from, to, ReadOptions::default())
     }
 
+    /// Like [`Self::rows`], but does not populate the block cache.
+    pub(super) fn uncached_rows(&self, table: Table, from: &[u8], to: &[u8]) -> Rows<'_> {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        self.seek(table, from, to, options)
+    }
+
     /// Returns a cursor over the rows with `first <= key <= last` that ends early at a long run of tombstones.
     pub(super) fn dense_rows(&self, table: Table, first: &[u8], last: &[u8], fills_cache: bool) -> Rows<'_> {
         let mut options = ReadOptions::default();

@@ -15,6 +15,11 @@ use crate::snapshot::space;
 /// column family. Flushing less data is not worth the cost of creating and syncing new files.
 const IDLE_BYTES_MAX: usize = 128 << 10;
 
+/// The number of rows after which [`StateReader::scan_page`] ends a page.
+const PAGE_ROWS_MAX: usize = 256;
+/// The size after which [`StateReader::scan_page`] ends a page.
+const PAGE_BYTES_MAX: usize = 256 << 10;
+
 /// A handle for reading the committed state from any thread, concurrently with commits. Every read sees the latest
 /// commit, even after a snapshot has been installed.
 ///
@@ -62,6 +67,44 @@ impl StateReader {
             self.reported(database.flush())?;
         }
         Ok(())
+    }
+
+    /// Reads a page of the rows with `from <= key < to`, for a long scan. Returns the rows and the last key that the page
+    /// covers, or `None` at the end of the range.
+    ///
+    /// Unlike [`StoreRead::scan`], this neither blocks commits while it reads from disk nor fills the block cache. A row
+    /// that is written or deleted during the call may or may not be returned.
+    pub fn scan_page(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+    ) -> Result<(scan::RowList, Option<RowKey>), StoreError> {
+        if from >= to {
+            return Ok((Vec::new(), None));
+        }
+        let (database, pending) = {
+            let committed = self.committed.read();
+            let pending = committed.range(table, from, to).take(PAGE_ROWS_MAX);
+            let pending: Vec<_> = pending.map(|(key, write)| (key.clone(), write.clone())).collect();
+            (committed.database().clone(), pending)
+        };
+        // The page must not extend past the buffered writes that were copied.
+        let mut last = pending.get(PAGE_ROWS_MAX - 1).map(|(key, _)| key.clone());
+        let to = last.as_ref().map_or_else(|| to.to_vec(), |last| [&last[..], &[0]].concat());
+        let (mut counted, mut bytes) = (0, 0);
+        let is_full = |found: &scan::RowList| {
+            bytes += found[counted..].iter().map(|(_, value)| value.size()).sum::<usize>();
+            counted = found.len();
+            let is_full = counted >= PAGE_ROWS_MAX || bytes >= PAGE_BYTES_MAX;
+            if is_full {
+                last = found.last().map(|(key, _)| key.clone());
+            }
+            is_full
+        };
+        let pending = pending.iter().map(|(key, write)| (key, write));
+        let rows = scan::merged_until(database.uncached_rows(table, from, &to), pending, table, is_full);
+        Ok((scan::reported(rows, &self.corruption)?, last))
     }
 
     fn reported<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, StateError> {

@@ -5,12 +5,12 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use dwell_machine::{RowKey, StoreError, Table, Value};
 
-use super::database::Database;
+use super::database::{Database, Rows};
 use super::overlay::Pending;
 use crate::corruption::{CorruptPart, CorruptionSignal, is_database_corruption};
 
 /// A table's rows.
-type RowList = Vec<(RowKey, Value)>;
+pub(super) type RowList = Vec<(RowKey, Value)>;
 
 pub(super) fn read_error(table: Table) -> impl FnOnce(rocksdb::Error) -> StoreError {
     move |error| {
@@ -42,10 +42,19 @@ pub(super) fn merged<'a>(
     to: &[u8],
     limit: usize,
 ) -> Result<RowList, StoreError> {
+    merged_until(database.rows(table, from, to), pending, table, |found| found.len() >= limit)
+}
+
+/// Like [`merged`], but ends once `is_full` accepts the rows found so far.
+pub(super) fn merged_until<'a>(
+    mut rows: Rows<'_>,
+    pending: impl Iterator<Item = (&'a RowKey, &'a Pending)>,
+    table: Table,
+    mut is_full: impl FnMut(&RowList) -> bool,
+) -> Result<RowList, StoreError> {
     let mut found = Vec::new();
     let mut pending = pending.peekable();
-    let mut rows = database.rows(table, from, to);
-    while found.len() < limit {
+    while !is_full(&found) {
         // Take the smaller key next. If the keys are equal, the pending write takes precedence.
         let order = match (pending.peek(), rows.current()) {
             (None, None) => break,

@@ -1,4 +1,4 @@
-//! Compares batched reads with individual reads.
+//! Compares batched and paged reads with individual reads.
 
 use bytes::Bytes;
 use dwell_machine::{RowKey, Store, StoreRead, Table};
@@ -33,4 +33,28 @@ fn a_batch_returns_the_same_values_as_individual_reads() {
         let expected: Vec<_> = keys.iter().map(|key| reader.get(Table::Messages, key).unwrap()).collect();
         assert_eq!(reader.get_many(Table::Messages, &keys).unwrap(), expected, "from {first} in steps of {stride}");
     }
+}
+
+#[test]
+fn pages_are_bounded_and_together_equal_a_scan() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    let value = |number: u64| Bytes::from(vec![1; if number < 10 { 200_000 } else { 1 }]);
+    (0..ROWS).for_each(|number| store.put(Table::Messages, &key(number), value(number)));
+    store.commit(b"applied").unwrap();
+    store.flush().unwrap();
+    // The commit buffer holds more deletions than fit in a page.
+    (100..700).for_each(|number| store.delete(Table::Messages, &key(number)));
+    store.put(Table::Messages, &key(ROWS), value(ROWS));
+    store.commit(b"applied").unwrap();
+
+    let (reader, end) = (store.reader(), key(ROWS + 1));
+    let (mut all, mut next) = (Vec::new(), Some(Vec::new()));
+    while let Some(from) = next {
+        let (rows, last) = reader.scan_page(Table::Messages, &from, &end).unwrap();
+        assert!(rows.iter().map(|(_, value)| value.size()).sum::<usize>() < 500_000);
+        all.extend(rows);
+        next = last.map(|last| [&last[..], &[0]].concat());
+    }
+    assert!(all == reader.scan(Table::Messages, &[], &end, usize::MAX).unwrap());
 }

@@ -1,5 +1,8 @@
 //! Progress output for bulk mutations.
 
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
 use dwell_client::{BulkMutation, MutationProgress};
 use futures::StreamExt as _;
 use serde_json::Value;
@@ -10,7 +13,10 @@ use crate::output::{self, OutputFormat, json_fields};
 /// The value of `done` for `dwell redrive`.
 pub const REDRIVEN: &str = "redriven";
 
-/// Prints each progress update of a bulk operation and returns the final totals.
+/// The time between two lines of progress in text output.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Prints the progress of a bulk operation and returns the final totals.
 pub async fn report(
     format: OutputFormat,
     mut steps: BulkMutation,
@@ -19,16 +25,33 @@ pub async fn report(
     due: Option<DueTime>,
 ) -> anyhow::Result<MutationProgress> {
     let mut last = MutationProgress::default();
+    let (mut printed, mut unprinted) = (Instant::now(), None::<String>);
     while let Some(progress) = steps.next().await {
+        if let (Err(_), Some(text)) = (&progress, unprinted.take()) {
+            output::line(text)?;
+        }
         last = progress?;
         let mut text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
         let mut value = progress_json(&last, dry_run);
         if let Some(due) = due.filter(|_| last.done && last.mutated > 0) {
             due.add_to(&mut text, &mut value);
         }
-        output::print(format, text, value)?;
+        if last.done || format == OutputFormat::Json || printed.elapsed() >= REPORT_INTERVAL {
+            output::print(format, text, value)?;
+            printed = Instant::now();
+        } else {
+            unprinted = Some(text);
+        }
     }
     Ok(last)
+}
+
+/// Fails if a finished operation did not reach some of the selected queues or messages.
+pub fn check_complete(progress: &MutationProgress) -> anyhow::Result<()> {
+    let MutationProgress { queues_denied, not_found, .. } = *progress;
+    ensure!(queues_denied == 0, "skipped {} from which you may not recall", output::plural(queues_denied, "queue"));
+    ensure!(not_found == 0, "{} could not be found; run `dwell get` to see why", output::plural(not_found, "message"));
+    Ok(())
 }
 
 fn progress_text(progress: &MutationProgress, done: &str) -> String {
@@ -69,13 +92,15 @@ fn leased_text(progress: &MutationProgress, done: &str) -> String {
     }
 }
 
-/// Describes the messages that a redrive skipped or dropped, grouped by reason.
+/// Describes the messages that were skipped or dropped, grouped by reason.
 fn not_redriven_text(progress: &MutationProgress) -> String {
     let reasons = [
         (progress.without_origin, "skipped (no original queue; use --to-queue)"),
         (progress.queue_missing, "skipped (original queue no longer exists; use --to-queue)"),
         (progress.queue_full, "skipped (destination queue is full)"),
         (progress.superseded, "superseded (dropped in favor of a newer message with the same ID)"),
+        (progress.not_found, "not found"),
+        (progress.queues_denied, "of the queues skipped (no recall permission)"),
     ];
     let counted = reasons.into_iter().filter(|(messages, _)| *messages > 0);
     counted.map(|(messages, reason)| format!(", {messages} {reason}")).collect()
@@ -84,7 +109,7 @@ fn not_redriven_text(progress: &MutationProgress) -> String {
 fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
     json_fields! {
         progress => examined, matched, mutated, revoked, leased, unchanged, without_origin, queue_missing, queue_full,
-            superseded, done;
+            superseded, not_found, queues_denied, done;
         "dry_run": dry_run,
     }
 }

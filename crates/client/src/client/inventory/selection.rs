@@ -89,6 +89,18 @@ impl Filter {
         self
     }
 
+    /// Matches messages with exactly this ID. An empty ID is no condition.
+    pub fn message_id(mut self, id: impl Into<String>) -> Filter {
+        self.0.message_id = id.into();
+        self
+    }
+
+    /// Matches messages whose ID starts with `prefix`.
+    pub fn message_id_prefix(mut self, prefix: impl Into<String>) -> Filter {
+        self.0.message_id_prefix = prefix.into();
+        self
+    }
+
     /// Matches messages whose header `key` equals `value`.
     pub fn header(mut self, key: impl Into<String>, value: impl Into<String>) -> Filter {
         self.0.headers.insert(key.into(), value.into());
@@ -136,7 +148,7 @@ impl Filter {
     }
 }
 
-/// The messages that a bulk mutation applies to: either those that match a filter, or a whole queue.
+/// The messages that a bulk mutation applies to: those that match a filter, a list of handles, or a whole queue.
 ///
 /// The server rejects an empty filter with [`Error::InvalidArgument`](crate::Error::InvalidArgument), to prevent
 /// selecting every message by accident. Use `Selection::all` to select a whole queue.
@@ -152,6 +164,18 @@ impl Selection {
     /// Selects the messages in a queue that match `filter`, which must not be empty.
     pub fn matching(queue: impl Into<String>, filter: Filter) -> Selection {
         Selection(v1::Selection { queue: queue.into(), filter: Some(filter.into_proto()), ..Default::default() })
+    }
+
+    /// Selects the messages that match `filter`, which must not be empty, in all queues from which the user may recall.
+    /// Check [`MutationProgress::queues_denied`](crate::MutationProgress::queues_denied).
+    pub fn in_all_queues(filter: Filter) -> Selection {
+        Selection(v1::Selection { all_queues: true, ..Selection::matching("", filter).0 })
+    }
+
+    /// Selects those of 1 to 1000 messages that match `filter`, which may be empty. The others are counted in
+    /// [`MutationProgress::not_found`](crate::MutationProgress::not_found).
+    pub fn handles(handles: impl IntoIterator<Item = v1::Handle>, filter: Filter) -> Selection {
+        Selection(v1::Selection { handles: handles.into_iter().collect(), ..Selection::matching("", filter).0 })
     }
 
     /// Also selects leased messages, and revokes their leases.

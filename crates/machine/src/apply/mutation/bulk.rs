@@ -37,7 +37,9 @@ fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>, recall_pattern
         let page_end = page.last().map(|(row_key, _)| row_key.to_vec()).unwrap_or_default();
         for row in page {
             let now_ms = step.clock.now_ms();
-            if let (Phase::Held | Phase::Rerouted, Plan::Mutate(mutation)) = (scan.phase(), scan.plan) {
+            if let Plan::Mutate(mutation) = scan.plan
+                && scan.phase().is_upstream()
+            {
                 if let Some(held) = scan.visit_held(step.store, step.upstream(scan.queue_id), now_ms, row)? {
                     let found = held.seen_from(&step.queues[scan.queue_id]);
                     scan.progress.count(held_copy::mutate(step, scan.queue_id, held, mutation, recall_pattern)?);

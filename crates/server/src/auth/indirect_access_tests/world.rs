@@ -271,7 +271,9 @@ impl World {
             Op::Redrive(from, to) => {
                 let to_queue = to.unwrap_or_default().into();
                 let request = v1::RedriveMatchingRequest { selection: ready_in(from), to_queue };
-                let (command, _) = validate::redrive(request.clone(), now_ms).ok()?;
+                let (validate::Selected { scope, filter, .. }, to) = validate::redrive(request.clone(), now_ms).ok()?;
+                let validate::Scope::Queue(queue) = scope else { return None };
+                let command = dwell_machine::RedriveMatching { queue, filter, to, ..Default::default() };
                 self.send(user, &request, Command::RedriveMatching(command))
             }
             Op::Wait => {

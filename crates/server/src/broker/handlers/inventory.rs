@@ -3,6 +3,7 @@
 mod error_groups;
 mod history;
 mod job_history;
+mod search;
 mod timeline;
 
 use dwell_api::MessageStream;
@@ -17,7 +18,9 @@ use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, ReadPermit};
+use crate::broker::handlers::bulk::BulkMutator;
 use crate::broker::handlers::mutate::Mutator;
+use crate::broker::handlers::searcher::Searcher;
 use crate::broker::resources::Resources;
 use crate::broker::validate::{self, Wanted};
 use crate::namespaces::namespace::Namespace;
@@ -27,6 +30,7 @@ use crate::namespaces::namespace::Namespace;
 pub struct InventoryHandler {
     executor: Executor,
     mutator: Mutator,
+    bulk: BulkMutator,
     namespace: Namespace,
     in_flight: PerUserLimits,
     clock: ClusterClock,
@@ -37,6 +41,7 @@ impl InventoryHandler {
         Self {
             executor: Executor::new(resources),
             mutator: Mutator::new(resources),
+            bulk: BulkMutator::new(resources),
             namespace: resources.namespace.clone(),
             in_flight: resources.in_flight.clone(),
             clock: resources.clock.clone(),
@@ -83,7 +88,7 @@ impl InventoryHandler {
         request: v1::RecallMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::Recall(Recall {});
-        self.mutator.mutate_selected(call, request.selection, mutation)
+        self.bulk.mutate(call, request.selection, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -96,7 +101,7 @@ impl InventoryHandler {
         request: v1::RescheduleMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = self.reschedule_mutation(request.time)?;
-        self.mutator.mutate_selected(call, request.selection, mutation)
+        self.bulk.mutate(call, request.selection, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -109,7 +114,7 @@ impl InventoryHandler {
         request: v1::ExpireMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let mutation = Mutation::ExpireNow(ExpireNow {});
-        self.mutator.mutate_selected(call, request.selection, mutation)
+        self.bulk.mutate(call, request.selection, mutation)
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -119,10 +124,10 @@ impl InventoryHandler {
     ))]
     pub async fn redrive_matching(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::RedriveMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        self.mutator.redrive_selected(request)
+        self.bulk.redrive(call, request)
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -199,6 +204,19 @@ impl InventoryHandler {
                 .collect(),
             next_page_token: page.next.unwrap_or_default(),
         })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn search_messages(
+        &self,
+        call: &CallContext,
+        request: v1::SearchMessagesRequest,
+    ) -> Result<MessageStream<v1::SearchProgress>, RequestError> {
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        let (queue, filter, purpose) = validate::search(request, self.clock.now_ms())?;
+        let group = self.executor.group();
+        let searcher = Searcher::start(group, self.in_flight.searches(), call, queue, filter, purpose).await?;
+        Ok(search::stream(group, self.namespace.clone(), searcher))
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

@@ -1,5 +1,7 @@
 //! Validates requests to modify or browse a queue's messages, or to forecast when they become due.
 
+use std::collections::BTreeMap;
+
 use dwell_machine as machine;
 use dwell_machine::limits::{BROWSE_PAGE_MAX, HORIZON_MS, HORIZONS_MAX, MUTATE_HANDLES_MAX};
 use dwell_proto::v1;
@@ -31,11 +33,22 @@ pub struct Named {
     pub only_failed: bool,
 }
 
-/// A selection of messages, specified by a queue and a filter.
+/// Where a bulk operation looks for messages.
+#[derive(Debug, PartialEq)]
+pub enum Scope {
+    Queue(String),
+    AllQueues,
+    /// Sequence numbers by queue name, and the namespace that the handles name, if any.
+    Handles {
+        sequences: BTreeMap<String, Vec<u64>>,
+        namespace: Option<String>,
+    },
+}
+
+/// The messages of a bulk operation.
 #[derive(Debug, PartialEq)]
 pub struct Selected {
-    /// The queue's name.
-    pub queue: String,
+    pub scope: Scope,
     /// The filter that messages must match.
     pub filter: machine::Filter,
     /// Whether to include messages that are currently leased to a consumer.
@@ -82,35 +95,74 @@ pub fn selection(selection: Option<v1::Selection>, now_ms: u64) -> Checked<Selec
 }
 
 fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
-    name("queue", &selection.queue)?;
-    let filter = under("filter", filter(selection.filter.unwrap_or_default(), now_ms))?;
-    match (selection.all, leaves_out(&filter)) {
+    let scope = scope(&selection)?;
+    let mut filter = under("filter", filter(selection.filter.unwrap_or_default(), now_ms))?;
+    let is_listed = !selection.handles.is_empty();
+    if is_listed && !filter.names_a_state() {
+        filter = machine::Filter { scheduled: true, ready: true, leased: true, retained: true, failed: true, ..filter };
+    }
+    match (selection.all, is_listed || leaves_out(&filter)) {
+        (true, _) if selection.queue.is_empty() => invalid("all", "requires a queue; purge one queue at a time"),
+        (false, false) if selection.all_queues => {
+            invalid("filter", "must have a condition that excludes some messages")
+        }
         (true, true) => invalid("all", "cannot be combined with conditions in `filter`; set only one of them"),
         (false, false) => invalid(
             "filter",
             "must have a condition that excludes some messages (empty `headers` do not count); set `all` to select \
              every message in the queue",
         ),
-        _ => Ok(Selected { queue: selection.queue, filter, revoke: selection.revoke, dry_run: selection.dry_run }),
+        _ => Ok(Selected { scope, filter, revoke: selection.revoke, dry_run: selection.dry_run }),
     }
 }
 
-/// Validates a request to redrive dead letters. Returns the command, along with a flag that is `true` for a dry run.
-pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(machine::RedriveMatching, bool)> {
-    let Selected { queue, mut filter, revoke, dry_run } = selection(request.selection, now_ms)?;
-    if revoke {
+fn scope(selection: &v1::Selection) -> Checked<Scope> {
+    let v1::Selection { queue, all_queues, handles, .. } = selection;
+    match (!queue.is_empty(), *all_queues, !handles.is_empty()) {
+        (_, false, false) => name("queue", queue).map(|_| Scope::Queue(queue.clone())),
+        (false, true, false) => Ok(Scope::AllQueues),
+        (false, false, true) => listed(handles),
+        (true, true, false) => invalid("all_queues", "cannot be combined with a queue name"),
+        (_, _, true) => invalid("handles", "cannot be combined with a queue name or `all_queues`"),
+    }
+}
+
+fn listed(handles: &[v1::Handle]) -> Checked<Scope> {
+    count("handles", handles.len(), 1, MUTATE_HANDLES_MAX)?;
+    let (mut sequences, mut namespace) = (BTreeMap::<String, Vec<u64>>::new(), None);
+    for (position, handle) in handles.iter().enumerate() {
+        name(&format!("handles[{position}].queue"), &handle.queue)?;
+        super::text(&format!("handles[{position}].namespace"), &handle.namespace)?;
+        if !handle.namespace.is_empty()
+            && *namespace.get_or_insert_with(|| handle.namespace.clone()) != handle.namespace
+        {
+            return invalid("handles", "must all belong to one namespace");
+        }
+        sequences.entry(handle.queue.clone()).or_default().push(handle.sequence);
+    }
+    Ok(Scope::Handles { sequences, namespace })
+}
+
+/// Validates a request to redrive dead letters. Returns the messages and their destination, which may be empty.
+pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(Selected, String)> {
+    let mut selected = selection(request.selection, now_ms)?;
+    if selected.revoke {
         return invalid("selection.revoke", "must not be set, because leased messages cannot be redriven");
     }
     let to = request.to_queue;
     if !to.is_empty() {
         name("to_queue", &to)?;
+        let is_source = match &selected.scope {
+            Scope::Queue(queue) => *queue == to,
+            Scope::Handles { sequences, .. } => sequences.contains_key(&to),
+            Scope::AllQueues => return invalid("to_queue", "requires a source queue or handles"),
+        };
+        if is_source {
+            return invalid("to_queue", "must differ from the source queue");
+        }
     }
-    if to == queue {
-        return invalid("to_queue", "must differ from the source queue");
-    }
-    let names_a_state = filter.scheduled || filter.ready || filter.leased || filter.retained || filter.failed;
-    filter.ready |= !names_a_state;
-    Ok((machine::RedriveMatching { queue, filter, cursor: Default::default(), to }, dry_run))
+    selected.filter.ready |= !selected.filter.names_a_state();
+    Ok((selected, to))
 }
 
 /// Returns `true` unless the filter matches every possible message.
@@ -123,11 +175,13 @@ fn leaves_out(filter: &machine::Filter) -> bool {
     );
     let is_any_time = filter.due_from_ms == 0 && filter.due_before_ms == 0;
     let is_any_priority = filter.priority_min == 0 && filter.priority_max.is_none_or(|max| max >= u8::MAX.into());
-    !(is_any_state && !filter.has_header_condition() && is_any_time && is_any_priority)
+    !(is_any_state && !filter.has_content_condition() && is_any_time && is_any_priority)
         || filter.has_failure_condition()
 }
 
 fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
+    super::text("message_id_prefix", &filter.message_id_prefix)?;
+    super::text("message_id", &filter.message_id)?;
     headers("headers", &filter.headers)?;
     header_names("absent_headers", filter.absent_headers.iter())?;
     let mut checked = machine::Filter {
@@ -139,6 +193,8 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
         retrying: filter.retrying,
         priority_min: priority("priority_min", filter.priority_min)?,
         priority_max: filter.priority_max.map(|max| priority("priority_max", max)).transpose()?,
+        message_id_prefix: filter.message_id_prefix,
+        message_id: filter.message_id,
         headers: filter.headers,
         absent_headers: filter.absent_headers,
         ..machine::Filter::default()
@@ -181,6 +237,17 @@ pub fn wanted(request: &v1::GetMessageRequest) -> Checked<Wanted> {
         (0, message_id) => Ok(Wanted::MessageId { message_id: message_id.to_owned(), after: request.after }),
         _ => invalid("message_id", "cannot be combined with `sequence`; set only one of them"),
     }
+}
+
+/// Validates a search request. The queue is `None` for all queues.
+pub fn search(
+    request: v1::SearchMessagesRequest,
+    now_ms: u64,
+) -> Checked<(Option<String>, machine::Filter, machine::SearchPurpose)> {
+    super::optional_name("queue", &request.queue)?;
+    let limit = page_size(request.limit).or_else(|error| invalid("limit", error.problem))?;
+    let filter = under("filter", filter(request.filter.unwrap_or_default(), now_ms))?;
+    Ok((Some(request.queue).filter(|queue| !queue.is_empty()), filter, machine::SearchPurpose::List(limit)))
 }
 
 /// Validates a browse request.
@@ -234,8 +301,6 @@ pub fn timeline(request: &v1::GetTimelineRequest, now_ms: u64) -> Checked<machin
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -335,6 +400,17 @@ mod tests {
             let expected = "`selection.all` cannot be combined with conditions in `filter`; set only one of them";
             assert_eq!(refused, expected);
         }
+    }
+
+    #[test]
+    fn a_selection_has_one_scope_and_cannot_purge_all_queues() {
+        let field = |given| selection(Some(given), NOW_MS).unwrap_err().field;
+        let everywhere = || v1::Selection { all_queues: true, ..Default::default() };
+        assert_eq!(field(everywhere()), "selection.filter");
+        assert_eq!(field(v1::Selection { all: true, ..everywhere() }), "selection.all");
+        assert_eq!(field(v1::Selection { queue: "q".into(), ..everywhere() }), "selection.all_queues");
+        let handles = vec![v1::Handle { queue: "q".into(), sequence: 1, ..Default::default() }];
+        assert_eq!(field(v1::Selection { handles, ..everywhere() }), "selection.handles");
     }
 
     #[test]

@@ -125,7 +125,8 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleMatchingRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Selected { queue, filter, revoke, dry_run } = selection(request.selection, NOW_MS)?;
+    let Selected { scope, filter, revoke, dry_run } = selection(request.selection, NOW_MS)?;
+    let super::Scope::Queue(queue) = scope else { return Ok(None) };
     let command =
         dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None };
     if dry_run {
@@ -137,7 +138,9 @@ fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
 }
 
 fn as_redrive(bytes: Bytes) -> Result<Option<Command>, Refused> {
-    let (command, dry_run) = redrive(decode::<v1::RedriveMatchingRequest>(bytes)?, NOW_MS)?;
+    let (Selected { scope, filter, dry_run, .. }, to) = redrive(decode::<v1::RedriveMatchingRequest>(bytes)?, NOW_MS)?;
+    let super::Scope::Queue(queue) = scope else { return Ok(None) };
+    let command = dwell_machine::RedriveMatching { queue, filter, to, ..Default::default() };
     if dry_run {
         let (machine, store) = with_a_queue();
         machine.count_redrive(&store, &command, NOW_MS).unwrap();
@@ -379,6 +382,8 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     }
     let filter = v1::Filter {
         states: vec![1, 2, 3],
+        message_id_prefix: "m".to_owned(),
+        message_id: "m1".to_owned(),
         headers: BTreeMap::from([("trace".to_owned(), "1".to_owned())]),
         absent_headers: vec!["tenant".to_owned()],
         due_from_ms: Some(SOON_MS),

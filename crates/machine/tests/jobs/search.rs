@@ -1,0 +1,102 @@
+//! Searches across queues, and bulk operations on their results.
+
+use dwell_machine::*;
+
+use super::fixture::*;
+use super::held::{delayed, later};
+
+fn prefix(text: &str) -> Filter {
+    Filter { message_id_prefix: text.into(), ..Filter::default() }
+}
+
+/// Runs a search one record at a time, and calls `between` with the number of each step before it.
+fn search(
+    node: &mut Node,
+    queue: Option<&str>,
+    filter: Filter,
+    mut between: impl FnMut(&mut Node, usize),
+) -> Vec<SearchMatch> {
+    let mut search = Search::start(&node.machine, queue, filter, SearchPurpose::List(10), |_, _| true).unwrap();
+    let mut matches = Vec::new();
+    for step in 0..10_000 {
+        between(node, step);
+        match search.next_step() {
+            SearchStep::Read(range) => {
+                let rows = node.store.scan(Table::Messages, &range.start, &range.end, 1).unwrap();
+                let last = rows.last().map(|(key, _)| key.clone());
+                search.sift(rows, last).unwrap();
+            }
+            SearchStep::Resolve => matches.extend(search.resolve(&node.machine, &node.store).unwrap()),
+            SearchStep::CatchUp => search.catch_up(&node.machine),
+            SearchStep::Done => return matches,
+        }
+    }
+    panic!("the search did not end");
+}
+
+fn ids(matches: &[SearchMatch]) -> Vec<String> {
+    let text = |it: &SearchMatch| format!("{}/{}", it.queue, it.view.as_ref().unwrap().record.content.message_id);
+    let mut ids: Vec<_> = matches.iter().map(text).collect();
+    ids.sort();
+    ids
+}
+
+#[test]
+fn a_message_that_changes_state_or_is_routed_at_any_step_is_found_once() {
+    for change_at in 0..25 {
+        let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
+        node.publish([named("a1"), named("a2"), named("b"), PublishMessage { delay_ms: 500, ..named("a3") }]);
+        node.publish([later(named("a4"), 500)]);
+        node.receive(2);
+        let found = search(&mut node, None, prefix("a"), |node, step| {
+            if step == change_at {
+                node.fail(0, HOUR_MS);
+                node.nack(1, Nack { reject: true, ..Nack::default() });
+                node.run_until(1000);
+                node.publish([named("a-too-new")]);
+            }
+        });
+        assert_eq!(ids(&found), ["jobs/a1", "jobs/a2", "jobs/a3", "jobs/a4", "other/a4"], "step {change_at}");
+    }
+}
+
+#[test]
+fn a_held_message_is_found_in_its_destination_or_else_in_its_holding_queue() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let astray = PublishMessage { routing_key: "typo".into(), ..later(named("a2"), HOUR_MS) };
+    node.publish([later(named("a1"), HOUR_MS), astray]);
+    let mut found = |queue| ids(&search(&mut node, queue, prefix("a"), |_, _| ()));
+    assert_eq!(found(None), ["jobs/a1", "later@delayed/a2"]);
+    assert_eq!(found(Some(QUEUE)), ["jobs/a1"]);
+    assert_eq!(found(Some("later@delayed")), ["later@delayed/a1", "later@delayed/a2"]);
+    assert!(found(Some("other")).is_empty());
+}
+
+#[test]
+fn a_search_counts_all_matches_and_previews_the_first() {
+    let mut node = Node::plain();
+    node.publish(vec![job(&"x".repeat(1000)); 30]);
+    node.receive(5);
+    let found = search(&mut node, None, Filter { ready: true, ..Filter::default() }, |_, _| ());
+    let sizes: Vec<_> =
+        found.iter().flat_map(|it| &it.view).map(|it| (it.record.content.body.len(), it.body_bytes)).collect();
+    assert_eq!((found.len(), sizes), (25, vec![(256, 1000); 10]));
+}
+
+#[test]
+fn a_bulk_operation_on_sequence_numbers_checks_the_filter_and_includes_held_messages() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.publish([named("a-leased"), named("a-ready"), named("b"), later(named("a-held"), HOUR_MS), named("a-other")]);
+    node.receive(1);
+    let reply = node.apply(Command::MutateMatching(MutateMatching {
+        queue: QUEUE.into(),
+        filter: Filter { sequences: vec![1, 2, 3, 4, 99], ..prefix("a") },
+        mutation: Some(Mutation::Recall(Recall {})),
+        ..Default::default()
+    }));
+    assert!(matches!(reply, Reply::MutatedMatching { mutated: 2, leased: 1, next: None, .. }), "{reply:?}");
+    assert_eq!(
+        ids(&search(&mut node, None, Filter::default(), |_, _| ())),
+        ["jobs/a-leased", "jobs/a-other", "jobs/b"]
+    );
+}

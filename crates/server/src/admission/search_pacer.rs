@@ -1,0 +1,104 @@
+//! Limits the time and memory that all searches on a node use together.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_metrics::RegistryExt as _;
+use dwell_pools::{Share, Shares};
+use prometheus::{IntCounter, Registry};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tonic::Status;
+
+use crate::admission::principal::Principal;
+use crate::status::overloaded;
+
+/// The maximum number of concurrent searches. One user can run half of them.
+const SEARCHES_MAX: usize = 32;
+/// The length of a pause relative to the work before it. Searches therefore use at most a third of a core.
+const PAUSE_FACTOR: u32 = 2;
+/// The resolution of timers. Shorter pauses accumulate.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The longest pause, so that one stalled read does not stop searches for even longer.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// A limiter that runs one step of one search at a time, with pauses in between. Cheap to clone.
+#[derive(Clone)]
+pub struct SearchPacer {
+    slots: Shares<Principal>,
+    /// The pause that is owed for earlier steps. The lock is fair, so searches take turns.
+    owed: Arc<Mutex<Duration>>,
+    examined: IntCounter,
+}
+
+/// The permit for one step. Move it to the thread that runs the step, so that a cancelled search is still charged.
+pub struct Turn(OwnedMutexGuard<Duration>);
+
+impl SearchPacer {
+    /// Creates the pacer and registers its metrics.
+    pub fn new(registry: &Registry) -> Result<SearchPacer, prometheus::Error> {
+        let slots = Shares::<Principal>::new(SEARCHES_MAX);
+        let (running, help) = (slots.clone(), "Running searches, including those of bulk operations on all queues.");
+        registry.gauge_fn("dwell_searches_in_flight", help, move || running.used() as f64)?;
+        let examined = registry.counter("dwell_search_examined_total", "Messages that searches have examined.")?;
+        Ok(SearchPacer { slots, owed: Arc::default(), examined })
+    }
+
+    /// Reserves a slot for a search, or fails if the user has reached their share.
+    pub fn admit(&self, principal: Principal) -> Result<Share<Principal>, Status> {
+        self.slots.take(principal, 1).ok_or_else(|| {
+            overloaded(format!(
+                "too many searches are running (at most {SEARCHES_MAX} per node, and half of that per user); cancel one \
+                 or retry later"
+            ))
+        })
+    }
+
+    /// Waits until the next step may run.
+    pub async fn turn(&self) -> Turn {
+        let mut owed = self.owed.clone().lock_owned().await;
+        if *owed >= PAUSE_MIN {
+            tokio::time::sleep((*owed).min(PAUSE_MAX)).await;
+            *owed = Duration::ZERO;
+        }
+        Turn(owed)
+    }
+
+    pub fn count_examined(&self, messages: u64) {
+        self.examined.inc_by(messages);
+    }
+}
+
+impl Turn {
+    /// Runs a step, and delays later steps in proportion to its duration.
+    pub fn run<T>(self, step: impl FnOnce() -> T) -> T {
+        let started = tokio::time::Instant::now();
+        let output = step();
+        self.charge(started.elapsed());
+        output
+    }
+
+    fn charge(mut self, worked: Duration) {
+        *self.0 += worked * PAUSE_FACTOR;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_searches_share_one_budget() {
+        let (pacer, started) = (SearchPacer::new(&Registry::new()).unwrap(), tokio::time::Instant::now());
+        let step = || async { pacer.turn().await.charge(Duration::from_millis(10)) };
+        tokio::join!(step(), step(), step());
+        assert!(started.elapsed() >= Duration::from_millis(20) * PAUSE_FACTOR);
+    }
+
+    #[test]
+    fn one_user_cannot_take_every_slot() {
+        let pacer = SearchPacer::new(&Registry::new()).unwrap();
+        let admit = |user: &str| pacer.admit(Principal::User(user.into())).ok();
+        let taken: Vec<_> = std::iter::from_fn(|| admit("greedy")).collect();
+        assert_eq!((taken.len(), admit("other").is_some()), (SEARCHES_MAX / 2, true));
+    }
+}

@@ -1,0 +1,141 @@
+//! Runs a [`Search`] in paced steps, within a user's permissions.
+
+use std::time::Duration;
+
+use dwell_consensus::group::{Consistency, Group, ReadError};
+use dwell_consensus::runtime::blocking;
+use dwell_machine::{Filter, Search, SearchMatch, SearchPurpose, SearchStep, StoreError, Table};
+use dwell_pools::Share;
+use tokio::time::Instant;
+
+use crate::admission::principal::Principal;
+use crate::admission::search_pacer::SearchPacer;
+use crate::auth::{Caller, Requirement};
+use crate::broker::context::CallContext;
+use crate::broker::error::RequestError;
+
+/// The time after which a batch ends, so that progress can be reported.
+const BATCH_PERIOD: Duration = Duration::from_millis(100);
+/// The number of matches after which a batch ends.
+const BATCH_MATCHES: usize = 1000;
+const DENIED_NAMES_MAX: usize = 20;
+
+/// The non-empty queues that the user may see, but not search.
+#[derive(Default)]
+pub struct Denied {
+    pub count: u64,
+    /// The first [`DENIED_NAMES_MAX`] names.
+    pub names: Vec<String>,
+}
+
+/// A running search. Dropping it cancels the search.
+pub struct Searcher {
+    pub search: Search,
+    pub denied: Denied,
+    group: Group,
+    pacer: SearchPacer,
+    caller: Caller,
+    purpose: SearchPurpose,
+    _slot: Share<Principal>,
+}
+
+impl Searcher {
+    /// Starts a search of `queue`, or of all queues for which the caller has the permission that `purpose` needs.
+    pub async fn start(
+        group: &Group,
+        pacer: &SearchPacer,
+        call: &CallContext,
+        queue: Option<String>,
+        filter: Filter,
+        purpose: SearchPurpose,
+    ) -> Result<Searcher, RequestError> {
+        let slot = pacer.admit(call.principal.clone())?;
+        // The steps see this state or a later one, so they need not wait for a quorum while other searches wait for them.
+        let consistency = if purpose == SearchPurpose::Mutate { Consistency::Linearizable } else { call.consistency() };
+        group.read(consistency, |_| ()).await?;
+        let (turn, caller) = (pacer.turn().await, call.caller.clone());
+        let started = group.read(Consistency::Stale, move |machine| {
+            let mut denied = Denied::default();
+            let search = caller.with_permissions(|meets| {
+                let allows = |name: &str, has_messages: bool| {
+                    let is_allowed = meets(&requirement(purpose, name));
+                    if !is_allowed && has_messages && meets(&Requirement::List(name)) {
+                        denied.count += 1;
+                        denied.names.extend((denied.names.len() < DENIED_NAMES_MAX).then(|| name.to_owned()));
+                    }
+                    is_allowed
+                };
+                turn.run(|| Search::start(machine, queue.as_deref(), filter, purpose, allows))
+            });
+            search.map(|search| (search, denied))
+        });
+        let (search, denied) = started.await??;
+        let (group, pacer, caller) = (group.clone(), pacer.clone(), call.caller.clone());
+        Ok(Searcher { search, denied, group, pacer, caller, purpose, _slot: slot })
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.search.next_step() == SearchStep::Done
+    }
+
+    /// Searches for a short time, and returns the new matches. Fails if the user has lost the permission for one.
+    pub async fn next_batch(mut self) -> Result<(Searcher, Vec<SearchMatch>), RequestError> {
+        let (mut matches, examined, started) = (Vec::new(), self.search.examined(), Instant::now());
+        while !self.is_done() && matches.len() < BATCH_MATCHES && started.elapsed() < BATCH_PERIOD {
+            if self.search.next_step() == SearchStep::CatchUp && !matches.is_empty() {
+                break;
+            }
+            let (search, found) = step(&self.group, &self.pacer, self.search).await?;
+            self.search = search;
+            matches.extend(found);
+        }
+        self.pacer.count_examined(self.search.examined().saturating_sub(examined));
+        let mut needs = matches.iter().map(|it| requirement(self.purpose, &it.queue));
+        if let Some(lacking) = self.caller.with_permissions(|meets| needs.find(|need| !meets(need))) {
+            return Err(self.caller.deny(&lacking).into());
+        }
+        Ok((self, matches))
+    }
+}
+
+fn requirement(purpose: SearchPurpose, queue: &str) -> Requirement<'_> {
+    match purpose {
+        SearchPurpose::List(_) => Requirement::Browse(queue),
+        SearchPurpose::Mutate => Requirement::Recall(queue),
+    }
+}
+
+async fn step(
+    group: &Group,
+    pacer: &SearchPacer,
+    mut search: Search,
+) -> Result<(Search, Vec<SearchMatch>), RequestError> {
+    let turn = pacer.turn().await;
+    let stepped: Result<_, StoreError> = match search.next_step() {
+        SearchStep::Read(range) => {
+            let reader = group.reader.clone();
+            let read = move || -> Result<_, StoreError> {
+                let (rows, last) = reader.scan_page(Table::Messages, &range.start, &range.end)?;
+                search.sift(rows, last)?;
+                Ok((search, Vec::new()))
+            };
+            blocking::offload(move || turn.run(read)).await.map_err(|error| ReadError::Stopped(error.to_string()))?
+        }
+        SearchStep::Resolve => {
+            let reads = group.reads();
+            let resolved = reads.read_rows(Consistency::Stale, move |machine, store| {
+                turn.run(|| search.resolve(machine, store)).map(|matches| (search, matches))
+            });
+            resolved.await?
+        }
+        SearchStep::CatchUp => {
+            let planned = group.read(Consistency::Stale, move |machine| {
+                turn.run(|| search.catch_up(machine));
+                search
+            });
+            Ok((planned.await?, Vec::new()))
+        }
+        SearchStep::Done => Ok((search, Vec::new())),
+    };
+    Ok(stepped?)
+}
