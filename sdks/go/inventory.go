@@ -155,6 +155,8 @@ type Event struct {
 	DueAt    time.Time // the new due time, if the event set one
 	// Error, StackTrace and Worker describe a failure as the consumer reported it.
 	Error, StackTrace, Worker string
+	// User is the user who recalled, rescheduled, expired or redrove the message, if any.
+	User string
 	// Disposition is "dead_lettered", "lost" (the message reached no queue), "retained", "failed" or empty. After
 	// "retained" or "failed", the message is still in the queue.
 	Disposition string
@@ -180,7 +182,7 @@ func (q *Queue) History(ctx context.Context, target Target) (History, error) {
 		history.Events = append(history.Events, Event{
 			Kind: enumName(e.Kind, "HISTORY_EVENT_KIND_"), At: fromMillis(e.AtMs), Sequence: e.Sequence,
 			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Disposition: enumName(e.Disposition, "DISPOSITION_"),
-			Error: e.Error, StackTrace: e.StackTrace, Worker: e.Worker,
+			Error: e.Error, StackTrace: e.StackTrace, Worker: e.Worker, User: e.User,
 		})
 	}
 	return history, nil

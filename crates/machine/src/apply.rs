@@ -5,6 +5,7 @@
 //! queued in the [`Step`] and runs after the command.
 
 mod error;
+mod actor;
 mod budget;
 mod lease_handler;
 mod step;
@@ -23,6 +24,7 @@ use crate::command::{Command, Stamp};
 use crate::reply::Applied;
 use crate::state::State;
 use crate::store::{Store, StoreResult};
+use actor::Actor;
 use admin::namespace::NamespaceHandler;
 use admin::{cluster_time, console_session, ids, tzdb_update, user};
 use consume::{receive, session, settle};
@@ -42,7 +44,8 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
     }
     step.applied.replies.reserve(commands.len());
     step.applied.costs.reserve(commands.len());
-    for command in commands {
+    for mut command in commands {
+        step.actor = Actor::new(command.actor_mut().map(std::mem::take).unwrap_or_default());
         step.meta.adopt_format(command.format());
         if command.changes_routes() {
             retention::request_scan(step.meta);

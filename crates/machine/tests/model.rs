@@ -135,6 +135,7 @@ fn a_queue_retains_only_recent_final_outcomes() -> Result<(), TestCaseError> {
             mutation,
             producer: None,
             recall_pattern: None,
+            ..Default::default()
         };
         pair.entry(vec![Command::Mutate(recall.clone()), Command::Mutate(recall)])?;
     }

@@ -250,7 +250,15 @@ fn a_large_recall_runs_in_bounded_steps_between_other_commands() {
     loop {
         let filter = Filter { scheduled: true, priority_min: 1, ..Filter::default() };
         let mutation = Some(Mutation::Recall(Recall {}));
-        let step = MutateMatching { queue: "q".into(), filter, revoke: false, cursor, mutation, recall_pattern: None };
+        let step = MutateMatching {
+            queue: "q".into(),
+            filter,
+            revoke: false,
+            cursor,
+            mutation,
+            recall_pattern: None,
+            ..Default::default()
+        };
         let Reply::MutatedMatching { examined, mutated: now, next, .. } =
             node.apply(START_MS, Command::MutateMatching(step))
         else {
@@ -337,7 +345,8 @@ fn a_redrive_moves_8_mib_per_step_and_preserves_order() {
         message.content.message_id = number.to_string();
     });
     let filter = Filter { ready: true, ..Filter::default() };
-    let mut step = RedriveMatching { queue: "q".into(), filter, cursor: Bytes::new(), to: "other".into() };
+    let mut step =
+        RedriveMatching { queue: "q".into(), filter, cursor: Bytes::new(), to: "other".into(), ..Default::default() };
     let mut moved = Vec::new();
     loop {
         let Reply::MutatedMatching { mutated, next, .. } = node.apply(START_MS, Command::RedriveMatching(step.clone()))

@@ -49,6 +49,8 @@ export interface HistoryEvent {
   error: string;
   stackTrace: string;
   worker: string;
+  /** The user who recalled, rescheduled, expired or redrove the message, or empty. */
+  user: string;
   /** What became of the message. After `"retained"` or `"failed"`, it is still in the queue. */
   disposition?: EnumName<typeof Disposition>;
 }
@@ -124,6 +126,7 @@ export async function history(
     error: event.error,
     stackTrace: event.stackTrace,
     worker: event.worker,
+    user: event.user,
     disposition: event.disposition ? enumName(Disposition, event.disposition) : undefined,
   }));
   return { events, enabled: response.enabled, complete: response.complete, truncated: response.truncated };

@@ -202,6 +202,8 @@ pub struct HistoryEvent {
     stack_trace: Option<String>,
     /// The worker that reported the failure.
     worker: Option<String>,
+    /// The user who recalled, rescheduled, expired or redrove the message.
+    user: Option<String>,
     disposition: Option<Disposition>,
 }
 
@@ -216,6 +218,7 @@ impl From<v1::HistoryEvent> for HistoryEvent {
             error: present(event.error),
             stack_trace: present(event.stack_trace),
             worker: present(event.worker),
+            user: present(event.user),
             disposition: Disposition::from_proto(event.disposition),
         }
     }

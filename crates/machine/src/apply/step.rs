@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::actor::Actor;
 use super::budget::Budget;
 use super::lease_handler::LeaseHandler;
 use crate::record::{DeathRecord, MessageRecord};
@@ -37,6 +38,7 @@ pub(crate) struct Step<'a, S> {
     pub write_grants: &'a mut WriteGrants,
     pub recall_patterns: &'a mut RecallPatterns,
     pub applied: Applied,
+    pub actor: Actor,
     pub budget: Budget,
     pub outcomes: OutcomeCache,
     pub read_ahead: ReadAhead,
@@ -85,6 +87,7 @@ impl<'a, S> Step<'a, S> {
             write_grants: &mut state.write_grants,
             recall_patterns: &mut state.recall_patterns,
             applied: Applied::default(),
+            actor: Actor::default(),
             budget: Budget::default(),
             outcomes: OutcomeCache::default(),
             read_ahead: ReadAhead::default(),

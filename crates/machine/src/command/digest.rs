@@ -187,6 +187,7 @@ mod tests {
                 mutation,
                 revoke: false,
                 recall_pattern: None,
+                ..Default::default()
             }))
         };
         assert_ne!(recall(1), 0);

@@ -45,6 +45,9 @@ pub struct Mutate {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
+    /// The user whom the messages' history names. Empty without authentication.
+    #[prost(string, tag = "22")]
+    pub user: String,
     /// The sequence numbers of the messages to change.
     #[prost(uint64, repeated, tag = "2")]
     pub sequences: Vec<u64>,
@@ -69,6 +72,9 @@ pub struct MutateById {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
+    /// The user whom the messages' history names. Empty without authentication.
+    #[prost(string, tag = "22")]
+    pub user: String,
     /// The message ID, as set by the producer.
     #[prost(string, tag = "2")]
     pub message_id: String,
@@ -100,6 +106,9 @@ pub struct MutateMatching {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
+    /// The user whom the messages' history names. Empty without authentication.
+    #[prost(string, tag = "22")]
+    pub user: String,
     /// The filter that selects the messages.
     #[prost(message, required, tag = "2")]
     pub filter: Filter,
@@ -127,6 +136,9 @@ pub struct RedriveMatching {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
+    /// The user whom the messages' history names. Empty without authentication.
+    #[prost(string, tag = "22")]
+    pub user: String,
     /// The filter that selects the messages.
     #[prost(message, required, tag = "2")]
     pub filter: Filter,

@@ -12,7 +12,21 @@ impl Command {
         if let Some(owner) = self.owner_mut() {
             user.clone_into(owner);
         }
+        if let Some(actor) = self.actor_mut() {
+            user.clone_into(actor);
+        }
         self
+    }
+
+    /// Returns the user whom the history names, or `None` if the command does not act on stored messages.
+    pub(crate) fn actor_mut(&mut self) -> Option<&mut String> {
+        match self {
+            Command::Mutate(command) => Some(&mut command.user),
+            Command::MutateById(command) => Some(&mut command.user),
+            Command::MutateMatching(command) => Some(&mut command.user),
+            Command::RedriveMatching(command) => Some(&mut command.user),
+            _ => None,
+        }
     }
 
     /// Returns the command's owner field, or `None` if the command creates nothing that has an owner.

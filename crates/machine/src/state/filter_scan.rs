@@ -223,7 +223,7 @@ impl<'a> FilterScan<'a> {
 
     /// Starts or resumes a redrive.
     pub fn redrive(queues: &Queues, meta: &Meta, now_ms: u64, command: &'a RedriveMatching) -> Result<Self, Refusal> {
-        let RedriveMatching { queue, filter, cursor, to } = command;
+        let RedriveMatching { queue, filter, cursor, to, .. } = command;
         let queue_id = queues.resolve(queue)?;
         let plan = Plan::Redrive(if to.is_empty() { None } else { Some(queues.resolve(to)?) });
         let cursor = Cursor::resume(cursor, filter, queue_id, now_ms, meta.row().last_sequence)?;

@@ -18,7 +18,8 @@ fn redrive_log() -> Vec<(u64, Vec<Command>)> {
     let leases = vec![Lease { sequence: 2, token: 1 }, Lease { sequence: 1, token: 2 }];
     let reject = Nack { queue: orders(), leases, reject: true, error: "no order in it".into(), ..Nack::default() };
     let filter = Filter { ready: true, priority_min: 1, ..Filter::default() };
-    let redrive = RedriveMatching { queue: "dead".into(), filter, cursor: Bytes::new(), to: orders() };
+    let redrive =
+        RedriveMatching { queue: "dead".into(), filter, cursor: Bytes::new(), to: orders(), ..Default::default() };
     vec![
         (START_MS, vec![declare("orders", settings), declare("dead", QueueSettings::default())]),
         (START_MS + 1, vec![Command::Publish(Publish { messages, producer: None })]),

@@ -29,6 +29,7 @@ fn outcomes_log() -> Vec<(u64, Vec<Command>)> {
         mutation: Some(Mutation::Recall(Recall {})),
         producer: number(2),
         recall_pattern: None,
+        ..Default::default()
     };
     let expire = MutateById {
         only_failed: false,
@@ -39,6 +40,7 @@ fn outcomes_log() -> Vec<(u64, Vec<Command>)> {
         mutation: Some(Mutation::ExpireNow(ExpireNow {})),
         producer: number(3),
         recall_pattern: None,
+        ..Default::default()
     };
     let lease = |sequence, token| vec![Lease { sequence, token }];
     vec![
@@ -79,6 +81,7 @@ fn outcomes_match_the_recorded_files() {
         mutation: Some(recall),
         producer: None,
         recall_pattern: None,
+        ..Default::default()
     };
     let once = PublishMessage { dedupe_id: "once".into(), ..message("once") };
     let alone = PublishMessage { dedupe_id: "alone".into(), unique: true, ..message("alone") };

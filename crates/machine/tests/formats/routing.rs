@@ -173,6 +173,7 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
                     mutation: Some(reschedule),
                     producer: None,
                     recall_pattern: None,
+                    ..Default::default()
                 }),
                 Command::MutateById(MutateById {
                     only_failed: false,
@@ -183,6 +184,7 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
                     mutation: Some(Mutation::Recall(Recall {})),
                     producer: None,
                     recall_pattern: None,
+                    ..Default::default()
                 }),
                 Command::MutateMatching(MutateMatching {
                     queue: orders(),
@@ -191,6 +193,7 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
                     cursor: Bytes::new(),
                     mutation: expire,
                     recall_pattern: None,
+                    ..Default::default()
                 }),
             ],
         ),

@@ -145,6 +145,7 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
             mutation,
             producer,
             recall_pattern: None,
+            ..Default::default()
         }));
     }
     if !words.flag("matching") {
@@ -155,6 +156,7 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
             mutation,
             producer,
             recall_pattern: None,
+            ..Default::default()
         }));
     }
     let filter = filter(words)?;
@@ -165,12 +167,19 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
         cursor: Default::default(),
         mutation,
         recall_pattern: None,
+        ..Default::default()
     }))
 }
 
 fn redrive(words: &mut Words) -> Result<Command, String> {
     let (queue, to) = (words.next("queue")?.into(), words.text("to").unwrap_or_default());
-    Ok(Command::RedriveMatching(RedriveMatching { queue, filter: filter(words)?, cursor: Default::default(), to }))
+    Ok(Command::RedriveMatching(RedriveMatching {
+        queue,
+        filter: filter(words)?,
+        cursor: Default::default(),
+        to,
+        ..Default::default()
+    }))
 }
 
 fn filter(words: &mut Words) -> Result<Filter, String> {

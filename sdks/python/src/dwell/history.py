@@ -36,6 +36,8 @@ class HistoryEvent:
     """The stack trace of `error`, or empty if there is none."""
     worker: str
     """The name of the worker that reported the failure, or empty if there is none."""
+    user: str
+    """The user who recalled, rescheduled, expired or redrove the message, or empty if there is none."""
     disposition: str | None
     """What became of the message: "dead_lettered", "lost" (it reached no queue), "retained" or "failed".
 
@@ -46,9 +48,10 @@ class HistoryEvent:
         attempt = f", attempt {self.attempt}" if self.attempt else ""
         due = f", due {_format(self.due_at)}" if self.due_at else ""
         disposition = f", {_DISPOSITIONS.get(self.disposition, self.disposition)}" if self.disposition else ""
+        user = f" by {self.user}" if self.user else ""
         worker = f", worker {self.worker}" if self.worker else ""
         error = f": {self.error}" if self.error else ""
-        return f"{_format(self.at)} message {self.sequence} {self.kind}{attempt}{worker}{due}{disposition}{error}"
+        return f"{_format(self.at)} message {self.sequence} {self.kind}{user}{attempt}{worker}{due}{disposition}{error}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +94,7 @@ def history_from_proto(response: inventory_pb2.GetHistoryResponse) -> History:
             error=event.error,
             stack_trace=event.stack_trace,
             worker=event.worker,
+            user=event.user,
             disposition=word(inventory_pb2.Disposition, event.disposition) if event.disposition else None,
         )
         for event in response.events

@@ -162,6 +162,7 @@ fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
 
 pub fn event_text(event: &HistoryEvent) -> String {
     let details = [
+        (!event.user.is_empty()).then(|| format!(" by {}", body_text(event.user.as_bytes()))),
         (event.attempt > 0).then(|| format!(", attempt {}", event.attempt)),
         (!event.worker.is_empty()).then(|| format!(", worker {}", body_text(event.worker.as_bytes()))),
         (event.due_at_ms > 0).then(|| format!(", due {}", format_time_ms(event.due_at_ms))),
@@ -174,7 +175,7 @@ pub fn event_text(event: &HistoryEvent) -> String {
 
 fn event_json(event: &HistoryEvent) -> Value {
     json_fields! {
-        event => at_ms, attempt, due_at_ms, error, stack_trace, worker;
+        event => at_ms, attempt, due_at_ms, error, stack_trace, worker, user;
         "kind": value_name(event.kind()),
         "disposition": event.disposition().public_name(),
     }

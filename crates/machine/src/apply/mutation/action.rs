@@ -18,6 +18,7 @@ pub fn mutate(
     found: &Located,
     mutation: Mutation,
 ) -> StoreResult<MutationOutcome> {
+    step.actor.select(found.position.sequence);
     // Withdrawing a parked message must not delete the finished versions of its ID before they are checked.
     let tracked_id = if found.state.is_parked() { found.ticket.message_id } else { 0 };
     versions::track(step.store, step.meta, tracked_id)?;
@@ -49,7 +50,8 @@ fn withdraw_and_mutate(
     }
     let is_recall = matches!(mutation, Mutation::Recall(_));
     if is_revocation && !is_recall {
-        step.queues.modify(queue_id).record_attempt(sequence, &found.ticket, HistoryEventKind::Revoked.into());
+        let event = step.actor.event(sequence, HistoryEventKind::Revoked);
+        step.queues.modify(queue_id).record_attempt(sequence, &found.ticket, event);
     }
     let lease_lost = is_revocation || found.ticket.lease_lost;
     let ticket = Ticket { lease_lost, ..found.ticket };
@@ -81,6 +83,7 @@ pub fn redrive(
     to: Option<u64>,
 ) -> StoreResult<()> {
     let Some((target, mut row)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
+    step.actor.select(found.position.sequence);
     let arrival = Arrival { queue: &step.queues[target], row: &row, version: row.version, now_ms: step.clock.now_ms() };
     if scan.is_superseded(step.store, step.recall_patterns, &arrival)? {
         reschedule::withdraw(step, scan.queue_id, found)?;

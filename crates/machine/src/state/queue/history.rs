@@ -195,7 +195,7 @@ impl History {
 fn page_len(events: &[HistoryEvent], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fitting = events.iter().take_while(|event| {
-        bytes += EVENT_BYTES + event.failure_bytes();
+        bytes += EVENT_BYTES + event.failure_bytes() + event.user.len();
         bytes <= bytes_max
     });
     fitting.count().max(1)

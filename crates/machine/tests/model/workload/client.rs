@@ -171,8 +171,15 @@ impl Client {
                 let queue = picked[0].0.clone();
                 let sequences = picked.into_iter().map(|(_, sequence)| sequence).collect();
                 let (number, mutation) = (self.number(*producer), mutation(*new, clock_ms));
-                let mutate =
-                    Mutate { queue, sequences, revoke: *revoke, mutation, producer: number, recall_pattern: None };
+                let mutate = Mutate {
+                    queue,
+                    sequences,
+                    revoke: *revoke,
+                    mutation,
+                    producer: number,
+                    recall_pattern: None,
+                    ..Default::default()
+                };
                 self.numbered(Command::Mutate(mutate), *producer)
             }
             Op::MutateById { queue, message_id, after, mutation: new, revoke, producer } => {
@@ -185,6 +192,7 @@ impl Client {
                     mutation: mutation(*new, clock_ms),
                     producer: self.number(*producer),
                     recall_pattern: None,
+                    ..Default::default()
                 };
                 self.numbered(Command::MutateById(mutate), *producer)
             }
@@ -196,6 +204,7 @@ impl Client {
                     cursor: Default::default(),
                     mutation: mutation(*new, clock_ms),
                     recall_pattern: None,
+                    ..Default::default()
                 })
             }
             Op::Redrive { queue, to, filter: new_filter } => Command::RedriveMatching(RedriveMatching {
@@ -203,6 +212,7 @@ impl Client {
                 filter: filter(new_filter, clock_ms),
                 cursor: Default::default(),
                 to: to.as_ref().map(queue_name).unwrap_or_default(),
+                ..Default::default()
             }),
             Op::DeclareSchedule { schedule, definition: new, replace } => {
                 Command::DeclareSchedule(Box::new(DeclareSchedule {

@@ -57,9 +57,15 @@ fn command(
     let Named { queue, by, revoke, after, only_failed } = named;
     let mutation = Some(mutation);
     match by {
-        By::Sequences(v1::Sequences { sequences }) => {
-            Command::Mutate(Mutate { queue, sequences, revoke, mutation, producer, recall_pattern })
-        }
+        By::Sequences(v1::Sequences { sequences }) => Command::Mutate(Mutate {
+            queue,
+            sequences,
+            revoke,
+            mutation,
+            producer,
+            recall_pattern,
+            ..Default::default()
+        }),
         By::MessageId(message_id) => Command::MutateById(MutateById {
             queue,
             message_id,
@@ -69,6 +75,7 @@ fn command(
             mutation,
             producer,
             recall_pattern,
+            ..Default::default()
         }),
     }
 }

@@ -108,6 +108,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
             mutation,
             producer,
             recall_pattern: None,
+            ..Default::default()
         }),
         v1::target::By::MessageId(message_id) => Command::MutateById(dwell_machine::MutateById {
             queue,
@@ -118,6 +119,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
             mutation,
             producer,
             recall_pattern: None,
+            ..Default::default()
         }),
     }))
 }
@@ -128,7 +130,7 @@ fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let Selected { scope, filter, revoke, dry_run } = selection(request.selection, NOW_MS)?;
     let super::Scope::Queue(queue) = scope else { return Ok(None) };
     let command =
-        dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None };
+        dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None, ..Default::default() };
     if dry_run {
         let (machine, store) = with_a_queue();
         machine.count_matching(&store, &command, NOW_MS).unwrap();

@@ -71,5 +71,6 @@ pub(super) fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
         error: event.error,
         stack_trace: event.stack_trace,
         worker: event.worker,
+        user: event.user,
     }
 }
