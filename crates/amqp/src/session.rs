@@ -497,7 +497,7 @@ impl Session {
     async fn enter(&mut self, vhost: String, namespace: &str) {
         let Some(login) = &mut self.login else { return };
         let account = login.account.within(namespace);
-        let permit = self.shared.vhost_connections.enter(&account.client, &account.user, &vhost).await;
+        let permit = self.shared.vhost_connections.enter(&account.client_for(self.from), &account.user, &vhost).await;
         let answer = permit.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|permit| {
             login.exclusive = ExclusiveQueues::new(account.client.clone());
             let _first_account = std::mem::replace(&mut login.account, account);

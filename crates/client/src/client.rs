@@ -17,6 +17,7 @@ pub(crate) mod transaction;
 pub(crate) mod users;
 pub(crate) mod time_zones;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,6 +135,14 @@ impl Client {
     /// This affects the list, describe, count, get, browse and forecast methods.
     pub fn with_consistency(&self, consistency: Consistency) -> Client {
         Client { consistency, ..self.clone() }
+    }
+
+    /// Returns a client that uses the same connections, for a gateway that makes calls for its own client at `address`.
+    ///
+    /// If the gateway is among the server's `trusted_proxies`, the audit log shows that address. This does not apply to
+    /// publishers and consumers.
+    pub fn on_behalf_of(&self, address: SocketAddr) -> Client {
+        Client { core: Arc::new(self.core.on_behalf_of(address)), ..self.clone() }
     }
 
     /// Returns a clone of this client whose stale reads return what an incomplete replica has, instead of failing with

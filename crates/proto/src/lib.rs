@@ -51,6 +51,9 @@ pub mod metadata {
     pub const CALLER: &str = "dwell-caller";
     /// The header that accompanies [`CALLER`] and carries the client's address.
     pub const CALLER_ADDRESS: &str = "dwell-caller-address";
+    /// The request header in which a gateway or proxy names its client's address. A node accepts it only from its own
+    /// AMQP gateway and from trusted proxies.
+    pub const FORWARDED_FOR: &str = "x-forwarded-for";
     /// The header on forwarded calls that carries the ID of the forwarding node.
     pub const FORWARDED_BY: &str = "dwell-passed-on-by";
     /// The header that carries a cluster ID. A node rejects a request that names another cluster with `UNAVAILABLE`.

@@ -59,6 +59,11 @@ impl Account {
         Arc::new(Account { user, client, publisher, token, elsewhere: Mutex::default() })
     }
 
+    /// Returns the client for calls that the audit log attributes to the connection from `address`.
+    pub fn client_for(&self, address: Option<SocketAddr>) -> Client {
+        address.map_or_else(|| self.client.clone(), |address| self.client.on_behalf_of(address))
+    }
+
     /// Returns an account for `namespace` that uses the same credentials, creating the account if necessary. Other
     /// connections can reuse it for as long as `self` is alive.
     pub fn within(&self, namespace: &str) -> Arc<Account> {

@@ -138,7 +138,7 @@ impl Channel {
         let queue = self.consumable_queue(queue).await?;
         let source = Arc::new(SourceQueue::new(&queue, ConsumerArguments::default()));
         let Queue { name: queue, counts, .. } = queue;
-        let received = match self.context.account.client.receive(&queue, 1, Duration::ZERO).await {
+        let received = match self.context.client().receive(&queue, 1, Duration::ZERO).await {
             Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason.message)),
             received => received.map_err(|error| queue_error(&queue, error))?,
         };

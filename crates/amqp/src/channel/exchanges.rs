@@ -36,7 +36,7 @@ impl Channel {
                 _ => failure,
             })?;
         }
-        let client = &self.context.account.client;
+        let client = &self.context.client();
         if predeclared(&exchange).is_some()
             && let Some(existing) = client.find_exchange(&exchange).await?
         {
@@ -75,7 +75,7 @@ impl Channel {
     ///
     /// Returns `NOT_FOUND` if the exchange does not exist.
     async fn require_exchange(&mut self, exchange: &str) -> Result<(), Failure> {
-        let client = &self.context.account.client;
+        let client = &self.context.client();
         if client.find_exchange(exchange).await?.is_none() {
             let Some(settings) = predeclared(exchange) else {
                 return Err(Failure::about(Code::NotFound, &format!("no exchange '{exchange}'"), ""));
@@ -87,7 +87,7 @@ impl Channel {
 
     /// Returns true if the exchange is internal. Returns false if the lookup fails.
     pub(super) async fn is_internal(&mut self, exchange: &str) -> bool {
-        matches!(self.context.account.client.find_exchange(exchange).await, Ok(Some(found)) if found.internal)
+        matches!(self.context.client().find_exchange(exchange).await, Ok(Some(found)) if found.internal)
     }
 
     pub(super) async fn delete_exchange(&mut self, exchange: &str, if_unused: bool) -> Result<(), Failure> {
@@ -99,7 +99,7 @@ impl Channel {
             return Err(Failure::access_refused(reason));
         }
         self.exchanges.remove(exchange);
-        match self.context.account.client.delete_exchange(exchange, if_unused).await {
+        match self.context.client().delete_exchange(exchange, if_unused).await {
             Ok(()) | Err(Error::NotFound(_)) => Ok(()),
             Err(Error::FailedPrecondition(_)) => {
                 Err(Failure::about(Code::PreconditionFailed, &format!("exchange '{exchange}'"), " in use"))
@@ -139,13 +139,13 @@ impl Channel {
         let binding = match binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments) {
             Ok(binding) => binding,
             // Only headers exchanges interpret the arguments.
-            Err(invalid) => match self.context.account.client.find_exchange(&plain.exchange).await? {
+            Err(invalid) => match self.context.client().find_exchange(&plain.exchange).await? {
                 Some(source) if source.kind() == ExchangeKind::Headers => return Err(invalid),
                 _ => plain,
             },
         };
         let destination = binding.destination.clone();
-        match (self.context.account.client.bind(binding).await, destination) {
+        match (self.context.client().bind(binding).await, destination) {
             (Ok(_), _) => Ok(()),
             (Err(error), Destination::Queue(queue)) => Err(queue_error(&queue, error)),
             (Err(error), Destination::ToExchange(_)) => Err(error.into()),
@@ -155,7 +155,7 @@ impl Channel {
     pub(super) async fn unbind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
         let plain = normalize(binding, arguments)?;
         let binding = binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments).unwrap_or(plain);
-        match self.context.account.client.unbind(binding).await {
+        match self.context.client().unbind(binding).await {
             Ok(_) | Err(Error::NotFound(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -31,7 +31,7 @@ impl Channel {
         if queue == DIRECT_REPLY_TO {
             return Ok(Reply::QueueDeclared { queue, messages: 0, consumers: 1 });
         }
-        let (queue, client) = (self.resolve_queue_name(queue)?, &self.context.account.client);
+        let (queue, client) = (self.resolve_queue_name(queue)?, &self.context.client());
         let existing = client.renew_queue(&queue).await.map_err(|error| queue_error(&queue, error))?;
         if self.context.exclusive.is_locked(&existing).await {
             return Err(locked(&queue));
@@ -50,7 +50,7 @@ impl Channel {
         }
         let queue = strip_newlines(queue);
         check_quorum(&queue, flags, arguments)?;
-        if queue.starts_with(RESERVED_PREFIX) && self.context.account.client.find_queue(&queue).await?.is_none() {
+        if queue.starts_with(RESERVED_PREFIX) && self.context.client().find_queue(&queue).await?.is_none() {
             let reason = format!("queue name '{queue}' contains reserved prefix 'amq.*'");
             return Err(Failure::access_refused(reason));
         }
@@ -83,8 +83,7 @@ impl Channel {
         settings: &QueueSettings,
         signature: &str,
     ) -> Result<Option<Queue>, Failure> {
-        let declared =
-            self.context.account.client.declare_queue(queue, settings.clone().declared_with(signature)).await;
+        let declared = self.context.client().declare_queue(queue, settings.clone().declared_with(signature)).await;
         let existing = match &declared {
             Ok(declared) if declared.created => None,
             Ok(_) | Err(Error::AlreadyExists(_)) => match self.describe(queue).await? {
@@ -125,13 +124,13 @@ impl Channel {
     pub(super) async fn declare_replies(&mut self) -> Result<String, Failure> {
         let queue = reply_queue(&self.context.account.user, &random_name());
         let flags = QueueFlags { durable: false, exclusive: true, auto_delete: true };
-        self.context.account.client.declare_queue(&queue, queue_settings(&queue, flags, &Table::default())?).await?;
+        self.context.client().declare_queue(&queue, queue_settings(&queue, flags, &Table::default())?).await?;
         Ok(queue)
     }
 
     /// Looks up a queue, returning `None` if it does not exist.
     async fn describe(&mut self, queue: &str) -> Result<Option<Queue>, Failure> {
-        match self.context.account.client.describe_queue(queue).await {
+        match self.context.client().describe_queue(queue).await {
             Ok(existing) => Ok(Some(existing)),
             // The caller's next request fails with an error that names the permission that it needs.
             Err(Error::PermissionDenied(_)) => Ok(Some(named(queue))),
@@ -156,7 +155,7 @@ impl Channel {
     pub(super) async fn purge(&mut self, queue: String) -> Result<Reply, Failure> {
         let queue = self.require_queue(self.resolve_consumable_name(queue)?).await?.name;
         let ready = Selection::matching(&queue, Filter::new().state(MessageState::Ready));
-        let purging = self.context.account.client.recall_matching(ready).await;
+        let purging = self.context.client().recall_matching(ready).await;
         let purged = purging.map_err(|error| queue_error(&queue, error))?.finish().await?;
         Ok(Reply::QueuePurged { messages: u32::try_from(purged.mutated).unwrap_or(u32::MAX) })
     }
@@ -174,7 +173,7 @@ impl Channel {
             let rest = " holds an exchange's delayed messages; delete the exchange instead";
             return Err(Failure::about(Code::AccessRefused, &format!("queue '{queue}'"), rest));
         }
-        let client = &self.context.account.client;
+        let client = &self.context.client();
         let deleted = match if_empty {
             true => client.delete_queue_if_no_backlog(&queue, if_unused).await,
             false => client.delete_queue(&queue, false, if_unused).await,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
+use dwell_client::Client;
 use dwell_pools::{DeliveryMemory, Flow};
 use tokio_util::sync::CancellationToken;
 
@@ -53,6 +54,11 @@ pub struct ChannelContext {
 }
 
 impl ChannelContext {
+    /// Returns the client for calls that the audit log attributes to this connection.
+    pub(super) fn client(&self) -> Client {
+        self.account.client_for(self.address)
+    }
+
     /// Creates a handle for reserving delivery memory. Its reservations count toward this user's memory quota.
     pub(super) fn flow(&self) -> Flow {
         self.memory.flow((self.account.client.namespace(), &self.account.user))

@@ -1,5 +1,6 @@
 //! Retry policies and the retry loop.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(crate) struct Core {
     pub(crate) directory: Arc<Directory>,
     pub(crate) connections: Arc<Connections>,
     dialer: Dialer,
+    /// The address of the gateway's client for which calls are made.
+    forwarded_for: Option<SocketAddr>,
 }
 
 /// The retry policy of a call.
@@ -113,7 +116,15 @@ impl Core {
         let directory = Arc::new(Directory::new(addresses, options.follow_leader));
         let connections = Arc::new(connections);
         let dialer = Dialer::new(directory.clone(), connections.clone(), options.connect_timeout);
-        Core { scope: Scope::new(&options.namespace), options, directory, connections, dialer }
+        Core { scope: Scope::new(&options.namespace), options, directory, connections, dialer, forwarded_for: None }
+    }
+
+    /// Returns a core that uses the same connections, and names `address` as the origin of its calls.
+    pub(crate) fn on_behalf_of(&self, address: SocketAddr) -> Core {
+        let (options, directory, connections) =
+            (self.options.clone(), self.directory.clone(), self.connections.clone());
+        let (scope, dialer) = (self.scope.clone(), self.dialer.clone());
+        Core { options, scope, directory, connections, dialer, forwarded_for: Some(address) }
     }
 
     /// Sends `request`, retrying until it succeeds, fails permanently or reaches the retry deadline.
@@ -153,9 +164,12 @@ impl Core {
     async fn attempt<O: Operation>(
         &self,
         policy: Policy,
-        request: Request<O>,
+        mut request: Request<O>,
         deadline: Instant,
     ) -> Attempt<O::Response> {
+        if let Some(value) = self.forwarded_for.and_then(|address| address.to_string().parse().ok()) {
+            request.metadata_mut().insert(metadata::FORWARDED_FOR, value);
+        }
         let connection = match self.dialer.connect().await {
             Ok(connection) => connection,
             Err(reason) => return Attempt::NotSent(reason),

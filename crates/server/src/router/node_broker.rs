@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use dwell_api::{MessageStream, Payload, ResponseFuture, Serve};
+use dwell_proto::metadata::FORWARDED_FOR;
 use dwell_proto::v1::ErrorReason;
 use dwell_transport::{Remote, WriteGate};
 use futures::future::BoxFuture;
@@ -65,10 +66,12 @@ impl NodeBroker {
     }
 
     fn describe(&self, path: &'static str, metadata: MetadataMap, gate: WriteGate) -> Call {
+        // A broker without an address is shared by a user's AMQP connections, so the gateway names one in each call.
+        let address = self.client.address.or_else(|| metadata.get(FORWARDED_FOR)?.to_str().ok()?.parse().ok());
         let mut head = http::Request::new(());
         *head.uri_mut() = http::Uri::from_static(path);
         *head.headers_mut() = metadata.into_headers();
-        head.extensions_mut().insert(Remote { write_gate: gate, ..self.client.clone() });
+        head.extensions_mut().insert(Remote { address, write_gate: gate, ..self.client.clone() });
         Call::new(head)
     }
 
