@@ -50,6 +50,9 @@ pub trait Payload: Sized + Send + 'static {
     /// The type of the messages.
     type Message: Name + Default + 'static;
 
+    /// Returns the message, or `None` if the payload is a stream.
+    fn as_message(&self) -> Option<&Self::Message>;
+
     /// Converts the payload to a stream.
     fn into_messages(self) -> MessageStream<Self::Message>;
 
@@ -59,6 +62,10 @@ pub trait Payload: Sized + Send + 'static {
 
 impl<M: Name + Default + 'static> Payload for M {
     type Message = M;
+
+    fn as_message(&self) -> Option<&M> {
+        Some(self)
+    }
 
     fn into_messages(self) -> MessageStream<M> {
         MessageStream::new(stream::iter(Some(Ok(self))))
@@ -76,6 +83,10 @@ impl<M: Name + Default + 'static> Payload for M {
 
 impl<M: Name + Default + 'static> Payload for MessageStream<M> {
     type Message = M;
+
+    fn as_message(&self) -> Option<&M> {
+        None
+    }
 
     fn into_messages(self) -> Self {
         self

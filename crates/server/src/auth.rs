@@ -8,7 +8,6 @@
 //! - [`Patterns`] caches the compiled permission patterns.
 
 mod node_identity;
-mod audit;
 mod caller;
 mod session_cache;
 mod directory;
@@ -49,8 +48,8 @@ pub use self::password::{RabbitMqHash, Secret, hash};
 pub use self::patterns::compile;
 pub use self::requirements::Requirement;
 pub use self::token::{KeysError, TokenSettings, Tokens};
+pub use crate::audit::SessionEvent;
 
-use self::audit::Audit;
 use self::directory::{User, UserDirectory};
 use self::login_throttle::LoginThrottle;
 use self::password::{Credentials, Passwords};
@@ -59,6 +58,7 @@ use self::permissions::Permissions;
 use self::requirements::shown;
 use self::token::KeyInUse;
 use crate::admission::principal::address_of;
+use crate::audit::{AuditLog, LoginAudit};
 
 /// How often to check the JWKS file for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -80,7 +80,8 @@ struct Guard {
     patterns: Patterns,
     passwords: Arc<Passwords>,
     login_throttle: Arc<LoginThrottle>,
-    audit: Audit,
+    audit: Arc<AuditLog>,
+    logins: LoginAudit,
     /// The token verifier, or `None` if tokens are not accepted.
     tokens: Option<Tokens>,
     metrics: AccessMetrics,
@@ -109,8 +110,11 @@ impl Access {
         let login_throttle = Arc::new(LoginThrottle::new(metrics.authentications.with_label_values(&["refused"])));
         tokio::spawn(LoginThrottle::sweep(Arc::downgrade(&login_throttle)));
         let passwords = Passwords::new(login_throttle.clone(), metrics.verified.clone());
-        let (directory, patterns, audit) = Default::default();
-        let guard = Arc::new(Guard { directory, patterns, passwords, login_throttle, audit, tokens, metrics, group });
+        let audit = AuditLog::start(metrics.audit_records.clone());
+        let logins = LoginAudit::new(audit.clone());
+        let (directory, patterns) = Default::default();
+        let guard =
+            Arc::new(Guard { directory, patterns, passwords, login_throttle, audit, logins, tokens, metrics, group });
         guard.directory.refresh(&guard.group).await;
         tokio::spawn(follow(Arc::downgrade(&guard), changed));
         if guard.tokens.is_some() {
@@ -122,6 +126,21 @@ impl Access {
     /// Returns whether calls are authenticated.
     pub fn is_on(&self) -> bool {
         self.guard.is_some()
+    }
+
+    /// Records the start or end of a console session in the audit log.
+    pub fn audit_session(&self, event: SessionEvent<'_>, user: &str, client: &Remote) {
+        if let Some(guard) = &self.guard {
+            guard.logins.session(event, user, client.address);
+        }
+    }
+
+    /// Writes the audit log's pending summaries, which a node must do before it exits.
+    pub fn flush_audit(&self) {
+        if let Some(guard) = &self.guard {
+            guard.audit.flush();
+            guard.login_throttle.flush();
+        }
     }
 
     /// Returns a handle that checks permissions in `namespace`. Both handles share the same users.
@@ -220,13 +239,24 @@ async fn reload_keys(guard: Weak<Guard>) {
 }
 
 impl Guard {
-    /// Authenticates a call, and records the outcome in the metrics and the login throttle.
+    /// Authenticates a call, and records the outcome in the metrics, the audit log and the login throttle.
     async fn authenticate(&self, headers: &HeaderMap, remote: &Remote) -> Result<Identified, Status> {
         let outcome = self.identify(headers, remote).await;
         let credentials = || headers.get(AUTHORIZATION).and_then(Credentials::parse);
         let count = |outcome: &str| self.metrics.authentications.with_label_values(&[outcome]).inc();
         match &outcome {
-            Ok(_) => count("accepted"),
+            Ok(identified) => {
+                count("accepted");
+                // A session's login was recorded when it was opened.
+                if let (Some(from), None) = (remote.address, &remote.session_id) {
+                    let kind = match identified.key {
+                        Some(_) => "token",
+                        None if headers.contains_key(AUTHORIZATION) => "password",
+                        None => "certificate",
+                    };
+                    self.logins.authenticated(&identified.user.record.name, from, kind);
+                }
+            }
             Err(status) if status.code() == tonic::Code::Unavailable => count("not_decided"),
             // `Passwords` records these failures, because the client need not wait for them.
             Err(_) if matches!(credentials(), Some(Credentials::Password { .. })) => {}

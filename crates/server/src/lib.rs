@@ -11,7 +11,8 @@
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
 //! | `queue_health` | samples of queue statistics, and the status of queues |
 //! | `telemetry` | metrics and traces |
-//! | `auth` | authentication, permissions and the audit log |
+//! | `audit` | the audit log |
+//! | `auth` | authentication and permissions |
 //! | `broker` | request validation and handlers |
 //! | `router` | local execution and forwarding to the leader |
 //! | `grpc` | the gRPC front end |
@@ -27,6 +28,7 @@ mod admission;
 mod namespaces;
 mod queue_health;
 mod telemetry;
+mod audit;
 mod auth;
 mod broker;
 mod router;

@@ -25,6 +25,12 @@ pub fn start(format: LogFormat, default_levels: &str) {
     if let Ok(directive) = "h2::proto::ping_pong=off".parse() {
         filter = filter.add_directive(directive);
     }
+    // Lowering the log level must not turn off the audit log by accident.
+    if !filter.to_string().contains("dwell::audit")
+        && let Ok(directive) = "dwell::audit=info".parse()
+    {
+        filter = filter.add_directive(directive);
+    }
     let colors = std::io::stderr().is_terminal();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colors);
     // This fails only if logging is already initialized, which happens in tests.

@@ -1,16 +1,16 @@
-//! Authorizes requests and writes audit records for administrative calls.
+//! Authorizes requests.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use dwell_proto::v1::ErrorReason;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use http::HeaderMap;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::Access;
-use super::audit::AuditEvent;
 use super::permissions::Permissions;
-use super::requirements::{PermissionRule, Requirement, shown};
+use super::requirements::{PermissionRule, Requirement};
+use crate::audit::{CallAudit, Origin};
 
 /// The authenticated user who made a request.
 #[derive(Clone)]
@@ -19,8 +19,7 @@ pub struct Caller {
     /// The client's address, for the audit log.
     address: Arc<str>,
     access: Access,
-    /// The object names to record in the audit log, taken from the call's first administrative request.
-    audited: Arc<OnceLock<Vec<String>>>,
+    audit: CallAudit,
 }
 
 impl Caller {
@@ -37,7 +36,7 @@ impl Caller {
             return Err(ErrorReason::Unauthenticated.status("the request is not authenticated"));
         }
         let [user, address] = [user, address].map(|text| text.unwrap_or_default().into());
-        Ok(Caller { user, address, access: access.clone(), audited: Arc::default() })
+        Ok(Caller { user, address, access: access.clone(), audit: CallAudit::default() })
     }
 
     /// Returns the namespace whose permissions apply.
@@ -45,14 +44,17 @@ impl Caller {
         &self.access.namespace
     }
 
-    /// Writes an audit record if one of the requests passed to [`Self::authorize`] was administrative.
-    pub fn audit(&self, method: &str, outcome: Code) {
-        let (Some(guard), Some(on)) = (&self.access.guard, self.audited.get()) else { return };
-        // If the user no longer exists, assume that this call deleted their own account, which only an administrator
-        // can do.
-        let is_administrator = guard.directory.find_caller(&self.user).is_none_or(|user| user.record.administrator);
-        let (user, from, namespace) = (&self.user, &*self.address, self.namespace());
-        guard.audit.record(&AuditEvent { user, is_administrator, from, namespace, method, on, outcome });
+    /// Starts the audit record of a call to `method`. The record names `namespace`, or else the caller's own.
+    pub fn audited(self, method: &'static str, namespace: Option<String>) -> Caller {
+        let Some(guard) = &self.access.guard else { return self };
+        let namespace = namespace.map_or_else(|| self.access.namespace.clone(), Arc::from);
+        let origin = Origin { user: self.user.clone(), from: self.address.clone(), namespace, method };
+        Caller { audit: CallAudit::new(guard.audit.clone(), origin), ..self }
+    }
+
+    /// Returns the call's audit record.
+    pub fn audit(&self) -> &CallAudit {
+        &self.audit
     }
 
     /// Authorizes a request. Always uses the user's latest permissions, even if they have changed since the RPC
@@ -61,9 +63,6 @@ impl Caller {
         let namespace = &*self.access.namespace;
         let Some(guard) = &self.access.guard else { return Ok(()) };
         let needs = request.requirements();
-        if let Some(names) = administered(&needs) {
-            self.audited.get_or_init(|| names);
-        }
         let name = &*self.user;
         let user = guard.directory.find_caller(name);
         let user = user.ok_or_else(|| ErrorReason::Unauthenticated.status(format!("user `{name}` does not exist")))?;
@@ -114,47 +113,5 @@ impl Caller {
             guard.metrics.denied.inc();
         }
         ErrorReason::PermissionDenied.status(format!("user `{}` lacks {lacking}", self.user))
-    }
-}
-
-/// Returns the names of the objects that a request administers or configures, or `None` if the request is not
-/// administrative.
-fn administered(needs: &[Requirement<'_>]) -> Option<Vec<String>> {
-    let name = |need: &Requirement<'_>| match need {
-        Requirement::Administrator(name) | Requirement::Configure(name) => Some(shown(name).to_owned()),
-        Requirement::User
-        | Requirement::Admitted
-        | Requirement::AnyPermission
-        | Requirement::DeclareReplyQueue(_)
-        | Requirement::Enqueue(_)
-        | Requirement::List(_)
-        | Requirement::ListAll
-        | Requirement::Browse(_)
-        | Requirement::Renew(_)
-        | Requirement::Purge(_)
-        | Requirement::Write(_)
-        | Requirement::Read(_)
-        | Requirement::Recall(_) => None,
-    };
-    let names: Vec<String> = needs.iter().filter_map(name).collect();
-    (!names.is_empty()).then_some(names)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn administrative_calls_are_audited_by_name() {
-        let needs = [Requirement::Configure("q"), Requirement::Write("x"), Requirement::Administrator("ada")];
-        assert_eq!(administered(&needs), Some(vec!["q".to_owned(), "ada".to_owned()]));
-        assert_eq!(administered(&[Requirement::Administrator("")]), Some(vec![String::new()]));
-        assert_eq!(administered(&[Requirement::Write("x"), Requirement::Read("y"), Requirement::User]), None);
-        let long = "é".repeat(1_000_000);
-        assert_eq!(
-            administered(&[Requirement::Configure(&long)]),
-            Some(vec!["é".repeat(127)]),
-            "names are truncated to the maximum length"
-        );
     }
 }

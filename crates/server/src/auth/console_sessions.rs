@@ -18,6 +18,7 @@ use tonic::Status;
 
 use super::session_cache::SessionCache;
 use super::{Access, Guard, Identified, unauthenticated};
+use crate::audit::SessionEvent;
 use crate::config::Config;
 use crate::status::unavailable;
 
@@ -151,6 +152,7 @@ impl SessionStore for ConsoleSessions {
         }
         // The user may have changed in the meantime.
         self.guard.by_session(&secret.id())?;
+        self.guard.logins.session(SessionEvent::Login { credentials: method }, &session.user, client.address);
         Ok(secret)
     }
 
@@ -168,12 +170,15 @@ impl SessionStore for ConsoleSessions {
         });
     }
 
-    async fn end(&self, _client: &Remote, id: &str) -> Result<(), Status> {
+    async fn end(&self, client: &Remote, id: &str) -> Result<(), Status> {
         let (mut user, mut is_replicated) = (None, false);
         self.guard
             .directory
             .sessions
             .send_modify(|cache| (user, is_replicated) = (cache.end(id), cache.is_replicated(id)));
+        if let Some(user) = &user {
+            self.guard.logins.session(SessionEvent::Logout, user, client.address);
+        }
         // Anyone can send an unknown ID, so it must not cause a log entry.
         if is_replicated {
             let end = EndConsoleSessions { ids: vec![id.to_owned()], user: String::new() };

@@ -55,7 +55,7 @@ impl Summary {
     /// Returns the audit record, and starts the next summary.
     fn take(&mut self, address: IpAddr) -> String {
         let Summary { times, users, .. } = std::mem::replace(self, Summary::new());
-        json!({ "from": address, "refused_logins": times, "users": users }).to_string()
+        json!({ "event": "login_refused", "from": address, "refused_logins": times, "users": users }).to_string()
     }
 }
 
@@ -81,6 +81,14 @@ impl LoginThrottle {
         line.into_iter().for_each(log);
     }
 
+    /// Logs the pending summaries without waiting for their minute to end.
+    pub fn flush(&self) {
+        let summaries = std::mem::take(&mut self.recent.lock().summaries);
+        for (address, mut summary) in summaries.into_iter().filter(|(_, summary)| summary.times > 0) {
+            log(summary.take(address));
+        }
+    }
+
     /// Forgets old failures and logs each summary when its minute ends, until the throttle is dropped.
     pub async fn sweep(throttle: Weak<LoginThrottle>) {
         while let Some(lines) = throttle.upgrade().map(|throttle| throttle.recent.lock().sweep()) {
@@ -91,7 +99,7 @@ impl LoginThrottle {
 }
 
 fn log(line: String) {
-    tracing::warn!(target: "dwell::audit", "{line}");
+    tracing::warn!(target: "dwell::audit", parent: None, "{line}");
 }
 
 impl Recent {
@@ -152,13 +160,16 @@ mod tests {
     async fn failures_are_summarized_when_the_minute_ends_without_unknown_names() {
         let mut recent = Recent::default();
         let first = recent.record(ADDRESS, "hunter2", false).unwrap();
-        assert_eq!(first, r#"{"from":"10.0.0.7","refused_logins":1,"users":[]}"#);
+        assert_eq!(first, r#"{"event":"login_refused","from":"10.0.0.7","refused_logins":1,"users":[]}"#);
         for (name, is_user) in [("ada", true), ("hunter3", false), ("ada", true)] {
             assert_eq!(recent.record(ADDRESS, name, is_user), None);
         }
         assert!(recent.sweep().is_empty());
         tokio::time::advance(WINDOW).await;
-        assert_eq!(recent.sweep(), [r#"{"from":"10.0.0.7","refused_logins":3,"users":["ada"]}"#]);
+        assert_eq!(
+            recent.sweep(),
+            [r#"{"event":"login_refused","from":"10.0.0.7","refused_logins":3,"users":["ada"]}"#]
+        );
         tokio::time::advance(WINDOW).await;
         assert!(recent.sweep().is_empty() && recent.summaries.is_empty());
     }

@@ -10,6 +10,8 @@ use super::hashing_limiter;
 pub struct AccessMetrics {
     /// Authentication attempts, by outcome.
     pub authentications: IntCounterVec,
+    /// Audit records, by form.
+    pub audit_records: IntCounterVec,
     /// Reloads of the JWKS file, by outcome.
     pub key_reloads: IntCounterVec,
     /// Requests denied because of a missing permission.
@@ -36,6 +38,13 @@ impl AccessMetrics {
                  `authentication` is enabled.",
                 "outcome",
                 &["accepted", "refused", "not_decided"],
+            )?,
+            audit_records: registry.counter_by(
+                "dwell_audit_records_total",
+                "Calls, denials, logins and logouts in the audit log, by form: `full`, or `summarized` (over a rate \
+                 limit, and logged without arguments).",
+                "form",
+                &["full", "summarized"],
             )?,
             key_reloads: registry.counter_by(
                 "dwell_token_key_reloads_total",

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use dwell_api::{MessageStream, Operation};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
-use tonic::{Code, Status};
+use prost::Name;
+use tonic::Status;
 
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::auth::Access;
@@ -93,6 +94,9 @@ impl LocalBroker {
         call: CallContext,
         requests: MessageStream<O::Message>,
     ) -> BoxFuture<'static, Result<HandlerOutput<O::Response>, Status>> {
+        // The system Raft group executes cluster-wide operations, whichever namespace they name.
+        let namespace = if O::PROFILE.scope == Scope::Namespace { None } else { call.named_namespace() };
+        let call = CallContext { caller: call.caller.audited(O::PATH, namespace), ..call };
         Box::pin(async move {
             let execution = async {
                 // Multiplexed stream handlers authorize each request themselves, so that one denied request does not
@@ -101,7 +105,11 @@ impl LocalBroker {
                     return self.handle::<O>(&call, requests).await;
                 }
                 let result = self.handle::<O>(&call, authorized(call.clone(), requests)).await;
-                call.caller.audit(O::PATH, result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+                match &result {
+                    Ok(HandlerOutput::Plain(response)) => call.caller.audit().succeed(response),
+                    Ok(HandlerOutput::Metered(_)) => {}
+                    Err(status) => call.caller.audit().fail(status),
+                }
                 result
             };
             self.in_flight.call(&call.principal, call.deadline, execution).await
@@ -121,10 +129,13 @@ impl LocalBroker {
     }
 }
 
-fn authorized<M: PermissionRule + 'static>(call: CallContext, requests: MessageStream<M>) -> MessageStream<M> {
-    MessageStream::new(
-        requests.map(move |request| request.and_then(|request| call.caller.authorize(&request).map(|()| request))),
-    )
+fn authorized<M: PermissionRule + Name + 'static>(call: CallContext, requests: MessageStream<M>) -> MessageStream<M> {
+    MessageStream::new(requests.map(move |request| {
+        let request = request?;
+        let verdict = call.caller.authorize(&request);
+        call.caller.audit().begin(&request, verdict.is_err());
+        verdict.map(|()| request)
+    }))
 }
 
 pub type Handling<'a, R> = BoxFuture<'a, Result<HandlerOutput<R>, RequestError>>;

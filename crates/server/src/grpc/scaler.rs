@@ -151,7 +151,8 @@ impl Scaler {
         let namespace = validate::scaled_namespace(object, of_call.as_deref());
         let namespace = namespace.map_err(|error| self.count_failure(error.into()))?;
         let namespace = namespace.unwrap_or(DEFAULT_NAMESPACE);
-        call.caller.clone().within(namespace).authorize(object)?;
+        let caller = call.caller.clone().within(namespace).audited("/externalscaler.ExternalScaler", None);
+        caller.authorize(object).inspect_err(|status| caller.audit().fail(status))?;
         Ok(namespace.to_owned())
     }
 

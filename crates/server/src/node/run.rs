@@ -76,6 +76,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
     hosts.follow(&group);
     let stopping = node.resources.stopping.clone();
     let (traces, replicas) = (node.resources.traces.clone(), node.host.replicas.clone());
+    let access = node.resources.access.clone();
     group.spawn(tls.watch());
     let (interval, scrubbed) = (Duration::from_millis(node.config.scrub_interval_ms), replicas.clone());
     group.spawn(node.resources.scrubber.clone().run_periodically(interval, move || scrubbed.groups()));
@@ -99,5 +100,6 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
     tracing::info!("node is stopping");
     traces.flush(TRACE_FLUSH_TIMEOUT).await;
     join_all(replicas.groups().iter().map(Group::stop)).await;
+    access.flush_audit();
     outcome
 }

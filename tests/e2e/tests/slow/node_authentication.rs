@@ -98,9 +98,10 @@ async fn a_node_certificate_resets_a_password_creates_a_backup_and_is_audited() 
 
     let admin = fixture.client(fixture.without_certificate().login("admin", "the second password"));
     assert_eq!(admin.list_users().await.unwrap().len(), 1, "the node identity should not be listed");
-    let record = r#""method":"/dwell.v1.Users/SetPassword","on":["admin"],"outcome":"Ok","user":"(node)""#;
+    let is_record =
+        |line: &str| ["/SetPassword", r#""outcome":"Ok""#, r#""user":"(node)""#].iter().all(|it| line.contains(it));
     let log = fixture.cluster.node(1).unwrap().log_path();
-    until("the reset is audited", async || std::fs::read_to_string(&log).unwrap().contains(record)).await;
+    until("the reset is audited", async || std::fs::read_to_string(&log).unwrap().lines().any(is_record)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -73,10 +73,10 @@ async fn users_survive_failover_and_a_full_restart() {
     let log = std::fs::read_to_string(cluster.node(leader).unwrap().log_path()).unwrap();
     assert!(!log.contains(PASSWORD) && !log.contains("second password") && !log.contains("argon2id"));
     let logs: String = cluster.nodes().iter().map(|node| std::fs::read_to_string(node.log_path()).unwrap()).collect();
-    let line = r#""method":"/dwell.v1.Users/AddUser","on":["friend"],"outcome":"PermissionDenied","user":"worker"}"#;
-    let audited = logs.lines().find(|found| found.contains(line));
+    let parts =
+        [r#""event":"denied""#, "/AddUser", r#""user":"friend""#, r#""user":"worker""#, r#""from":"127.0.0.1:"#];
     assert!(
-        audited.is_some_and(|found| found.contains(r#"{"from":"127.0.0.1:"#)),
+        logs.lines().any(|line| parts.iter().all(|part| line.contains(part))),
         "denied administrative calls should appear in the audit log"
     );
 }

@@ -26,6 +26,7 @@ impl ConsumerStream {
         // Only the attach request needs authorization. A consumer's later requests can affect only the queue that it
         // attached to, and the stream is closed if the user's permissions change.
         if let Err(status) = self.call.caller.authorize(&attach) {
+            self.call.caller.audit().fail(&status);
             self.end(number, failure_of(status));
             return Ok(());
         }
@@ -41,6 +42,9 @@ impl ConsumerStream {
         if let Some(peer) = self.call.metadata.get(metadata::CALLER_ADDRESS).and_then(|it| it.to_str().ok()) {
             attach.address =
                 if attach.address.is_empty() { peer.to_owned() } else { format!("{} via {peer}", attach.address) };
+        }
+        if attach.exclusive_owner {
+            self.call.caller.audit().own_queue(&attach.queue);
         }
         attach.attachment = rand::random();
         attach.is_new_client = !reconnecting && attach.holding.is_empty() && started.unwrap_or(0) == 0;

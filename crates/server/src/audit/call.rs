@@ -1,0 +1,236 @@
+//! Collects the audit record of one call, and writes it when the call ends.
+
+use std::sync::Arc;
+
+use dwell_api::Payload;
+use dwell_proto::v1;
+use parking_lot::Mutex;
+use prost::Name;
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::class::{Class, Effect};
+use super::fields;
+use super::log::{AuditLog, Limit, Subject};
+
+/// Who called which operation, and where.
+pub struct Origin {
+    pub user: Arc<str>,
+    /// The client's address, or empty if it is unknown.
+    pub from: Arc<str>,
+    pub namespace: Arc<str>,
+    /// The operation's gRPC path.
+    pub method: &'static str,
+}
+
+/// The audit record of a call. Clones share it, and the default records nothing.
+///
+/// If the last clone is dropped before the call has an outcome, the call is recorded as cancelled.
+#[derive(Clone, Default)]
+pub struct CallAudit(Option<Arc<Call>>);
+
+struct Call {
+    log: Arc<AuditLog>,
+    origin: Origin,
+    class: Class,
+    pending: Mutex<Option<Record>>,
+}
+
+#[derive(Default)]
+struct Record {
+    arguments: Value,
+    result: Value,
+    effect: Effect,
+}
+
+impl CallAudit {
+    pub fn new(log: Arc<AuditLog>, origin: Origin) -> CallAudit {
+        CallAudit(Some(Arc::new(Call { log, class: Class::of(origin.method), origin, pending: Mutex::default() })))
+    }
+
+    /// Notes the call's arguments, if it will have a record. Of a stream, only the first request is kept.
+    pub fn begin<M: Name>(&self, request: &M, is_denied: bool) {
+        if let Some(call) = self.0.as_ref().filter(|call| call.keeps_arguments(is_denied)) {
+            call.pending.lock().get_or_insert_with(|| Record { arguments: fields::of(request), ..Record::default() });
+        }
+    }
+
+    /// Records that the handler returned `response`. A bulk operation goes on, and must report its [`Self::progress`].
+    pub fn succeed<R: Payload>(&self, response: &R) {
+        let Some(call) = self.0.as_ref().filter(|_| R::Message::NAME != v1::MutationProgress::NAME) else { return };
+        let Some(mut record) = call.pending.lock().take() else { return };
+        if call.class != Class::Read {
+            record.effect = Effect::of(response);
+            record.result = response.as_message().map(fields::of).unwrap_or_default();
+        }
+        call.write(&record, Some(Code::Ok), "");
+    }
+
+    /// Notes the totals of a bulk operation after a batch. The first batch that changes messages is recorded at once,
+    /// so that a crash cannot hide the operation.
+    pub fn progress(&self, progress: &v1::MutationProgress) {
+        let Some(call) = &self.0 else { return };
+        let Some(before) = call.pending.lock().take() else { return };
+        let record = Record { arguments: before.arguments, result: fields::of(progress), effect: Effect::of(progress) };
+        if progress.done {
+            return call.write(&record, Some(Code::Ok), "");
+        }
+        if record.effect.changed && !before.effect.changed {
+            call.write(&record, None, "");
+        }
+        *call.pending.lock() = Some(record);
+    }
+
+    /// Records a request to become the exclusive owner of `queue`, which is deleted when its owner leaves.
+    pub fn own_queue(&self, queue: &str) {
+        let Some(call) = &self.0 else { return };
+        let arguments = json!({ "queue": queue, "exclusive_owner": true });
+        call.write(&Record { arguments, ..Record::default() }, None, "");
+    }
+
+    /// Records that the call failed, or that one request on a publish or consume stream did.
+    pub fn fail(&self, status: &Status) {
+        let Some(call) = &self.0 else { return };
+        let pending = call.pending.lock().take();
+        if pending.is_some() || status.code() == Code::PermissionDenied {
+            // A validation error can quote a value that is redacted in the arguments.
+            let error = if status.code() == Code::InvalidArgument { "" } else { status.message() };
+            call.write(&pending.unwrap_or_default(), Some(status.code()), error);
+        }
+    }
+}
+
+impl Call {
+    fn keeps_arguments(&self, is_denied: bool) -> bool {
+        match self.class {
+            Class::Traffic => false,
+            Class::Read => is_denied || tracing::enabled!(target: "dwell::audit", tracing::Level::DEBUG),
+            Class::Targeted | Class::Change => true,
+        }
+    }
+
+    /// Returns the rate limit for a record. A change that took effect, or may have, has none.
+    fn limit(&self, effect: Effect, outcome: Option<Code>) -> Option<Limit> {
+        use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+        let may_have_changed =
+            effect.changed || matches!(outcome, Some(Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown));
+        match self.class {
+            _ if outcome.is_none() => None,
+            Class::Change if may_have_changed => None,
+            Class::Targeted if may_have_changed => Some(Limit::Targeted),
+            _ if outcome == Some(Code::PermissionDenied) => Some(Limit::Denials),
+            Class::Read => Some(Limit::Reads),
+            _ => Some(Limit::NoEffect),
+        }
+    }
+
+    /// Writes a record. A call that is still running has no `outcome`.
+    fn write(&self, Record { arguments, result, effect }: &Record, outcome: Option<Code>, error: &str) {
+        let Origin { user, from, namespace, method } = &self.origin;
+        let paths = ["/queue", "/target/queue", "/selection/queue", "/binding/queue"];
+        let queue = paths.into_iter().find_map(|path| arguments.pointer(path)?.as_str());
+        // Otherwise, a client could invent names to get a summary for each call.
+        let names_exist = outcome == Some(Code::Ok);
+        let subject = Subject {
+            event: match outcome {
+                None => "started",
+                Some(Code::PermissionDenied) => "denied",
+                Some(_) => "call",
+            },
+            user: user.to_string(),
+            method: Some(*method),
+            outcome: outcome.map(|code| format!("{code:?}")),
+            namespace: names_exist.then(|| fields::text(namespace)),
+            queue: queue.filter(|_| names_exist).map(str::to_owned),
+        };
+        let details = json!({
+            "from": &**from, "namespace": fields::text(namespace), "queue": queue, "arguments": arguments,
+            "count": effect.count, "result": result, "error": fields::text(error),
+        });
+        self.log.record(self.limit(*effect, outcome), subject, details);
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let Some(record) = self.pending.get_mut().take() {
+            self.write(&record, Some(Code::Cancelled), "");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use dwell_api::Operation;
+    use dwell_proto::v1::ErrorReason;
+
+    use super::*;
+
+    fn call<O: Operation + Name>(log: &Arc<AuditLog>, request: O) -> CallAudit {
+        let origin =
+            Origin { user: "eve".into(), from: "10.0.0.7:1".into(), namespace: "shop".into(), method: O::PATH };
+        let audit = CallAudit::new(log.clone(), origin);
+        audit.begin(&request, false);
+        audit
+    }
+
+    fn purge(log: &Arc<AuditLog>, totals: &[u64], done: bool) -> CallAudit {
+        let selection = Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
+        let audit = call(log, v1::RecallMatchingRequest { selection, ..Default::default() });
+        audit.succeed(&v1::MutationProgress::default().into_messages());
+        for &mutated in totals {
+            audit.progress(&v1::MutationProgress { mutated, done, ..Default::default() });
+        }
+        audit
+    }
+
+    fn outline(records: Vec<Value>) -> Value {
+        records.iter().map(|it| json!([it["event"], it["outcome"], it["count"]])).collect()
+    }
+
+    #[tokio::test]
+    async fn a_bulk_operation_is_recorded_with_its_count_however_it_ends() {
+        let (log, written) = AuditLog::in_memory();
+        purge(&log, &[5], true);
+        assert_eq!(outline(written()), json!([["call", "Ok", 5]]));
+        purge(&log, &[0, 3, 5], false);
+        assert_eq!(outline(written()), json!([["started", null, 3], ["call", "Cancelled", 5]]));
+        purge(&log, &[3, 5], false).fail(&ErrorReason::Unavailable.status("no leader"));
+        assert_eq!(outline(written()), json!([["started", null, 3], ["call", "Unavailable", 5]]));
+    }
+
+    #[tokio::test]
+    async fn traffic_is_recorded_only_if_it_is_denied() {
+        let (log, written) = AuditLog::in_memory();
+        call(&log, v1::PublishRequest::default()).succeed(&v1::PublishResponse::default());
+        for reason in [ErrorReason::Unavailable, ErrorReason::PermissionDenied] {
+            call(&log, v1::PublishRequest::default()).fail(&reason.status("no"));
+        }
+        assert_eq!(outline(written()), json!([["denied", "PermissionDenied", null]]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_is_summarized_and_does_not_hide_a_purge() {
+        let (log, written) = AuditLog::in_memory();
+        let target = Some(v1::Target { queue: "q".into(), ..Default::default() });
+        let recall = v1::RecallRequest { target, ..Default::default() };
+        let mutated = vec![v1::MutationResult { handle: None, outcome: v1::MutationOutcome::Done.into() }; 2];
+        let recalled = v1::MutationResponse { mutated, ..Default::default() };
+        for _ in 0..1010 {
+            call(&log, recall.clone()).succeed(&recalled);
+            call(&log, recall.clone()).fail(&ErrorReason::PermissionDenied.status("no"));
+            purge(&log, &[0], true);
+        }
+        assert_eq!(written().len(), 1000 + 100 + 100);
+        purge(&log, &[50], true);
+        assert_eq!(outline(written()), json!([["call", "Ok", 50]]));
+
+        tokio::time::sleep(Duration::from_secs(61)).await;
+        let summaries: Value = written().iter().map(|it| json!([it["summarized"], it["queue"], it["count"]])).collect();
+        assert_eq!(summaries, json!([[10, "q", 20], [910, "q", 0], [910, null, null]]));
+        call(&log, recall).succeed(&recalled);
+        assert_eq!(written().len(), 1);
+    }
+}

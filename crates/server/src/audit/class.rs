@@ -1,0 +1,67 @@
+//! Decides which calls are recorded, and what they changed.
+
+use std::any::Any;
+
+use dwell_proto::v1;
+use dwell_proto::v1::MutationOutcome::{Done, Replaced, Revoked};
+
+/// The words with which the name of a read starts.
+const READ_VERBS: [&str; 7] = ["Browse", "Describe", "Forecast", "Get", "List", "Preview", "Search"];
+
+/// The treatment of an operation in the audit log. Denials are recorded in every class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// Publishing and consuming, which are not recorded.
+    Traffic,
+    /// Recorded only at the debug level.
+    Read,
+    /// A change to messages with given IDs or handles. Applications make these at a high rate.
+    Targeted,
+    /// Any other operation.
+    Change,
+}
+
+impl Class {
+    /// Returns the class of the operation with this gRPC path.
+    pub fn of(path: &str) -> Class {
+        match path.rsplit_once('/').unwrap_or_default() {
+            ("/dwell.v1.Messages", _) => Class::Traffic,
+            (_, "Recall" | "Reschedule" | "ExpireNow") => Class::Targeted,
+            (_, method) if READ_VERBS.iter().any(|verb| method.starts_with(verb)) => Class::Read,
+            _ => Class::Change,
+        }
+    }
+}
+
+/// What a call did.
+#[derive(Clone, Copy, Default)]
+pub struct Effect {
+    pub changed: bool,
+    /// The number of messages that the call removed, moved or rescheduled, if its response tells.
+    pub count: Option<u64>,
+}
+
+impl Effect {
+    /// Returns the effect that a response reports. Unless it says otherwise, the call changed something.
+    pub fn of(response: &dyn Any) -> Effect {
+        let counted = |count| Effect { changed: count > 0, count: Some(count) };
+        if let Some(it) = response.downcast_ref::<v1::MutationResponse>() {
+            let count = it.mutated.iter().filter(|it| matches!(it.outcome(), Done | Revoked)).count();
+            // A reschedule removes a message that a newer one replaces.
+            let removed = it.mutated.iter().any(|it| it.outcome() == Replaced);
+            let effect = counted(if it.duplicate { 0 } else { count as u64 });
+            return Effect { changed: effect.changed || removed, ..effect };
+        }
+        if let Some(it) = response.downcast_ref::<v1::MutationProgress>() {
+            // Superseded messages are removed instead of moved.
+            return Effect { changed: it.mutated + it.superseded > 0, ..counted(it.mutated) };
+        }
+        // Many clients repeat their declarations for each connection, or even for each message.
+        let is_repeated =
+            response.downcast_ref().is_some_and(|it: &v1::DeclareQueueResponse| !it.created && !it.updated)
+                || response.downcast_ref().is_some_and(|it: &v1::DeclareExchangeResponse| !it.created)
+                || response.downcast_ref().is_some_and(|it: &v1::BindResponse| !it.created)
+                || response.downcast_ref().is_some_and(|it: &v1::UnbindResponse| !it.existed);
+        Effect { changed: !is_repeated, count: response.downcast_ref().map(|it: &v1::DeleteQueueResponse| it.messages) }
+    }
+}

@@ -1,0 +1,122 @@
+//! Converts requests and responses to JSON of bounded size, without secrets or message content.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use dwell_proto::FILE_DESCRIPTOR_SET;
+use prost::Name;
+use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Value as Field};
+use serde_json::{Value, json};
+
+use crate::status::truncate;
+
+/// The length at which a string is cut. Each field has its own limit, so that padding one cannot hide another.
+const TEXT_BYTES_MAX: usize = 1024;
+/// The size after which the remaining elements of a list or map are only counted.
+const COLLECTION_BYTES_MAX: usize = 2048;
+/// A string whose field name contains one of these words is never logged.
+const SECRET_WORDS: [&str; 4] = ["password", "secret", "token", "digest"];
+const REDACTED: &str = "(redacted)";
+
+static SCHEMA: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).unwrap_or_default());
+
+/// Returns the fields of `message` that are set, under their protobuf names.
+pub fn of<M: Name>(message: &M) -> Value {
+    of_encoded(&M::full_name(), message.encode_to_vec().into()).unwrap_or_default()
+}
+
+/// Returns `text`, shortened if necessary.
+pub fn text(text: &str) -> String {
+    match truncate(text, TEXT_BYTES_MAX) {
+        start if start.len() < text.len() => format!("{start}… ({} bytes)", text.len()),
+        _ => text.to_owned(),
+    }
+}
+
+fn of_encoded(type_name: &str, encoded: Bytes) -> Option<Value> {
+    Some(object(&DynamicMessage::decode(SCHEMA.get_message_by_name(type_name)?, encoded).ok()?))
+}
+
+fn object(message: &DynamicMessage) -> Value {
+    Value::Object(message.fields().map(|(field, content)| (field.name().to_owned(), value(&field, content))).collect())
+}
+
+fn value(field: &FieldDescriptor, content: &Field) -> Value {
+    match content {
+        Field::Bytes(_) => json!(REDACTED),
+        Field::Map(_) if field.parent_message().full_name() == "dwell.v1.Message" => json!(REDACTED),
+        Field::String(_) if SECRET_WORDS.iter().any(|word| field.name().contains(word)) => json!(REDACTED),
+        Field::String(it) => json!(text(it)),
+        Field::Bool(it) => json!(it),
+        Field::I32(it) => json!(it),
+        Field::I64(it) => json!(it),
+        Field::U32(it) => json!(it),
+        Field::U64(it) => json!(it),
+        Field::F32(it) => json!(it),
+        Field::F64(it) => json!(it),
+        Field::EnumNumber(number) => {
+            let known = field.kind().as_enum().and_then(|it| it.get_value(*number));
+            known.map_or(json!(number), |it| json!(it.name()))
+        }
+        Field::Message(it) => object(it),
+        Field::List(items) => {
+            let (shown, rest) = fitting(items.iter().map(|item| value(field, item)));
+            Value::Array(shown.into_iter().chain(rest).collect())
+        }
+        Field::Map(entries) => {
+            let sorted: BTreeMap<_, _> = entries.iter().filter_map(|(key, it)| Some((key.as_str()?, it))).collect();
+            let (shown, rest) = fitting(sorted.into_iter().map(|(key, item)| (text(key), value(field, item))));
+            Value::Object(shown.into_iter().chain(rest.map(|rest| ("…".to_owned(), rest))).collect())
+        }
+    }
+}
+
+/// Returns the first elements of a collection, and a note that counts the others.
+fn fitting<T: serde::Serialize>(mut items: impl ExactSizeIterator<Item = T>) -> (Vec<T>, Option<Value>) {
+    let (mut shown, mut bytes) = (Vec::new(), 0);
+    while bytes < COLLECTION_BYTES_MAX
+        && let Some(item) = items.next()
+    {
+        bytes += 1 + serde_json::to_vec(&item).map_or(0, |encoded| encoded.len());
+        shown.push(item);
+    }
+    (shown, (items.len() > 0).then(|| json!(format!("({} more)", items.len()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_proto::v1;
+
+    use super::*;
+
+    #[test]
+    fn secrets_and_message_content_are_redacted() {
+        let request = v1::AddUserRequest {
+            user: "ada".into(),
+            password: "private".into(),
+            rabbitmq_password_hash: "private".into(),
+            administrator: true,
+            ..Default::default()
+        };
+        let expected = json!({
+            "user": "ada", "password": REDACTED, "rabbitmq_password_hash": REDACTED, "administrator": true,
+        });
+        assert_eq!(of(&request), expected);
+        let headers = [("card".into(), "private".into())].into();
+        let message = v1::Message { body: "private".into(), headers, message_id: "m".into(), ..Default::default() };
+        assert_eq!(of(&message), json!({ "body": REDACTED, "headers": REDACTED, "message_id": "m" }));
+    }
+
+    #[test]
+    fn padding_is_cut_without_hiding_other_fields() {
+        let headers = (0..100).map(|number| (number.to_string(), "é".repeat(10_000))).collect();
+        let states = vec![v1::MessageState::Ready.into(); 10_000];
+        let shown = of(&v1::Filter { states, headers, priority_min: 3, ..Default::default() });
+        assert!(shown.to_string().len() < 3 * COLLECTION_BYTES_MAX, "{shown}");
+        assert_eq!(shown["states"][0], "MESSAGE_STATE_READY");
+        assert_eq!(shown["headers"]["…"], "(98 more)");
+        assert_eq!(shown["priority_min"], 3);
+    }
+}
