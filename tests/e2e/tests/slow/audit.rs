@@ -1,0 +1,35 @@
+//! The audit log of a cluster. `tests/http/test_audit.py` covers the content of its records.
+
+use dwell_client::{Permission, PublishMessage, QueueSettings};
+use dwell_test_support::environment::{READY_TIMEOUT, until};
+use dwell_test_support::login::known;
+use lapin::{Connection, ConnectionProperties};
+
+use super::users;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_amqp_purge_through_a_follower_names_the_user_and_address() {
+    let (cluster, _secret) = users::start().await;
+    let admin = users::client(&cluster, "admin", users::PASSWORD);
+    known(&admin).await;
+    let permission = Permission { read: "jobs".into(), ..Permission::default() };
+    admin.add_user("ada", Some("correct-horse".into()), false, permission, None).await.unwrap();
+    admin.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    admin.publish(vec![PublishMessage::new("jobs", "body")]).await.unwrap();
+
+    let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
+    let follower = cluster.nodes().iter().find(|node| node.id() != leader).unwrap();
+    let url = format!("amqp://ada:correct-horse@{}/%2f", follower.amqp_address());
+    let connect = async || Connection::connect(&url, ConnectionProperties::default()).await;
+    until("the follower knows the user", async || connect().await.is_ok()).await;
+    let connection = connect().await.unwrap();
+    let channel = connection.create_channel().await.unwrap();
+    channel.queue_purge("jobs".into(), Default::default()).await.unwrap();
+    channel.queue_delete("jobs".into(), Default::default()).await.unwrap_err();
+
+    let logs: String = cluster.nodes().iter().map(|node| std::fs::read_to_string(node.log_path()).unwrap()).collect();
+    for [kind, detail] in [["login", "password"], ["/RecallMatching", r#""count":1,"#], ["/DeleteQueue", "denied"]] {
+        let parts = [kind, detail, r#""user":"ada""#, r#""from":"127.0.0.1:"#];
+        assert!(logs.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}: {logs}");
+    }
+}

@@ -1,0 +1,83 @@
+"""The audit log."""
+
+import json
+
+import pytest
+
+from support import eventually
+from support.node import ADMIN, Node
+
+
+@pytest.fixture
+def node(tmp_path):
+    """A node whose log level must not affect the audit log."""
+    with Node(tmp_path, users=True, log_level="error") as node:
+        yield node.wait_until_ready()
+
+
+def records(node, operation="", **fields):
+    lines = [line.partition(" dwell::audit: ")[2] for line in node.log().split("\n")[:-1]]
+    found = [json.loads(line) for line in lines if line]
+    return [it for it in found if it.get("method", "").endswith(operation) and it == it | fields]
+
+
+def test_a_session_and_its_bulk_actions_are_recorded(node):
+    source, target, api = node.api.new_queue(), node.api.new_queue(), node.client()
+    node.api.publish_all(source, [{"id": f"m{n}", "headers": {"customer": str(n % 2)}} for n in range(50)])
+    csrf = {"X-CSRF-Token": api.post("/session", {"user": ADMIN[0], "password": ADMIN[1]})["csrf_token"]}
+    selection = {"filter": {"headers": {"customer": "1"}}}
+    api.post(f"/queues/{source}/bulk/reschedule", {**selection, "delay": "1h"}, headers=csrf)
+    api.post(f"/queues/{source}/bulk/recall", selection, headers=csrf)
+    api.post(f"/queues/{source}/bulk/redrive", {"all": True, "to_queue": target}, headers=csrf)
+    api.delete(f"/queues/{target}", headers=csrf)
+    api.delete("/session", headers=csrf)
+
+    assert [it["event"] for it in records(node, user="admin", session=True)] == ["login", "logout"]
+    assert {it["credentials"] for it in records(node, event="login")} == {"password"}
+    reschedule, recall, redrive, delete = records(node, user="admin", namespace="default", outcome="Ok", count=25)
+    assert reschedule["arguments"]["time"] == {"delay_ms": 3_600_000}
+    assert recall["arguments"] == {"selection": {"queue": source, **selection}}
+    assert recall["from"].startswith("127.0.0.1:")
+    assert redrive["arguments"]["to_queue"] == delete["queue"] == target
+    events = node.api.get(f"/queues/{source}/history", id="m1")["events"]
+    assert [it["user"] for it in events] == [None, "admin", "admin"]
+
+
+def test_a_record_says_what_changed(node):
+    node.cli("namespace", "create", "shop")
+    node.cli("user", "add", "ada", "--administrator", stdin="private-password")
+    node.cli("--namespace", "shop", "permission", "set", "ada", "--read", "payroll")
+    [added] = records(node, "AddUser", outcome="Ok")
+    [granted] = records(node, "SetPermission", outcome="Ok", namespace="shop")
+    assert (added["arguments"]["administrator"], granted["arguments"]["permission"]["read"]) == (True, "payroll")
+    assert "private-" not in node.log()
+
+
+def test_denials_are_recorded_and_summaries_survive_a_shutdown(node):
+    queue, user = node.api.new_queue(), node.add_user()
+    api = node.client(user)
+    api.fails(403, "permission_denied", "POST", f"/queues/{queue}/messages", {"body": "private-body"})
+    for _ in range(105):
+        api.fails(403, "permission_denied", "GET", f"/queues/{queue}/messages?state=ready")
+    for name in ["nobody", "admin", user[0]]:
+        node.client((name, "private-typo")).fails(401, "unauthenticated", "GET", "/queues")
+    node.process.terminate()
+    node.process.wait()
+
+    publish, browse, *_, summary = records(node, event="denied", user=user[0])
+    assert queue in publish["error"]
+    assert (browse["queue"], summary["summarized"]) == (queue, 6)
+    assert [it["users"] for it in records(node, event="login_refused")] == [[], ["admin", user[0]]]
+    assert "private-" not in node.log()
+
+
+def test_an_abandoned_purge_is_recorded_with_its_exact_count(node):
+    queue, total = node.api.new_queue(), 20_000
+    for _ in range(total // 1000):
+        node.api.publish_all(queue, [{}] * 1000)
+    options = {"headers": {"Accept": "application/x-ndjson"}, "stream": True}
+    with node.api.request("POST", f"/queues/{queue}/bulk/recall", {"all": True}, **options) as response:
+        next(response.iter_lines())
+    [purge] = eventually(lambda: records(node, "RecallMatching", event="call"))
+    assert purge["count"] == total - node.api.counts(queue).get("ready", 0)
+    assert records(node, "RecallMatching", event="started")
