@@ -43,6 +43,16 @@ def test_a_session_and_its_bulk_actions_are_recorded(node):
     assert [it["user"] for it in events] == [None, "admin", "admin"]
 
 
+def test_a_recall_over_all_queues_names_each_queue(node):
+    counts = {node.api.new_queue(): count for count in [2, 3]}
+    for queue, count in counts.items():
+        node.api.publish_all(queue, [{"headers": {"customer": "42"}}] * count)
+    for dry_run in [True, False]:
+        node.api.post("/bulk/recall", {"filter": {"headers": {"customer": "42"}}, "dry_run": dry_run})
+    found = records(node, "RecallMatching", event="call")
+    assert [(it["count"], it.get("queues")) for it in found] == [(0, None), (5, counts)]
+
+
 def test_a_record_says_what_changed(node):
     node.cli("namespace", "create", "shop")
     node.cli("user", "add", "ada", "--administrator", stdin="private-password")

@@ -1,5 +1,6 @@
 //! Collects the audit record of one call, and writes it when the call ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dwell_api::Payload;
@@ -12,6 +13,9 @@ use tonic::{Code, Status};
 use super::class::{Class, Effect};
 use super::fields;
 use super::log::{AuditLog, Limit, Subject};
+
+/// The number of queues that a record names. The counts of any others are added up under `…`.
+const QUEUES_MAX: usize = 256;
 
 /// Who called which operation, and where.
 pub struct Origin {
@@ -41,6 +45,8 @@ struct Record {
     arguments: Value,
     result: Value,
     effect: Effect,
+    /// The number of messages that a bulk operation has changed in each queue.
+    queues: BTreeMap<String, u64>,
 }
 
 impl CallAudit {
@@ -66,12 +72,22 @@ impl CallAudit {
         call.write(&record, Some(Code::Ok), "");
     }
 
+    /// Notes that a batch of a bulk operation changed `count` messages in `queue`.
+    pub fn changed(&self, queue: &str, count: u64) {
+        let Some(call) = &self.0 else { return };
+        if let Some(Record { queues, .. }) = &mut *call.pending.lock() {
+            let name = if queues.len() < QUEUES_MAX || queues.contains_key(queue) { queue } else { "…" };
+            *queues.entry(name.to_owned()).or_default() += count;
+        }
+    }
+
     /// Notes the totals of a bulk operation after a batch. The first batch that changes messages is recorded at once,
     /// so that a crash cannot hide the operation.
     pub fn progress(&self, progress: &v1::MutationProgress) {
         let Some(call) = &self.0 else { return };
         let Some(before) = call.pending.lock().take() else { return };
-        let record = Record { arguments: before.arguments, result: fields::of(progress), effect: Effect::of(progress) };
+        let effect = Effect { changed: !before.queues.is_empty(), count: Some(before.queues.values().sum()) };
+        let record = Record { result: fields::of(progress), effect, ..before };
         if progress.done {
             return call.write(&record, Some(Code::Ok), "");
         }
@@ -125,7 +141,7 @@ impl Call {
     }
 
     /// Writes a record. A call that is still running has no `outcome`.
-    fn write(&self, Record { arguments, result, effect }: &Record, outcome: Option<Code>, error: &str) {
+    fn write(&self, Record { arguments, result, effect, queues }: &Record, outcome: Option<Code>, error: &str) {
         let Origin { user, from, namespace, method } = &self.origin;
         let paths = ["/queue", "/target/queue", "/selection/queue", "/binding/queue"];
         let queue = paths.into_iter().find_map(|path| arguments.pointer(path)?.as_str());
@@ -145,7 +161,8 @@ impl Call {
         };
         let details = json!({
             "from": &**from, "namespace": fields::text(namespace), "queue": queue, "arguments": arguments,
-            "count": effect.count, "result": result, "error": fields::text(error),
+            "count": effect.count, "queues": (!queues.is_empty()).then_some(queues), "result": result,
+            "error": fields::text(error),
         });
         self.log.record(self.limit(*effect, outcome), subject, details);
     }
@@ -176,12 +193,15 @@ mod tests {
         audit
     }
 
-    fn purge(log: &Arc<AuditLog>, totals: &[u64], done: bool) -> CallAudit {
+    fn purge(log: &Arc<AuditLog>, batches: &[u64], done: bool) -> CallAudit {
         let selection = Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
         let audit = call(log, v1::RecallMatchingRequest { selection, ..Default::default() });
         audit.succeed(&v1::MutationProgress::default().into_messages());
-        for &mutated in totals {
-            audit.progress(&v1::MutationProgress { mutated, done, ..Default::default() });
+        for &count in batches {
+            if count > 0 {
+                audit.changed("q", count);
+            }
+            audit.progress(&v1::MutationProgress { done, ..Default::default() });
         }
         audit
     }
@@ -195,9 +215,9 @@ mod tests {
         let (log, written) = AuditLog::in_memory();
         purge(&log, &[5], true);
         assert_eq!(outline(written()), json!([["call", "Ok", 5]]));
-        purge(&log, &[0, 3, 5], false);
+        purge(&log, &[0, 3, 2], false);
         assert_eq!(outline(written()), json!([["started", null, 3], ["call", "Cancelled", 5]]));
-        purge(&log, &[3, 5], false).fail(&ErrorReason::Unavailable.status("no leader"));
+        purge(&log, &[3, 2], false).fail(&ErrorReason::Unavailable.status("no leader"));
         assert_eq!(outline(written()), json!([["started", null, 3], ["call", "Unavailable", 5]]));
     }
 

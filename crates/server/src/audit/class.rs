@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use dwell_proto::v1;
-use dwell_proto::v1::MutationOutcome::{Done, Replaced, Revoked};
+use dwell_proto::v1::MutationOutcome::{Done, Replaced, Revoked, Routed};
 
 /// The words with which the name of a read starts.
 const READ_VERBS: [&str; 7] = ["Browse", "Describe", "Forecast", "Get", "List", "Preview", "Search"];
@@ -44,17 +44,12 @@ pub struct Effect {
 impl Effect {
     /// Returns the effect that a response reports. Unless it says otherwise, the call changed something.
     pub fn of(response: &dyn Any) -> Effect {
-        let counted = |count| Effect { changed: count > 0, count: Some(count) };
         if let Some(it) = response.downcast_ref::<v1::MutationResponse>() {
-            let count = it.mutated.iter().filter(|it| matches!(it.outcome(), Done | Revoked)).count();
-            // A reschedule removes a message that a newer one replaces.
-            let removed = it.mutated.iter().any(|it| it.outcome() == Replaced);
-            let effect = counted(if it.duplicate { 0 } else { count as u64 });
-            return Effect { changed: effect.changed || removed, ..effect };
-        }
-        if let Some(it) = response.downcast_ref::<v1::MutationProgress>() {
-            // Superseded messages are removed instead of moved.
-            return Effect { changed: it.mutated + it.superseded > 0, ..counted(it.mutated) };
+            let outcomes = || it.mutated.iter().filter(|_| !it.duplicate).map(v1::MutationResult::outcome);
+            let count = outcomes().filter(|outcome| matches!(outcome, Done | Revoked)).count() as u64;
+            // These outcomes report either an earlier ending, or a change by this call.
+            let changed = count > 0 || outcomes().any(|outcome| matches!(outcome, Replaced | Routed));
+            return Effect { changed, count: Some(count) };
         }
         // Many clients repeat their declarations for each connection, or even for each message.
         let is_repeated =

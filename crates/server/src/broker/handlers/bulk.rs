@@ -106,6 +106,7 @@ impl BulkMutator {
                 Scope::Handles { sequences, .. } => run.on_handles(sequences).await,
             };
             if let Err(Stop::Failed(status)) = result {
+                run.call.caller.audit().fail(&status);
                 // Sending fails only if the client has disconnected.
                 let _ = run.responses.send(Err(status)).await;
             }
@@ -238,7 +239,7 @@ impl Run {
                 {
                     None
                 }
-                reply => self.add(reply?, is_scan)?,
+                reply => self.add(queue, reply?, is_scan)?,
             };
             self.progress.done = is_scan && next.is_none();
             self.report().await?;
@@ -268,11 +269,15 @@ impl Run {
     }
 
     /// Adds the counts of a batch to the totals, and returns the cursor of the next batch.
-    fn add(&mut self, reply: Reply, is_scan: bool) -> Result<Option<Bytes>, RequestError> {
+    fn add(&mut self, queue: &str, reply: Reply, is_scan: bool) -> Result<Option<Bytes>, RequestError> {
         let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply else {
             return Err(RequestError::UnexpectedReply);
         };
         let NotRedriven { without_origin, queue_missing, queue_full, superseded } = not_redriven;
+        // Superseded messages are removed instead of moved.
+        if !self.dry_run && mutated + superseded > 0 {
+            self.call.caller.audit().changed(queue, mutated + superseded);
+        }
         self.unchanged += unchanged;
         let progress = &mut self.progress;
         progress.examined += if is_scan { examined } else { 0 };
@@ -289,6 +294,7 @@ impl Run {
     }
 
     async fn report(&self) -> Result<(), Stop> {
+        self.call.caller.audit().progress(&self.progress);
         self.responses.send(Ok(self.progress)).await.map_err(|_| Stop::Cancelled)
     }
 }

@@ -129,8 +129,15 @@ fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
     let Selected { scope, filter, revoke, dry_run } = selection(request.selection, NOW_MS)?;
     let super::Scope::Queue(queue) = scope else { return Ok(None) };
-    let command =
-        dwell_machine::MutateMatching { queue, filter, revoke, cursor: Bytes::new(), mutation, recall_pattern: None, ..Default::default() };
+    let command = dwell_machine::MutateMatching {
+        queue,
+        filter,
+        revoke,
+        cursor: Bytes::new(),
+        mutation,
+        recall_pattern: None,
+        ..Default::default()
+    };
     if dry_run {
         let (machine, store) = with_a_queue();
         machine.count_matching(&store, &command, NOW_MS).unwrap();

@@ -77,58 +77,58 @@ impl PublishHandler {
         let mut rest = pin!(Fuse::terminated());
         while open || !unconfirmed.is_empty() {
             tokio::select! {
-                            // Poll confirms first, because they free capacity. Poll requests last, because they could starve the
-                            // other branches.
-                            biased;
-                            Some(confirm) = unconfirmed.next() => {
-                                if !send(responses, confirm?).await? {
-                                    return Ok(());
-                                }
-                            }
-                            // Respond to all received requests before closing the stream.
-                            () = self.stopping.draining(), if !stopping => (open, stopping) = (false, true),
-                            // In-flight requests may never complete on this node, so the client must retry them on the new leader.
-                            () = tenure.ended() => {
-                                return Err(unavailable("this node is not the leader any more"));
-                            }
-                            () = &mut rest => {}
-                            request = requests.message(), if open && rest.is_terminated() && unconfirmed.len() < UNCONFIRMED_MAX => {
-                                // Confirm the earlier requests first, or the client would take them to be invalid too.
-                                if request.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
-                                    (open, end) = (false, request.map(drop));
-                                    continue;
-                                }
-                                // Keep waiting for pending requests even if the client cancels the stream. Once a request has been
-                                // proposed to Raft, it occupies memory until it is applied.
-                                let is_cancelled = request.as_ref().is_err_and(|status| status.code() == Code::Cancelled);
-                                let Some(request) = (if is_cancelled { None } else { request? }) else {
-                                    open = false;
-                                    continue;
-                                };
-                                let request_id = request.request_id;
-                                let messages = request.publish.as_ref().map_or(&[][..], |publish| &publish.messages);
-                                let took = estimated_cost(messages);
-                                since_yield += messages.len().max(1);
-                                is_pipelined |= request.follows_refusal;
-                                let (confirm, pause) = match self.begin_publish(call, request, is_pipelined).await {
-                                    Ok((confirm, bytes)) => (Either::Left(confirm), self.admission.throttle_delay(bytes)),
-                                    Err(status) => {
-                                        call.caller.audit().fail(&status);
-            let pause = self.in_flight.cpu_scheduler().refused(fairness_key(), took);
-                                        (Either::Right(std::future::ready(Ok(refused(request_id, status)))), pause)
-                                    }
-                                };
-                                unconfirmed.push_back(confirm);
-                                is_pipelined = true;
-                                if let Some(pause) = pause {
-                                    rest.set(tokio::time::sleep(pause).fuse());
-                                }
-                                if since_yield >= YIELD_AFTER {
-                                    since_yield = 0;
-                                    tokio::task::yield_now().await;
-                                }
-                            }
+                // Poll confirms first, because they free capacity. Poll requests last, because they could starve the
+                // other branches.
+                biased;
+                Some(confirm) = unconfirmed.next() => {
+                    if !send(responses, confirm?).await? {
+                        return Ok(());
+                    }
+                }
+                // Respond to all received requests before closing the stream.
+                () = self.stopping.draining(), if !stopping => (open, stopping) = (false, true),
+                // In-flight requests may never complete on this node, so the client must retry them on the new leader.
+                () = tenure.ended() => {
+                    return Err(unavailable("this node is not the leader any more"));
+                }
+                () = &mut rest => {}
+                request = requests.message(), if open && rest.is_terminated() && unconfirmed.len() < UNCONFIRMED_MAX => {
+                    // Confirm the earlier requests first, or the client would take them to be invalid too.
+                    if request.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
+                        (open, end) = (false, request.map(drop));
+                        continue;
+                    }
+                    // Keep waiting for pending requests even if the client cancels the stream. Once a request has been
+                    // proposed to Raft, it occupies memory until it is applied.
+                    let is_cancelled = request.as_ref().is_err_and(|status| status.code() == Code::Cancelled);
+                    let Some(request) = (if is_cancelled { None } else { request? }) else {
+                        open = false;
+                        continue;
+                    };
+                    let request_id = request.request_id;
+                    let messages = request.publish.as_ref().map_or(&[][..], |publish| &publish.messages);
+                    let took = estimated_cost(messages);
+                    since_yield += messages.len().max(1);
+                    is_pipelined |= request.follows_refusal;
+                    let (confirm, pause) = match self.begin_publish(call, request, is_pipelined).await {
+                        Ok((confirm, bytes)) => (Either::Left(confirm), self.admission.throttle_delay(bytes)),
+                        Err(status) => {
+                            call.caller.audit().fail(&status);
+                            let pause = self.in_flight.cpu_scheduler().refused(fairness_key(), took);
+                            (Either::Right(std::future::ready(Ok(refused(request_id, status)))), pause)
                         }
+                    };
+                    unconfirmed.push_back(confirm);
+                    is_pipelined = true;
+                    if let Some(pause) = pause {
+                        rest.set(tokio::time::sleep(pause).fuse());
+                    }
+                    if since_yield >= YIELD_AFTER {
+                        since_yield = 0;
+                        tokio::task::yield_now().await;
+                    }
+                }
+            }
         }
         if stopping { Err(unavailable("this node is stopping")) } else { end }
     }
