@@ -100,7 +100,7 @@ impl Caller {
     pub fn deny(&self, lacking: &Requirement<'_>) -> Status {
         let namespace = self.namespace();
         let place = match lacking {
-            Requirement::Administrator(_) => String::new(),
+            Requirement::Administrator => String::new(),
             _ if namespace == DEFAULT_NAMESPACE => String::new(),
             _ => format!(" in namespace `{namespace}`"),
         };

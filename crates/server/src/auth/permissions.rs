@@ -74,7 +74,7 @@ impl<'a> Permissions<'a> {
     pub fn allow(&self, need: &Requirement<'_>) -> bool {
         let (compiled, text, name) = match (need, self.permission) {
             (Requirement::User, _) => return true,
-            (Requirement::Administrator(_), _) => return self.is_administrator,
+            (Requirement::Administrator, _) => return self.is_administrator,
             (Requirement::Admitted, given) => {
                 return self.is_in_default || self.is_administrator || given.is_some_and(|it| !it.is_empty());
             }
@@ -148,7 +148,7 @@ mod tests {
     fn the_administrator_role_grants_no_queue_permissions() {
         let user = UserRecord { administrator: true, permission: writing("w"), ..UserRecord::default() };
         let may = |need| may(&user, "default", need);
-        assert!(may(Requirement::Administrator("")) && may(Requirement::User) && may(Requirement::Write("w")));
+        assert!(may(Requirement::Administrator) && may(Requirement::User) && may(Requirement::Write("w")));
         assert!(!may(Requirement::Write("v")) && !may(Requirement::Read("w")) && !may(Requirement::Configure("w")));
     }
 
@@ -189,6 +189,6 @@ mod tests {
         let user = UserRecord { administrator: true, permission: writing("w"), namespaces, ..UserRecord::default() };
         let writes = |namespace| ["w", "orders"].map(|name| may(&user, namespace, Requirement::Write(name)));
         assert_eq!(["default", "shop", "bank"].map(writes), [[true, false], [false, true], [false, false]]);
-        assert!(may(&user, "bank", Requirement::User) && may(&user, "bank", Requirement::Administrator("")));
+        assert!(may(&user, "bank", Requirement::User) && may(&user, "bank", Requirement::Administrator));
     }
 }

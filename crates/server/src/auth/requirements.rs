@@ -8,7 +8,7 @@ use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 
-use self::Requirement::{Administrator, Configure, DeclareReplyQueue, Enqueue, List, Read, Recall, User, Write};
+use self::Requirement::{Configure, DeclareReplyQueue, Enqueue, List, Read, Recall, User, Write};
 use crate::status::truncate;
 
 /// The longest idle TTL of a reply queue that is declared without configure permission.
@@ -24,8 +24,8 @@ pub enum Requirement<'a> {
     Admitted,
     /// Requires at least one permission other than view and browse in the namespace, even in `default`.
     AnyPermission,
-    /// The administrator role. The string names the target of the request in the audit log.
-    Administrator(&'a str),
+    /// The administrator role.
+    Administrator,
     /// Permission to configure a queue, an exchange or a schedule.
     Configure(&'a str),
     /// Permission to write to a queue, an exchange or a schedule.
@@ -74,7 +74,7 @@ impl fmt::Display for Requirement<'_> {
             Requirement::User => write!(formatter, "a login"),
             Requirement::Admitted => write!(formatter, "any permission"),
             Requirement::AnyPermission => write!(formatter, "any permission other than view and browse"),
-            Requirement::Administrator(_) => write!(formatter, "the administrator role"),
+            Requirement::Administrator => write!(formatter, "the administrator role"),
             Requirement::Configure(name) | Requirement::DeclareReplyQueue(name) => {
                 write!(formatter, "the permission to configure `{}`", shown(name))
             }
@@ -178,15 +178,6 @@ pub fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
         None => None,
     };
     std::iter::once(Read(&binding.exchange)).chain(destination).collect()
-}
-
-pub fn restored(request: &v1::RestoreNamespaceRequest) -> Requirements<'_> {
-    match &request.part {
-        Some(v1::restore_namespace_request::Part::Begin(v1::RestoreBegin { namespace: Some(namespace), .. })) => {
-            vec![Administrator(&namespace.name)]
-        }
-        _ => vec![Administrator("")],
-    }
 }
 
 impl PermissionRule for externalscaler::ScaledObjectRef {

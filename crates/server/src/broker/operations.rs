@@ -11,8 +11,8 @@ use crate::auth::Requirement::{
     Administrator, Admitted, AnyPermission, Browse, Configure, List, Purge, Read, User, Write,
 };
 use crate::auth::requirements::{
-    PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, restored, selected, targets,
-    targets_of, updated, viewed,
+    PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, selected, targets, targets_of,
+    updated, viewed,
 };
 use crate::broker::context::CallContext;
 use crate::broker::local::{Handler, Handling, LocalBroker};
@@ -122,10 +122,9 @@ operations! {
         UnbindRequest => exchanges.unbind, |it| binding(it.binding.as_ref());
         ListBindingsRequest => exchanges.list_bindings, |_| vec![Admitted];
         // Only administrators may change policies, because a policy can redirect or delete any queue's messages.
-        SetPolicyRequest => policies.set_policy,
-            |it| vec![Administrator(it.policy.as_ref().map_or("", |it| it.name.as_str()))];
-        DeletePolicyRequest => policies.delete_policy, |it| vec![Administrator(&it.policy)];
-        SetDefaultQueueTypeRequest => policies.set_default_queue_type, |_| vec![Administrator("default queue type")];
+        SetPolicyRequest => policies.set_policy, |_| vec![Administrator];
+        DeletePolicyRequest => policies.delete_policy, |_| vec![Administrator];
+        SetDefaultQueueTypeRequest => policies.set_default_queue_type, |_| vec![Administrator];
         ListPoliciesRequest => policies.list_policies, |_| vec![Admitted];
         // Operations on stored messages. The recall permission also covers messages published by other users.
         RecallRequest => inventory.recall, |it| recalled(it.target.as_ref());
@@ -160,8 +159,8 @@ operations! {
         GetTimelineRequest => inventory.get_timeline,
             |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];
         GetTimeZonesRequest => zones.get_time_zones, |_| vec![User];
-        TransferLeaderRequest => membership.transfer_leader, |_| vec![Administrator("")];
-        AdvanceClockRequest => time.advance_clock, |_| vec![Administrator("cluster time")];
+        TransferLeaderRequest => membership.transfer_leader, |_| vec![Administrator];
+        AdvanceClockRequest => time.advance_clock, |_| vec![Administrator];
     }
     Profile { is_diagnostic: true, ..Profile::new(Scope::Replica, Size::Small) } => {
         // Any user may read the cluster status, because clients need it to find the leader.
@@ -169,46 +168,46 @@ operations! {
     }
     Profile { is_diagnostic: true, uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
         // Computing a state digest is restricted, because it reads all of a replica's data.
-        GetStateDigestRequest => cluster.get_state_digest, |_| vec![Administrator("")];
+        GetStateDigestRequest => cluster.get_state_digest, |_| vec![Administrator];
     }
     Profile { uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
-        ScrubRequest => cluster.scrub, |_| vec![Administrator("")];
-        CreateSnapshotRequest => cluster.create_snapshot, |_| vec![Administrator("")];
+        ScrubRequest => cluster.scrub, |_| vec![Administrator];
+        CreateSnapshotRequest => cluster.create_snapshot, |_| vec![Administrator];
     }
     Profile::new(Scope::Member, Size::Small) => {
         // Only administrators may take backups, because a backup contains all data, including password hashes.
-        GetBackupIndexRequest => backups.get_backup_index, |_| vec![Administrator("")];
+        GetBackupIndexRequest => backups.get_backup_index, |_| vec![Administrator];
     }
     Profile { uses_own_files: true, ..Profile::new(Scope::Member, Size::Small) } => {
-        CreateBackupRequest => backups.create_backup, |_| vec![Administrator("")];
+        CreateBackupRequest => backups.create_backup, |_| vec![Administrator];
     }
     Profile::new(Scope::Namespace, Size::Upload) => {
-        LoadTimeZonesRequest => zones.load_time_zones, |it| vec![Administrator(&it.tzdb_version)];
+        LoadTimeZonesRequest => zones.load_time_zones, |_| vec![Administrator];
     }
     Profile::new(Scope::System, Size::Small) => {
-        AddMemberRequest => membership.add_member, |it| vec![Administrator(&it.peer_address)];
-        RemoveMemberRequest => membership.remove_member, |_| vec![Administrator("")];
-        SetClusterTimeRequest => time.set_cluster_time, |_| vec![Administrator("cluster time")];
+        AddMemberRequest => membership.add_member, |_| vec![Administrator];
+        RemoveMemberRequest => membership.remove_member, |_| vec![Administrator];
+        SetClusterTimeRequest => time.set_cluster_time, |_| vec![Administrator];
     }
     Profile::new(Scope::Accounts, Size::Upload) => {
         // Namespace operations. The handlers withhold the names and totals that the user may not see.
-        CreateNamespaceRequest => namespaces.create_namespace, |it| vec![Administrator(&it.name)];
-        RestoreNamespaceRequest stream => namespaces.restore_namespace, restored;
-        UpdateNamespaceRequest => namespaces.update_namespace, |it| vec![Administrator(&it.name)];
-        DeleteNamespaceRequest => namespaces.delete_namespace, |it| vec![Administrator(&it.name)];
+        CreateNamespaceRequest => namespaces.create_namespace, |_| vec![Administrator];
+        RestoreNamespaceRequest stream => namespaces.restore_namespace, |_| vec![Administrator];
+        UpdateNamespaceRequest => namespaces.update_namespace, |_| vec![Administrator];
+        DeleteNamespaceRequest => namespaces.delete_namespace, |_| vec![Administrator];
         DescribeNamespaceRequest => namespaces.describe_namespace, |_| vec![User];
         ListNamespacesRequest => namespaces.list_namespaces, |_| vec![User];
-        DrainNodeRequest => namespaces.drain_node, |_| vec![Administrator("")];
-        GetPlacementRequest => namespaces.get_placement, |_| vec![Administrator("")];
+        DrainNodeRequest => namespaces.drain_node, |_| vec![Administrator];
+        GetPlacementRequest => namespaces.get_placement, |_| vec![Administrator];
     }
     Profile::new(Scope::Accounts, Size::Small) => {
-        AddUserRequest => users.add_user, |it| vec![Administrator(&it.user)];
-        RemoveUserRequest => users.remove_user, |it| vec![Administrator(&it.user)];
-        SetPasswordRequest => users.set_password, |it| vec![Administrator(&it.user)];
-        SetPermissionRequest => users.set_permission, |it| vec![Administrator(&it.user)];
-        SetAuthMethodsRequest => users.set_auth_methods, |it| vec![Administrator(&it.user)];
-        ListUsersRequest => users.list_users, |_| vec![Administrator("")];
-        ListSessionsRequest => users.list_sessions, |_| vec![Administrator("")];
-        EndSessionsRequest => users.end_sessions, |it| vec![Administrator(&it.user)];
+        AddUserRequest => users.add_user, |_| vec![Administrator];
+        RemoveUserRequest => users.remove_user, |_| vec![Administrator];
+        SetPasswordRequest => users.set_password, |_| vec![Administrator];
+        SetPermissionRequest => users.set_permission, |_| vec![Administrator];
+        SetAuthMethodsRequest => users.set_auth_methods, |_| vec![Administrator];
+        ListUsersRequest => users.list_users, |_| vec![Administrator];
+        ListSessionsRequest => users.list_sessions, |_| vec![Administrator];
+        EndSessionsRequest => users.end_sessions, |_| vec![Administrator];
     }
 }

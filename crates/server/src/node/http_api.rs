@@ -142,7 +142,7 @@ impl Account for NodeAccount {
     }
 
     fn is_administrator(&self) -> bool {
-        self.caller.meets(&Requirement::Administrator(""))
+        self.caller.meets(&Requirement::Administrator)
     }
 
     fn may_list(&self, namespace: &str, name: &str) -> bool {
