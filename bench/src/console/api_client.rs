@@ -30,6 +30,6 @@ impl ApiClient {
 
     /// Returns the timeline of all queues, as JSON.
     pub async fn timeline(&self, span: &str) -> anyhow::Result<Bytes> {
-        self.get(&format!("/timeline?span={span}&buckets=100")).await
+        self.get(&format!("/timeline?span={span}&time_zone=Asia/Kathmandu")).await
     }
 }

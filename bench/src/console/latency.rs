@@ -12,9 +12,9 @@ use crate::namespaces::fixture::{Fixture, Leaders};
 use crate::namespaces::table::{Measurements, compare};
 use crate::report::Summary;
 
-/// The spans to request. `4h` covers the most counts of the finest index level.
-const SPANS: [&str; 7] = ["15m", "1h", "4h", "1d", "7d", "30d", "365d"];
-/// The offset of a range that evicts the cached counts for `4h`, because it reads the same level elsewhere.
+/// The spans to request. `3h` covers the most counts of the finest index level.
+const SPANS: [&str; 7] = ["15m", "1h", "3h", "1d", "7d", "30d", "365d"];
+/// The offset of a range that evicts the cached counts for `3h`, because it reads the same level elsewhere.
 const EVICTION_OFFSET: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The number of requests for each span in a round.
 const SAMPLES: usize = 5;
@@ -23,8 +23,13 @@ const MESSAGES_PER_QUEUE: u64 = 5;
 
 #[derive(Deserialize)]
 struct Timeline {
-    messages: Vec<u64>,
+    buckets: Vec<Bucket>,
     truncated: bool,
+}
+
+#[derive(Deserialize)]
+struct Bucket {
+    messages: u64,
 }
 
 /// Compares a small backlog with one of `pending` messages.
@@ -60,7 +65,7 @@ async fn measure(api: &ApiClient) -> anyhow::Result<Measurements> {
     let elsewhere = humantime::format_rfc3339_seconds(SystemTime::now() + EVICTION_OFFSET);
     let eviction = format!("/timeline?from={elsewhere}&span=1m");
     let repeated = SPANS.into_iter().map(|span| (span, span, None));
-    for (label, span, before) in repeated.chain([("4h, not cached", "4h", Some(&eviction))]) {
+    for (label, span, before) in repeated.chain([("3h, not cached", "3h", Some(&eviction))]) {
         let mut latencies = Vec::new();
         for _ in 0..SAMPLES {
             if let Some(path) = before {
@@ -70,7 +75,7 @@ async fn measure(api: &ApiClient) -> anyhow::Result<Measurements> {
             let body = api.timeline(span).await?;
             latencies.push(started.elapsed().as_secs_f64() * 1000.0);
             let timeline: Timeline = serde_json::from_slice(&body)?;
-            counted = counted.max(timeline.messages.iter().sum());
+            counted = counted.max(timeline.buckets.iter().map(|bucket| bucket.messages).sum());
             truncated += u32::from(timeline.truncated);
         }
         measurements.push((label, Summary::of(latencies.into_iter()).context("no requests were sent")?.median));

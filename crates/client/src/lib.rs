@@ -99,6 +99,7 @@ pub use dwell_proto::v1::{
     ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, SearchProgress, StoredMessage, TimeZoneRules,
     TimeZoneSource, User, binding::Destination, clock_status, schedule_definition::Recurrence,
 };
+pub use dwell_proto::v1::{CalendarUnit, GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,
     HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,
@@ -110,7 +111,6 @@ pub use dwell_proto::v1::{
     ListErrorGroupsResponse as ErrorGroups,
 };
 pub use dwell_proto::v1::{ErrorReason, Failure, FieldViolation};
-pub use dwell_proto::v1::{GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};
 pub use dwell_transport::TlsFiles;
 /// A re-export of the `opentelemetry` crate. Spans created with an incompatible version of that crate are not

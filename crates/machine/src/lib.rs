@@ -67,6 +67,7 @@ pub use record::{
     MutationOutcome, NamespaceRecord, Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
+pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};
 pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};
 pub use recurrence::{meets_transition, preview};
 pub use reply::{

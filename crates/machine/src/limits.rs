@@ -222,6 +222,8 @@ pub const POLICIES_MAX: usize = 1000;
 pub const POLICY_BATCH_COST_MAX: usize = 50_000;
 /// Maximum length of a permission or policy pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1000;
+/// Maximum number of buckets in a timeline.
+pub const TIMELINE_BUCKETS_MAX: usize = 500;
 /// Maximum number of horizons (look-ahead periods) in one forecast request.
 pub const HORIZONS_MAX: usize = 100;
 

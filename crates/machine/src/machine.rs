@@ -17,6 +17,7 @@ pub(crate) mod authorization;
 mod held_count;
 pub(crate) mod forecast;
 pub(crate) mod workload;
+mod period_counts;
 pub(crate) mod timeline;
 pub(crate) mod diagnostics;
 pub(crate) mod restore;

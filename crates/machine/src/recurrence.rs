@@ -9,6 +9,7 @@ pub(crate) mod tzdb;
 mod calendar;
 mod calendar_interval;
 pub(crate) mod description;
+pub(crate) mod periods;
 
 use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition};
 use crate::cron::{RecurrenceError, parse_times};

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use dwell_client::{Timeline, TimelineOptions};
+use dwell_client::{CalendarUnit, Timeline, TimelineOptions};
 use dwell_http::resources;
+use dwell_proto::enums::ApiEnum as _;
 use serde_json::json;
 
-use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome, Time};
+use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome, Time, one_of};
 use crate::output::{self, OutputFormat};
-use crate::time::{format_duration_ms, format_time_ms, parse_duration};
+use crate::time::{format_wall_time, parse_duration};
 
 /// The length of the longest bar, in characters.
 const BAR_WIDTH: u64 = 30;
@@ -24,16 +25,17 @@ pub struct TimelineArguments {
     /// Length of the time range, which is widened to whole buckets
     #[arg(long, visible_alias = "within", value_name = "DURATION", value_parser = parse_duration, default_value = "1d")]
     span: Duration,
-    /// Approximate number of buckets, up to 500
-    #[arg(long, value_name = "COUNT", default_value_t = 24)]
-    buckets: u32,
+    /// Length of a bucket, in the zone of --time-zone [default: depends on the span]
+    #[arg(long, value_parser = one_of::<CalendarUnit>())]
+    unit: Option<CalendarUnit>,
     #[command(flatten)]
     read: ReadArguments,
 }
 
 pub async fn run(global: &GlobalArguments, arguments: TimelineArguments) -> anyhow::Result<()> {
     let options = TimelineOptions::default()
-        .buckets(arguments.buckets)
+        .time_zone(global.zone().iana_name()?)
+        .set_if_some(arguments.unit, TimelineOptions::unit)
         .set_if_some(arguments.queue, TimelineOptions::queue)
         .set_if_some(global.zone().resolve_optional(arguments.from)?, TimelineOptions::start_at_ms);
     let timeline = arguments.read.client(global)?.timeline(arguments.span, options).await?;
@@ -46,8 +48,8 @@ pub async fn run(global: &GlobalArguments, arguments: TimelineArguments) -> anyh
 fn print_histogram(timeline: &Timeline) -> anyhow::Result<()> {
     output::print_table(output::table(&["from", "firings", "messages", ""]).add_rows(rows(timeline)))?;
     let total: u64 = timeline.buckets.iter().map(|bucket| bucket.messages).sum();
-    let width = format_duration_ms(timeline.bucket_ms);
-    output::line(format!("\n{} in buckets of {width}", output::plural(total, "message")))?;
+    let (unit, zone) = (timeline.unit().public_name().unwrap_or("bucket"), &timeline.time_zone);
+    output::line(format!("\n{}, by {unit} in {zone}", output::plural(total, "message")))?;
     if timeline.messages_estimated {
         output::notice(OutputFormat::Table, "the messages that delayed exchanges hold are estimated");
     }
@@ -62,11 +64,15 @@ fn print_histogram(timeline: &Timeline) -> anyhow::Result<()> {
 
 fn rows(timeline: &Timeline) -> impl Iterator<Item = [String; 4]> {
     let peak = timeline.buckets.iter().map(|bucket| bucket.messages).fold(1, u64::max);
-    (0_i64..).zip(&timeline.buckets).map(move |(index, bucket)| {
-        let from_ms = timeline.from_ms + index * timeline.bucket_ms;
+    timeline.buckets.iter().map(move |bucket| {
         // Round up, so that only an empty bucket has no bar.
         let bar = "#".repeat((bucket.messages * BAR_WIDTH).div_ceil(peak) as usize);
-        [format_time_ms(from_ms), bucket.firings.to_string(), bucket.messages.to_string(), bar]
+        [
+            format_wall_time(bucket.start_ms, bucket.utc_offset_seconds),
+            bucket.firings.to_string(),
+            bucket.messages.to_string(),
+            bar,
+        ]
     })
 }
 
@@ -77,8 +83,8 @@ mod tests {
     use super::*;
 
     fn timeline(messages: &[u64]) -> Timeline {
-        let buckets = messages.iter().map(|&messages| TimelineBucket { messages, firings: 2 }).collect();
-        Timeline { from_ms: 4096, bucket_ms: 4096, buckets, ..Timeline::default() }
+        let buckets = messages.iter().map(|&messages| TimelineBucket { messages, ..Default::default() }).collect();
+        Timeline { buckets, ..Timeline::default() }
     }
 
     #[test]

@@ -94,7 +94,8 @@ pub const EXAMPLES: &[Example] = &[
     ("Find messages by the start of their ID", "dwell search orders --message-id-prefix order-4"),
     ("Count the messages due within 5 minutes and within 1 hour", "dwell forecast orders --within 5m,1h"),
     ("Show the next 24 hours for all queues", "dwell timeline"),
-    ("Show the next 30 days for one queue", "dwell timeline orders --span 30d --buckets 30"),
+    ("Show the next 30 days for one queue", "dwell timeline orders --span 30d"),
+    ("Show today and tomorrow in another time zone", "dwell timeline --unit day --time-zone Asia/Kathmandu"),
     (
         "Dead-letter the messages of all wait queues after 30 seconds",
         "dwell policy set retry '^wait' --message-ttl 30s --dead-letter-exchange work",

@@ -61,13 +61,13 @@ impl BrowseOptions {
     }
 }
 
-/// Message inspection.
 /// Options for [`Client::timeline`].
 #[derive(Debug, Clone, Default)]
 pub struct TimelineOptions {
     queue: String,
     from_ms: Option<i64>,
-    buckets: u32,
+    unit: v1::CalendarUnit,
+    time_zone: String,
 }
 
 impl TimelineOptions {
@@ -83,13 +83,20 @@ impl TimelineOptions {
         self
     }
 
-    /// Sets the desired number of buckets, up to 500. Defaults to 100. The result can have fewer, or one more.
-    pub fn buckets(mut self, buckets: u32) -> TimelineOptions {
-        self.buckets = buckets;
+    /// Sets the length of a bucket. By default, the server chooses one that suits the span.
+    pub fn unit(mut self, unit: v1::CalendarUnit) -> TimelineOptions {
+        self.unit = unit;
+        self
+    }
+
+    /// Sets the IANA name of the time zone in which buckets start. Defaults to `UTC`.
+    pub fn time_zone(mut self, time_zone: impl Into<String>) -> TimelineOptions {
+        self.time_zone = time_zone.into();
         self
     }
 }
 
+/// Message inspection.
 impl Client {
     /// Returns the message with the given handle, including its state and history.
     ///
@@ -216,7 +223,8 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the selected queue does not exist.
     pub async fn timeline(&self, span: Duration, options: TimelineOptions) -> Result<v1::GetTimelineResponse, Error> {
-        let TimelineOptions { queue, from_ms, buckets } = options;
-        self.read(v1::GetTimelineRequest { queue, from_ms, span_ms: milliseconds(span), buckets }).await
+        let TimelineOptions { queue, from_ms, unit, time_zone } = options;
+        self.read(v1::GetTimelineRequest { queue, from_ms, span_ms: milliseconds(span), unit: unit.into(), time_zone })
+            .await
     }
 }

@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 use super::queues::QueueCounts;
 use crate::caller::Caller;
 use crate::extract::{Json, Path, Query};
-use crate::json::{Duration, Timestamp, present};
+use crate::json::{Duration, ProtoEnum as _, Timestamp, present, proto_enum};
 use crate::problem::Result;
 use crate::state::AppState;
 
@@ -18,6 +18,11 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 
 pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default().routes(routes!(get_timeline)).routes(routes!(get_forecast))
+}
+
+proto_enum! {
+    /// A unit of local time. A day is shorter or longer than 24 hours when the clocks change.
+    CalendarUnit
 }
 
 #[derive(Default, Deserialize, IntoParams)]
@@ -30,9 +35,11 @@ struct TimelineQuery {
     from: Option<Timestamp>,
     /// The length of the range, at most 10 years. Defaults to one day.
     span: Option<Duration>,
-    /// The desired number of buckets. Defaults to 100. The response can have fewer, or one more.
-    #[param(maximum = 500)]
-    buckets: u32,
+    /// The length of a bucket. Defaults to minutes for a span of up to 3 hours, hours up to 3 days, days up to 120 days,
+    /// and otherwise months.
+    unit: Option<CalendarUnit>,
+    /// The IANA name of the time zone in which buckets start. Defaults to `UTC`.
+    time_zone: String,
 }
 
 /// A histogram of the messages and schedules that become due.
@@ -40,19 +47,17 @@ struct TimelineQuery {
 pub struct Timeline {
     /// The current cluster time.
     now: Timestamp,
-    /// The start of the first bucket.
-    from: Timestamp,
-    /// The width of each bucket in milliseconds, which is a multiple of 4,096.
-    bucket_ms: i64,
-    /// The number of scheduled messages that become due, per bucket.
-    messages: Vec<u64>,
-    /// The number of times that a schedule is due, per bucket.
-    firings: Vec<u64>,
+    /// The length of a bucket.
+    unit: Option<CalendarUnit>,
+    /// The time zone in which buckets start.
+    time_zone: String,
+    /// The consecutive buckets, including empty ones.
+    buckets: Vec<TimelineBucket>,
     /// The 50 queues with the most scheduled messages in the range, in descending order.
     queues: Vec<TimelineQueue>,
     /// The counts of the selected queues, regardless of the range.
     counts: QueueCounts,
-    /// True if the firings of a schedule were extrapolated, because it is due more than 1,500 times.
+    /// True if the firings of a calendar schedule were extrapolated, because it is due more than 1,500 times.
     firings_estimated: bool,
     /// True if the number of messages that delayed exchanges hold for the selected queue was estimated.
     messages_estimated: bool,
@@ -64,10 +69,9 @@ impl From<v1::GetTimelineResponse> for Timeline {
     fn from(timeline: v1::GetTimelineResponse) -> Timeline {
         Timeline {
             now: Timestamp(timeline.now_ms),
-            from: Timestamp(timeline.from_ms),
-            bucket_ms: timeline.bucket_ms,
-            messages: timeline.buckets.iter().map(|bucket| bucket.messages).collect(),
-            firings: timeline.buckets.iter().map(|bucket| bucket.firings).collect(),
+            unit: CalendarUnit::from_proto(timeline.unit),
+            time_zone: timeline.time_zone,
+            buckets: timeline.buckets.into_iter().map(TimelineBucket::from).collect(),
             queues: timeline
                 .queues
                 .into_iter()
@@ -82,6 +86,26 @@ impl From<v1::GetTimelineResponse> for Timeline {
 }
 
 #[derive(Serialize, ToSchema)]
+struct TimelineBucket {
+    start: Timestamp,
+    /// The exclusive end.
+    end: Timestamp,
+    /// The time zone's offset at the start, in seconds east of UTC.
+    utc_offset_seconds: i32,
+    /// The number of scheduled messages that become due.
+    messages: u64,
+    /// The number of times that a schedule is due.
+    firings: u64,
+}
+
+impl From<v1::TimelineBucket> for TimelineBucket {
+    fn from(bucket: v1::TimelineBucket) -> TimelineBucket {
+        let v1::TimelineBucket { start_ms, end_ms, utc_offset_seconds, messages, firings } = bucket;
+        TimelineBucket { start: Timestamp(start_ms), end: Timestamp(end_ms), utc_offset_seconds, messages, firings }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
 struct TimelineQueue {
     name: String,
     messages: u64,
@@ -89,16 +113,17 @@ struct TimelineQueue {
 
 /// Get a histogram of what becomes due
 ///
-/// Reads stored counts, so the cost is independent of the number of messages. The range is widened to whole buckets,
-/// for which the message counts are exact. To see which queues make up a bucket, request its range with `buckets=1`.
+/// The range is widened to at most 500 whole minutes, hours, days or months, for which the message counts are exact.
+/// To see which queues make up a bucket, request only its range.
 #[utoipa::path(
     get, path = "/timeline", tag = "Forecasts", params(TimelineQuery),
     responses((status = 200, body = Timeline))
 )]
 async fn get_timeline(caller: Caller, Query(query): Query<TimelineQuery>) -> Result<Json<Timeline>> {
-    let TimelineQuery { queue, from, span, buckets } = query;
+    let TimelineQuery { queue, from, span, unit, time_zone } = query;
+    let unit = unit.map_or(0, CalendarUnit::to_proto);
     let (from_ms, span_ms) = (from.map(Timestamp::ms), span.map_or(DAY_MS, Duration::ms));
-    let timeline = caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, buckets }).await?;
+    let timeline = caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, unit, time_zone }).await?;
     Ok(Json(timeline.into()))
 }
 

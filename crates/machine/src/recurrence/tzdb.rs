@@ -108,6 +108,14 @@ impl TimeZoneDatabase {
         Arc::clone(&ORIGINAL)
     }
 
+    /// Returns the database of this build. It is only for queries, because replicas can run different builds.
+    pub fn bundled() -> Arc<TimeZoneDatabase> {
+        static PARSED: LazyLock<Arc<TimeZoneDatabase>> = LazyLock::new(|| {
+            Arc::new(TimeZoneDatabase::read(build_tzdb_version(), &BUILD).expect("the bundled tzdb is valid"))
+        });
+        Arc::clone(&PARSED)
+    }
+
     /// Parses and validates an untrusted database.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //!
 //! An index row also serves as the message's release timer.
 //!
-//! There are three levels of buckets, and the buckets at each level are 256 times as wide as those at the level below.
+//! There are three levels of buckets, and each bucket consists of a few hundred buckets of the level below.
 //! A count is stored for each of a queue's non-empty buckets. The number of messages due before a given time is
 //! computed by adding up a few hundred buckets, using the widest ones that fit. Messages in the final, partial bucket
 //! are counted by scanning the index.
@@ -23,9 +23,9 @@ use count_cache::{Bucket, CountCache};
 use range_cache::{RangeCache, Series};
 use release_order::ReleaseOrder;
 
-/// The bucket width at each level, where a value of `n` means 2^n milliseconds. The widths are about 4 seconds, 17
-/// minutes and 3 days.
-const LEVEL_BITS: [u32; 3] = [12, 20, 28];
+/// The bucket width at each level: 4 seconds, 15 minutes and 3 days. Each divides the next. The first divides a minute,
+/// and the second every UTC offset in use, so that buckets add up to local minutes, hours and days.
+const WIDTHS_MS: [u64; 3] = [4000, 15 * 60_000, 3 * 24 * 3_600_000];
 
 /// The maximum number of messages to count individually when a forecast ends partway through a time bucket. If the
 /// bucket holds more messages, the count is estimated.
@@ -136,15 +136,15 @@ impl DueIndex {
 
     fn adjust(&mut self, queue: &mut Queue, due_ms: u64, ticket: &Ticket, by: i64) {
         queue.count_scheduled(due_ms, ticket, by);
-        *self.changes.entry((queue.id, due_ms >> LEVEL_BITS[0])).or_default() += by;
+        *self.changes.entry((queue.id, due_ms / WIDTHS_MS[0])).or_default() += by;
     }
 
     /// Writes the bucket counts that the current log entry changed.
     pub(super) fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
         let mut changes: BTreeMap<Bucket, i64> = BTreeMap::new();
         for ((queue_id, shortest), by) in std::mem::take(&mut self.changes) {
-            for (level, bits) in LEVEL_BITS.iter().enumerate() {
-                let bucket = shortest >> (bits - LEVEL_BITS[0]);
+            for (level, width_ms) in WIDTHS_MS.iter().enumerate() {
+                let bucket = shortest / (width_ms / WIDTHS_MS[0]);
                 *changes.entry((queue_id, level as u8, bucket)).or_default() += by;
             }
         }
@@ -169,13 +169,21 @@ impl DueIndex {
 pub(crate) struct Resolution(u8);
 
 impl Resolution {
-    /// Returns the coarsest level whose buckets are at most `width_ms` wide, or else the finest level.
-    pub fn at_most(width_ms: u64) -> Resolution {
-        Resolution(LEVEL_BITS.iter().rposition(|bits| 1 << bits <= width_ms).unwrap_or(0) as u8)
+    pub const COARSEST: Resolution = Resolution(WIDTHS_MS.len() as u8 - 1);
+
+    /// Returns the coarsest level at which a bucket starts at each of `times_ms`, or else the finest level.
+    pub fn aligned_with(times_ms: &[u64]) -> Resolution {
+        let is_aligned = |width_ms: &u64| times_ms.iter().all(|at_ms| at_ms.is_multiple_of(*width_ms));
+        Resolution(WIDTHS_MS.iter().rposition(is_aligned).unwrap_or(0) as u8)
+    }
+
+    /// Returns the level below this one.
+    pub fn finer(self) -> Option<Resolution> {
+        self.0.checked_sub(1).map(Resolution)
     }
 
     pub fn width_ms(self) -> u64 {
-        1 << LEVEL_BITS[usize::from(self.0)]
+        WIDTHS_MS[usize::from(self.0)]
     }
 
     /// Calls `visit` with the start time and count of each non-empty bucket. Both ends of `range_ms` are rounded down
@@ -214,17 +222,17 @@ fn read_counts(
 pub fn due_before(store: &impl StoreRead, queue: &Queue, before_ms: u64) -> StoreResult<(u64, bool)> {
     let mut total = 0_u64;
     let mut from_ms = 0;
-    for (level, bits) in LEVEL_BITS.iter().enumerate().rev() {
+    for (level, width_ms) in WIDTHS_MS.iter().enumerate().rev() {
         let add = |_, count| total = total.saturating_add(count);
         Resolution(level as u8).for_each(store, queue.id, from_ms..before_ms, add)?;
-        from_ms = before_ms >> bits << bits;
+        from_ms = before_ms / width_ms * width_ms;
     }
     if from_ms == before_ms {
         return Ok((total, true));
     }
-    let in_bucket = count(store, &key::due_count(queue.id, 0, before_ms >> LEVEL_BITS[0]))?;
+    let in_bucket = count(store, &key::due_count(queue.id, 0, before_ms / WIDTHS_MS[0]))?;
     if in_bucket > EDGE_ROWS_MAX as u64 {
-        let share = (u128::from(in_bucket) * u128::from(before_ms - from_ms)) >> LEVEL_BITS[0];
+        let share = u128::from(in_bucket) * u128::from(before_ms - from_ms) / u128::from(WIDTHS_MS[0]);
         return Ok((total.saturating_add(u64::try_from(share).unwrap_or(in_bucket)), false));
     }
     let [from, until] = [from_ms, before_ms].map(|due_at_ms| Position { due_at_ms, sequence: 0 });

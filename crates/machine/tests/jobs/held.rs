@@ -46,7 +46,8 @@ fn counts(node: &Node, queue: &str) -> Counts {
 /// Returns the number of messages due within an hour and whether it is exact. Forecast and timeline must agree.
 fn upcoming(node: &Node) -> (u64, bool) {
     let due = node.machine.forecast(&node.store, QUEUE, 0, &[HOUR_MS]).unwrap().unwrap().due[0];
-    let mut scan = TimelineScan::new(Some(QUEUE.into()), 0..HOUR_MS, 10);
+    let periods = Periods::covering(0..HOUR_MS, CalendarUnit::Minute, node.machine.zones(), "UTC").unwrap();
+    let mut scan = TimelineScan::new(Some(QUEUE.into()), periods);
     let timeline = scan.step(&node.machine, &node.store, |_| true).unwrap().unwrap();
     assert_eq!(
         (timeline.buckets.iter().map(|it| it.messages).sum(), !timeline.messages_estimated),

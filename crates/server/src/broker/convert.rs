@@ -42,6 +42,7 @@ macro_rules! machine_enum {
 }
 
 with_variants!(BackoffKind, machine_enum);
+with_variants!(CalendarUnit, machine_enum);
 with_variants!(ConflictAction, machine_enum);
 with_variants!(ConflictOutcome, machine_enum);
 with_variants!(ConsumerState, machine_enum);

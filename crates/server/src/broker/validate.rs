@@ -27,13 +27,14 @@ mod settle;
 mod time;
 mod users;
 mod time_zones;
+mod timeline;
 
 pub use consume::{attach, demand, receive, set_credit};
 pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
 pub use history::history_subject;
 pub use inventory::{
-    Named, Scope, Selected, Wanted, browse, forecast, new_time, redrive, search, selection, target, timeline, wanted,
+    Named, Scope, Selected, Wanted, browse, forecast, new_time, redrive, search, selection, target, wanted,
 };
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};
@@ -45,6 +46,7 @@ pub use settings::{declare_queue, queue_settings, update_queue};
 pub use settle::{ack, extend, nack};
 pub use time::{advance_clock, cluster_time, set_cluster_time};
 pub use time_zones::load_time_zones;
+pub use timeline::{TimelineQuery, timeline};
 pub use users::{add_user, end_sessions, password, set_auth_methods, set_password, set_permission, user_name};
 
 use std::collections::BTreeMap;

@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn the_cache_grows_to_hold_a_day_of_counts() {
-        let (mut known, day) = (CountCache::default(), || (0..21_100).map(|number| (1, 0, 440_000_000 + number)));
+        let (mut known, day) = (CountCache::default(), || (0..21_600).map(|number| (1, 0, 440_000_000 + number)));
         day().chain(day()).chain(day()).for_each(|bucket| known.set(bucket, 1));
         assert!(day().all(|bucket| known.get(bucket).is_some()));
     }

@@ -15,9 +15,6 @@ use super::{
     under, within,
 };
 
-const TIMELINE_BUCKETS_DEFAULT: u64 = 100;
-const TIMELINE_BUCKETS_MAX: u64 = 500;
-
 /// A set of messages in one queue, identified by sequence numbers or by a message ID.
 #[derive(Debug, PartialEq)]
 pub struct Named {
@@ -244,7 +241,7 @@ pub fn search(
     request: v1::SearchMessagesRequest,
     now_ms: u64,
 ) -> Checked<(Option<String>, machine::Filter, machine::SearchPurpose)> {
-    super::optional_name("queue", &request.queue)?;
+    optional_name("queue", &request.queue)?;
     let limit = page_size(request.limit).or_else(|error| invalid("limit", error.problem))?;
     let filter = under("filter", filter(request.filter.unwrap_or_default(), now_ms))?;
     Ok((Some(request.queue).filter(|queue| !queue.is_empty()), filter, machine::SearchPurpose::List(limit)))
@@ -284,19 +281,6 @@ pub fn forecast(request: &v1::ForecastRequest) -> Checked<Vec<u64>> {
     horizons
         .map(|(position, horizon_ms)| within(&format!("horizons_ms[{position}]"), *horizon_ms, 0, HORIZON_MS))
         .collect()
-}
-
-/// Validates a timeline request.
-pub fn timeline(request: &v1::GetTimelineRequest, now_ms: u64) -> Checked<machine::TimelineScan> {
-    optional_name("queue", &request.queue)?;
-    let from_ms = request.from_ms.map_or(Ok(now_ms), |from_ms| time("from_ms", from_ms, now_ms))?;
-    let span_ms = within("span_ms", request.span_ms, 1, HORIZON_MS)?;
-    let buckets = match request.buckets {
-        0 => TIMELINE_BUCKETS_DEFAULT,
-        buckets => within("buckets", buckets.into(), 1, TIMELINE_BUCKETS_MAX)?,
-    };
-    let queue = Some(request.queue.clone()).filter(|queue| !queue.is_empty());
-    Ok(machine::TimelineScan::new(queue, from_ms..from_ms + span_ms, buckets))
 }
 
 #[cfg(test)]

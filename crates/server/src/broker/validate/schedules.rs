@@ -182,7 +182,7 @@ fn translate(given: &v1::Cron) -> Checked<machine::CronTranslation> {
 }
 
 /// Checks that a time zone exists, and applies the default.
-fn zone_name(zones: &machine::TimeZoneDatabase, given: String) -> Checked<String> {
+pub(super) fn zone_name(zones: &machine::TimeZoneDatabase, given: String) -> Checked<String> {
     text("time_zone", &given)?;
     let name = if given.is_empty() { TIME_ZONE_DEFAULT.to_owned() } else { given };
     if zones.offset_s(&name, 0).is_none() {
