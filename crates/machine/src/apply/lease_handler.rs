@@ -39,7 +39,12 @@ impl LeaseHandler<'_> {
         if let Some(limit) = self.queue.settings().rate_limit {
             self.queue.throttle.bucket.take(limit, self.clock.elapsed_ms());
         }
-        let event = || HistoryEvent { attempt: ticket.attempt(), ..HistoryEventKind::Delivered.into() };
+        let event = || {
+            // Only retries name their worker, because a name would enlarge the history of every job that succeeds.
+            let holder = ticket.has_failed.then(|| self.consumers.get(consumer)).flatten();
+            let worker = holder.map(|holder| holder.row.worker.clone()).unwrap_or_default();
+            HistoryEvent { attempt: ticket.attempt(), worker, ..HistoryEventKind::Delivered.into() }
+        };
         self.queue.record_event(sequence, &ticket, event);
         self.delivery(&lease)
     }

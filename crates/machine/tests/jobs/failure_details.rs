@@ -109,3 +109,15 @@ fn failure_details_count_toward_the_size_of_their_queue_and_namespace() {
         assert_eq!(sizes(&node), [0; 2], "{target:?}");
     }
 }
+
+#[test]
+fn an_attempt_without_a_report_names_the_worker_that_held_the_lease() {
+    let mut node = Node::new(QueueSettings { work_timeout_ms: 1000, ..Default::default() });
+    let [queue, consumer_id, worker] = [QUEUE, "1", "web:7"].map(String::from);
+    node.apply(Command::Attach(Attach { queue, consumer_id, worker, credit: 1, attachment: 1, ..Default::default() }));
+    node.publish([job("a")]);
+    node.run_until(1500);
+    let page = node.machine.history(&node.store, QUEUE, HistorySubject::Sequence(1), None).unwrap().unwrap();
+    let events: Vec<_> = page.events.iter().map(|event| (event.kind(), event.worker.as_str())).collect();
+    assert_eq!(events, [(HistoryEventKind::Delivered, "web:7"), (HistoryEventKind::TimedOut, "web:7")]);
+}

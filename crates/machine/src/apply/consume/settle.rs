@@ -48,10 +48,11 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
         row.ticket.alone &= command.abandoned > 0 && Some(lease.token) == oldest || mode == Requeue::Uncounted(0);
         row.is_shared = command.abandoned > 1;
         let kind = if command.abandoned > 0 { HistoryEventKind::ConsumerLost } else { HistoryEventKind::Failed };
+        let holder = step.consumers.get(row.consumer).filter(|_| command.worker.is_empty());
         let failure = HistoryEvent {
             error: command.error.clone(),
             stack_trace: command.stack_trace.clone(),
-            worker: command.worker.clone(),
+            worker: holder.map_or(&command.worker, |holder| &holder.row.worker).clone(),
             ..kind.into()
         };
         if command.reject {

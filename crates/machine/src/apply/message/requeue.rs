@@ -40,6 +40,9 @@ pub fn requeue(
     let queue = step.queues.modify(queue_id);
     queue.totals.returned += 1;
     let (mut event, mut is_exhausted) = (failure, false);
+    if let Some(holder) = step.consumers.get(lease.consumer).filter(|_| event.worker.is_empty()) {
+        event.worker.clone_from(&holder.row.worker);
+    }
     // Only a nack shows that no handler has the message. A consumer can start it after its last progress report.
     ticket.lease_lost |= event.kind() != HistoryEventKind::Failed;
     if let Requeue::Uncounted(delay_ms) = mode {
