@@ -182,7 +182,7 @@ impl InventoryHandler {
         request: v1::ListErrorGroupsRequest,
     ) -> Result<MessageStream<v1::ListErrorGroupsResponse>, RequestError> {
         self.in_flight.check_response_memory(call.principal.clone())?;
-        error_groups::start(&self.executor, call, request).await
+        error_groups::start(&self.executor, self.in_flight.searches().clone(), call, request).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

@@ -12,7 +12,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::admission::principal::{fairness_key, on_behalf_of};
-use crate::auth::{Caller, Requirement};
+use crate::admission::search_pacer::SearchPacer;
+use crate::auth::Caller;
+use crate::auth::Requirement::{Browse, List};
 use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
@@ -26,10 +28,12 @@ type Responses = mpsc::Sender<Result<v1::ListErrorGroupsResponse, Status>>;
 
 pub(super) async fn start(
     executor: &Executor,
+    pacer: SearchPacer,
     call: &CallContext,
     request: v1::ListErrorGroupsRequest,
 ) -> Result<MessageStream<v1::ListErrorGroupsResponse>, RequestError> {
     let scan = validate::error_scan(&request)?;
+    let slot = pacer.admit(call.principal.clone())?;
     let queue = request.queue.clone();
     // Only this read needs the requested consistency. The steps see the same state or a later one.
     let exists = executor.group().read(call.consistency(), move |it| queue.is_empty() || it.queue(&queue).is_some());
@@ -39,11 +43,12 @@ pub(super) async fn start(
     let ((responses, receiver), reader, caller) = (mpsc::channel(1), executor.clone(), call.caller.clone());
     executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
         let last = tokio::select! {
-            last = run(&reader, &caller, scan, &responses) => last,
+            last = run(&reader, pacer, &caller, scan, &responses) => last,
             () = responses.closed() => return,
         };
         // Sending fails only if the client has disconnected.
         let _ = responses.send(last.map_err(Status::from)).await;
+        drop(slot);
     }));
     Ok(MessageStream::new(ReceiverStream::new(receiver)))
 }
@@ -51,21 +56,24 @@ pub(super) async fn start(
 /// Runs a scan to its end, and returns the last response.
 async fn run(
     executor: &Executor,
+    pacer: SearchPacer,
     caller: &Caller,
     mut scan: ErrorScan,
     responses: &Responses,
 ) -> Result<v1::ListErrorGroupsResponse, RequestError> {
     let mut reported = Instant::now();
     loop {
-        let (caller, started) = (caller.clone(), Instant::now());
-        let step = executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
+        let (turn, caller, before) = (pacer.turn().await, caller.clone(), scan.examined);
+        let reads = executor.group().reads();
+        let step = reads.read_rows(Consistency::Stale, move |machine, store| {
             let done = caller.with_permissions(|meets| {
-                scan.step(machine, store, |it| meets(&Requirement::List(it)), |it| meets(&Requirement::Browse(it)))
+                turn.run(|| scan.step(machine, store, |it| meets(&List(it)), |it| meets(&Browse(it))))
             });
             done.map(|done| (done, scan))
         });
         let (done, advanced) = step.await??;
         scan = advanced;
+        pacer.count_examined(scan.examined - before);
         let ErrorScan { examined, ungrouped, queues_skipped, .. } = scan;
         let progress = v1::ListErrorGroupsResponse { done, groups: Vec::new(), examined, ungrouped, queues_skipped };
         if done {
@@ -76,7 +84,6 @@ async fn run(
         if reported.elapsed() >= PROGRESS_INTERVAL && responses.try_send(Ok(progress)).is_ok() {
             reported = Instant::now();
         }
-        tokio::time::sleep(started.elapsed()).await;
     }
 }
 
