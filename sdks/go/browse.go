@@ -91,6 +91,10 @@ func (q *Queue) Get(ctx context.Context, target Target) ([]StoredMessage, error)
 type Filter struct {
 	// State is the required state. Without it, bulk operations other than a recall skip retained and failed messages.
 	State State
+	// ID is the exact message ID.
+	ID string
+	// IDPrefix is the text that the message ID must start with.
+	IDPrefix string
 	// Headers must be present with exactly these values.
 	Headers map[string]string
 	// AbsentHeaders names headers that must not be present.
@@ -106,6 +110,7 @@ type Filter struct {
 func (f Filter) proto() *pb.Filter {
 	filter := &pb.Filter{
 		Headers: f.Headers, AbsentHeaders: f.AbsentHeaders, PriorityMin: uint32(f.PriorityMin),
+		MessageId: f.ID, MessageIdPrefix: f.IDPrefix,
 		DueFromMs: optionalMillis(f.DueFrom), DueBeforeMs: optionalMillis(f.DueBefore),
 	}
 	if f.State != "" {

@@ -1,7 +1,7 @@
 // Bulk operations on the messages that match a filter.
 
 import type { Context } from "./context.js";
-import { type Choice, enumValue, integer, rejectUnknown, toNumbers } from "./convert.js";
+import { type Choice, enumValue, integer, rejectUnknown, text, toNumbers } from "./convert.js";
 import { InvalidArgument } from "./errors.js";
 import * as proto from "./generated/dwell/v1/inventory.js";
 import { MessageState } from "./generated/dwell/v1/message.js";
@@ -14,6 +14,10 @@ import type { CallOptions } from "./transport/transport.js";
 export interface Filter {
   /** Bulk operations other than a recall skip retained and failed messages unless this names their state. */
   state?: Choice<typeof MessageState>;
+  /** The exact message ID. */
+  id?: string;
+  /** The text that the message ID must start with. */
+  idPrefix?: string;
   /** The headers that the message must have, with exactly these values. */
   headers?: Readonly<Record<string, string>>;
   /** The names of headers that the message must not have. */
@@ -27,7 +31,7 @@ export interface Filter {
 }
 
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
-export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done">]: number };
+export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done" | "notFound" | "queuesDenied">]: number };
 
 export interface MatchingOptions extends Filter, CallOptions {
   /** Selects all messages. Without it, at least one condition is required. */
@@ -40,12 +44,14 @@ export interface MatchingOptions extends Filter, CallOptions {
   onProgress?(progress: Progress): void;
 }
 
-export function encodeFilter(filter: Filter): proto.Filter {
+export function encodeFilter({ id, idPrefix, ...filter }: Filter): proto.Filter {
   const { state, headers, absentHeaders = [], dueFrom, dueBefore, priorityMin = 0, priorityMax, ...rest } = filter;
   rejectUnknown(rest);
   if (!Array.isArray(absentHeaders)) throw invalid("absentHeaders", "must be an array", absentHeaders);
   return proto.Filter.create({
     states: state === undefined ? [] : [enumValue(MessageState, state, "state")],
+    messageId: text(id, "id"),
+    messageIdPrefix: text(idPrefix, "idPrefix"),
     headers: encodeHeaders(headers),
     absentHeaders,
     dueFromMs: epochMilliseconds(dueFrom, "dueFrom"),
@@ -77,6 +83,6 @@ export async function mutateMatching<Fields>(
   return progress;
 }
 
-function decodeProgress({ done: _, ...counts }: proto.MutationProgress): Progress {
+function decodeProgress({ done: _, notFound: _handles, queuesDenied: _queues, ...counts }: proto.MutationProgress): Progress {
   return toNumbers(counts);
 }

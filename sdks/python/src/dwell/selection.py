@@ -29,6 +29,10 @@ class Filter(TypedDict, total=False):
 
     Bulk operations other than a recall skip "retained" and "failed" messages unless that state is named.
     """
+    id: str
+    """The exact message ID."""
+    id_prefix: str
+    """The text that the message ID must start with."""
     headers: Mapping[str, str]
     """Headers that must all be present with exactly these values."""
     due_from: datetime
@@ -44,6 +48,8 @@ class Filter(TypedDict, total=False):
 def message_filter(
     *,
     state: State | None = None,
+    id: str = "",
+    id_prefix: str = "",
     headers: Mapping[str, str] | None = None,
     due_from: datetime | None = None,
     due_before: datetime | None = None,
@@ -53,6 +59,8 @@ def message_filter(
     """Builds a protobuf filter."""
     return inventory_pb2.Filter(
         states=[] if state is None else [number(message_pb2.MessageState, state, "state")],  # type: ignore[list-item]
+        message_id=id,
+        message_id_prefix=id_prefix,
         headers=checked(headers),
         due_from_ms=None if due_from is None else epoch_milliseconds(due_from, "due_from"),
         due_before_ms=None if due_before is None else epoch_milliseconds(due_before, "due_before"),
