@@ -47,6 +47,8 @@ BODIES = {
     **dict.fromkeys(["declare_schedule", "preview_schedule"], SCHEDULE),
     "reschedule": {"id": NAME, "delay": "1h"},
     "bulk_reschedule": {"all": True, "delay": "1h"},
+    **{f"{name}_across_queues": {"filter": {"id": NAME}} for name in ["recall", "redrive"]},
+    "reschedule_across_queues": {"filter": {"id": NAME}, "delay": "1h"},
     "publish_batch": {"messages": [{"queue": NAME}]},
     "update_queue": {"paused": False},
     "declare_exchange": {"kind": "fanout"},
