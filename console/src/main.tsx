@@ -3,6 +3,7 @@ import "./styles/base.css";
 import "./styles/layout.css";
 import "./styles/controls.css";
 import "./styles/content.css";
+import "./styles/messages.css";
 import "./styles/timeline.css";
 import "./styles/queues.css";
 

@@ -2,14 +2,12 @@ import { repeat } from "./support/broker";
 import { expect, test } from "./support/fixtures";
 
 test("a bulk action counts first, and changes exactly the matches", async ({ page, broker, ui }) => {
-  // The server's first page examines only the messages that do not match.
+  // The server's first batch examines only the messages that do not match.
   await broker.createQueue("emails");
   for (const count of [1000, 1000, 1]) await broker.publish("emails", repeat(count, { delay: "1h" }));
   await broker.publish("emails", repeat(60, { delay: "2h", headers: { tenant: "acme" } }));
   await page.goto("/messages?queue=emails&header=tenant%3Dacme");
-  await expect(ui.row("tenant=acme")).toHaveCount(50);
-  await ui.link("Next page").click();
-  await expect(ui.row("tenant=acme")).toHaveCount(10);
+  await expect(ui.row("tenant=acme")).toHaveCount(60);
 
   await ui.button("Reschedule all").click();
   await ui.fill({ Delay: "0s" });

@@ -34,7 +34,7 @@ test("failed messages are retried from their own queue", async ({ page, broker, 
   await page.goto("/messages?queue=jobs&state=failed");
   await ui.button("Retry all").click();
   await ui.submit();
-  await ui.expectText("Finished: 1 message rescheduled");
+  await ui.expectText("Finished: 1 message retried");
   expect(await broker.counts("jobs")).toMatchObject({ ready: 1, failed: 0 });
 });
 

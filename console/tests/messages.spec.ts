@@ -9,7 +9,7 @@ test("a message is found, rescheduled, run and recalled", async ({ page, broker,
   await page.goto("/messages");
   await ui.fill({ Header: "tenant=a=b" });
   await ui.button("Search").click();
-  await expect(ui.card("emails").getByRole("table").getByRole("link")).toHaveText(["welcome"]);
+  await expect(ui.card("1 message found").getByRole("link")).toHaveText(["welcome", "emails"]);
   await ui.link("welcome").click();
   expect(await page.locator("pre").textContent()).toBe(
     '{\n  "id": 12345678901234567890,\n  "2": [\n    1.10,\n    {}\n  ],\n  "1": "a, \\"b\\""\n}',

@@ -47,7 +47,7 @@ test("queues are paged, searched and separated by namespace", async ({ page, bro
   await broker.call("PUT", "/queues/staged?namespace=staging", {});
   const names = page.getByRole("table").getByRole("link");
   await page.goto("/messages?id=missing");
-  await ui.expectText("Searched only the first 25 queues");
+  await ui.expectText("Searched 0 messages in 52 queues");
   await ui.link("Queues").click();
   await ui.link("Next page").click();
   await expect(names).toHaveText(["queue-150", "queue-151"]);

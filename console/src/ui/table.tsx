@@ -5,6 +5,8 @@ import { Scrollable } from "./layout";
 
 export interface Column<Row> {
   title: string;
+  /** A control to show instead of the title. */
+  header?: ComponentChildren;
   cell: (row: Row) => ComponentChildren;
   /** `text` wraps long values, and `end` aligns to the right. */
   layout?: "text" | "end";
@@ -24,9 +26,9 @@ export function Table<Row>({ rows, columns, rowKey, empty }: TableProps<Row>) {
       <table>
         <thead>
           <tr>
-            {columns.map(({ title, layout }) => (
+            {columns.map(({ title, header, layout }) => (
               <th key={title} scope="col" class={layout}>
-                {title}
+                {header ?? title}
               </th>
             ))}
           </tr>

@@ -1,24 +1,89 @@
 import { Clock, Play, RotateCcw, Trash2 } from "lucide-preact";
-import type { BulkReschedule } from "../../api/schema";
+import type { ComponentChildren } from "preact";
+import type { BulkOperation } from "../../api/bulk";
+import type { BulkReschedule, Message, MessageState, Selection } from "../../api/schema";
 import { formatTime } from "../../lib/time";
 import { Dialog, DialogButton, openDialog } from "../../ui/dialog";
 import { Properties } from "../../ui/layout";
+import { Permitted } from "../../ui/Permitted";
 import { BulkDialog } from "./BulkDialog";
 import { DueFields, dueFrom } from "./DueFields";
 import { type Search, toFilter } from "./search";
 
-/** Buttons that act on all messages that match a search, including those on other pages. */
-export function BulkActions({ queue, search }: { queue: string; search: Search }) {
+/** The states of messages that a queue has given up on. A dead letter is ready in its dead-letter queue. */
+const RETRYABLE: MessageState[] = ["ready", "failed", "retained"];
+
+export function isRetryable({ state, last_failure }: Message) {
+  return Boolean(last_failure?.reason) && RETRYABLE.some((retryable) => retryable === state);
+}
+
+interface BulkActionsProps {
+  queue?: string;
+  search: Search;
+  /** Whether the matches may include dead letters. */
+  canRetry?: boolean;
+}
+
+/** Buttons that act on all messages that match a search, including those that are not listed. */
+export function BulkActions({ queue, search, canRetry }: BulkActionsProps) {
   const filter = toFilter(search);
   const scope = {
+    Queues: !queue && "all",
     State: search.state,
+    "ID starts with": search.id_prefix,
     Header: search.header?.join(", ") || null,
+    "Error group": search.error_group,
     "Due from": search.due_from && formatTime(search.due_from),
     "Due before": search.due_before && formatTime(search.due_before),
   };
+  const states = RETRYABLE.filter((state) => state === (search.state ?? state));
+  let retry: BulkOperation | undefined;
+  if (search.state === "failed") retry = { queue, kind: "reschedule", body: { filter, delay: "0s" } };
+  else if (canRetry && states.length) retry = { queue, kind: "redrive", body: { filter: { ...filter, states } } };
+  return (
+    <Permitted to="recall" on={queue}>
+      <Actions
+        noun="all"
+        queue={queue}
+        body={{ filter }}
+        scope={scope}
+        retry={retry}
+        canRun={search.state === "scheduled"}
+      />
+    </Permitted>
+  );
+}
+
+/** Buttons that act on the selected rows. */
+export function SelectionActions({ messages }: { messages: Message[] }) {
+  const bodyOf = (some: Message[]) => ({ handles: some.map(({ queue, sequence }) => ({ queue, sequence })) });
+  const failed = messages.filter(isRetryable);
+  return (
+    <Actions
+      noun="selected"
+      body={bodyOf(messages)}
+      scope={{ Selected: messages.length, Queues: [...new Set(messages.map(({ queue }) => queue))].join(", ") }}
+      retry={failed.length ? { kind: "redrive", body: bodyOf(failed) } : undefined}
+      canRun={messages.every(({ state }) => state === "scheduled")}
+    />
+  );
+}
+
+interface ActionsProps {
+  noun: "all" | "selected";
+  queue?: string;
+  body: Pick<Selection, "filter" | "handles">;
+  /** A description of the messages, which the dialogs show. */
+  scope: Record<string, ComponentChildren>;
+  retry?: BulkOperation;
+  canRun: boolean;
+}
+
+function Actions({ noun, queue, body, scope, retry, canRun }: ActionsProps) {
   const rescheduleDialog = (title: string, due: Pick<BulkReschedule, "delay" | "due_at">) => (
-    <BulkDialog title={title} operation={{ queue, kind: "reschedule", body: { filter, ...due } }}>
+    <BulkDialog title={title} operation={{ queue, kind: "reschedule", body: { ...body, ...due } }}>
       <Properties values={{ ...scope, "New due time": due.due_at ? formatTime(due.due_at) : `in ${due.delay}` }} />
+      {body.filter && !body.filter.states && <p class="muted small">Failed and retained messages are not included.</p>}
     </BulkDialog>
   );
   const dueDialog = (
@@ -34,21 +99,29 @@ export function BulkActions({ queue, search }: { queue: string; search: Search }
       <DueFields required />
     </Dialog>
   );
+  const retryDialog = retry && (
+    <BulkDialog title="Retry messages" verb="retry" operation={retry}>
+      <Properties values={scope} />
+      <p class="muted small">Failed messages and dead letters start over in the queue in which they failed.</p>
+    </BulkDialog>
+  );
   const recallDialog = (
-    <BulkDialog title="Recall messages" operation={{ queue, kind: "recall", body: { filter } }}>
+    <BulkDialog title="Recall messages" operation={{ queue, kind: "recall", body }}>
       <Properties values={scope} />
     </BulkDialog>
   );
   return (
     <>
-      {search.state === "scheduled" && (
-        <DialogButton label="Run all now" icon={Play} dialog={rescheduleDialog("Run messages now", { delay: "0s" })} />
+      {canRun && (
+        <DialogButton
+          label={`Run ${noun} now`}
+          icon={Play}
+          dialog={rescheduleDialog("Run messages now", { delay: "0s" })}
+        />
       )}
-      {search.state === "failed" && (
-        <DialogButton label="Retry all" icon={RotateCcw} dialog={rescheduleDialog("Retry messages", { delay: "0s" })} />
-      )}
-      <DialogButton label="Reschedule all" icon={Clock} dialog={dueDialog} />
-      <DialogButton label="Recall all" icon={Trash2} variant="danger" dialog={recallDialog} />
+      {retryDialog && <DialogButton label={`Retry ${noun}`} icon={RotateCcw} dialog={retryDialog} />}
+      <DialogButton label={`Reschedule ${noun}`} icon={Clock} dialog={dueDialog} />
+      <DialogButton label={`Recall ${noun}`} icon={Trash2} variant="danger" dialog={recallDialog} />
     </>
   );
 }

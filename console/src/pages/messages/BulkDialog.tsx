@@ -8,26 +8,32 @@ import { Dialog } from "../../ui/dialog";
 import { ErrorNotice, Loaded, Notice } from "../../ui/feedback";
 import { Properties } from "../../ui/layout";
 
-const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", redrive: "redriven" };
+const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", redrive: "redriven", retry: "retried" };
+
+interface BulkDialogProps {
+  title: string;
+  operation: BulkOperation;
+  /** The name of the action, if it differs from the kind of the operation. */
+  verb?: keyof typeof PARTICIPLES;
+}
 
 /** Counts the messages that an operation affects, asks for confirmation, and shows its progress and outcome. */
-export function BulkDialog({
-  title,
-  operation,
-  children,
-}: RenderableProps<{ title: string; operation: BulkOperation }>) {
+export function BulkDialog({ title, operation, verb = operation.kind, children }: RenderableProps<BulkDialogProps>) {
   const { kind, queue } = operation;
   const [revoke, setRevoke] = useState(false);
   const [progress, setProgress] = useState<Progress>();
+  const [counted, setCounted] = useState<Progress>();
   const [controller] = useState(() => new AbortController());
   useEffect(() => () => controller.abort(), [controller]);
 
   const request = revoke ? { ...operation, body: { ...operation.body, revoke } } : operation;
   const run = useAction(() => runBulk(request, controller.signal, setProgress));
-  const dryRun = useResource(["dry-run", request], () => countBulk(request), { enabled: run.isIdle });
-  const expected = dryRun.data ? dryRun.data.matched - dryRun.data.leased : 0;
+  const dryRun = useResource(["dry-run", request], () => countBulk(request, controller.signal, setCounted), {
+    enabled: run.isIdle,
+  });
+  const expected = dryRun.data ? affected(dryRun.data) : 0;
   const canRevoke = kind !== "redrive" && (revoke || Boolean(dryRun.data?.leased));
-  const changed = `${plural(progress?.mutated ?? 0, "message")} ${PARTICIPLES[kind]}`;
+  const changed = `${plural(progress?.mutated ?? 0, "message")} ${PARTICIPLES[verb]}`;
 
   const confirmation = (
     <>
@@ -36,14 +42,20 @@ export function BulkDialog({
         {(count) => (
           <>
             <Notice tone="info">
-              <strong>{plural(expected - count.superseded, "message")}</strong> in <code>{queue}</code> will be{" "}
-              {PARTICIPLES[kind]}.{kind === "recall" && " Recalled messages cannot be restored."}
+              <strong>{plural(expected - count.superseded, "message")}</strong>{" "}
+              {queue && (
+                <>
+                  in <code>{queue}</code>{" "}
+                </>
+              )}
+              will be {PARTICIPLES[verb]}.{kind === "recall" && " Recalled messages cannot be restored."}
             </Notice>
             <Properties values={exceptions(count)} />
-            <p class="muted small">The number can change if the queue is in use.</p>
+            <p class="muted small">The number can change while queues are in use.</p>
           </>
         )}
       </Loaded>
+      {dryRun.isLoading && counted && <p class="muted">Counting: {plural(counted.examined, "message")} checked.</p>}
       {canRevoke && (
         <label>
           <input type="checkbox" checked={revoke} onChange={() => setRevoke(!revoke)} /> Include leased messages.
@@ -63,7 +75,7 @@ export function BulkDialog({
       )}
       {run.isSuccess && <Notice tone={hasExceptions ? "warning" : "success"}>Finished: {changed}.</Notice>}
       {run.isError && controller.signal.aborted ? (
-        <Notice tone="warning">Stopped. More messages may have been {PARTICIPLES[kind]} than are shown.</Notice>
+        <Notice tone="warning">Stopped. More messages may have been {PARTICIPLES[verb]} than are shown.</Notice>
       ) : (
         <ErrorNotice error={run.error} />
       )}
@@ -75,7 +87,7 @@ export function BulkDialog({
     <>
       {run.isIdle && (
         <button type="submit" class={kind === "recall" ? "danger" : "primary"} disabled={expected === 0}>
-          {capitalize(kind)} {dryRun.data && plural(expected, "message")}
+          {capitalize(verb)} {dryRun.data && plural(expected, "message")}
         </button>
       )}
       {run.isPending && (
@@ -98,6 +110,10 @@ export function BulkDialog({
   );
 }
 
+function affected({ matched, leased, without_origin, queue_missing }: Progress) {
+  return matched - leased - without_origin - queue_missing;
+}
+
 function exceptions(progress: Progress) {
   return {
     "Possibly processed by a consumer": progress.revoked || null,
@@ -106,6 +122,8 @@ function exceptions(progress: Progress) {
     "Skipped: not a dead letter": progress.without_origin || null,
     "Skipped: origin was deleted": progress.queue_missing || null,
     "Skipped: destination is full": progress.queue_full || null,
+    "Skipped: no longer in the queue": progress.not_found || null,
+    "Queues skipped: no permission": progress.queues_denied || null,
     "Dropped: a newer message has the ID": progress.superseded || null,
   };
 }

@@ -1,16 +1,14 @@
 import { Search as SearchIcon } from "lucide-preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { refresh } from "../../api/queries";
-import { humanize } from "../../lib/format";
 import { type FormValues, formValues, submitTo } from "../../lib/forms";
 import { href, useParams } from "../../lib/navigation";
-import { Field, RefreshButton, Tabs } from "../../ui/controls";
+import { Field, RefreshButton } from "../../ui/controls";
 import { Notice } from "../../ui/feedback";
-import { Card, Page } from "../../ui/layout";
+import { Page } from "../../ui/layout";
 import { QueuePicker } from "../../ui/QueuePicker";
-import { BulkActions } from "./BulkActions";
-import { MessageList } from "./MessageList";
 import { QueueChooser } from "./QueueChooser";
+import { QueueMessages } from "./QueueMessages";
 import { SearchResults } from "./SearchResults";
 import { type Search, STATES, searchError } from "./search";
 
@@ -22,7 +20,8 @@ export function MessagesPage() {
   const isEdited = Object.entries(draft).some(([name, value = ""]) => value !== (params[name] ?? ""));
   function search(values: FormValues) {
     if (Object.entries(values).every(([name, value]) => params[name] === value)) refresh();
-    else update(values);
+    // A new search starts in all states, so that the current tab cannot hide matches.
+    else update({ ...values, state: undefined });
   }
   return (
     <Page title="Messages" subtitle="Browsing does not lease messages or affect delivery." actions={<RefreshButton />}>
@@ -32,10 +31,10 @@ export function MessagesPage() {
         onInput={(event) => setDraft(formValues(event.currentTarget))}
       >
         <Field label="Queue">
-          <QueuePicker name="queue" placeholder="Any queue" queue={draft.queue} />
+          <QueuePicker name="queue" placeholder="All queues" queue={draft.queue} />
         </Field>
         <Field label="Message ID">
-          <input name="id" value={draft.id ?? ""} placeholder="Exact ID" />
+          <input name="id" value={draft.id ?? ""} placeholder="Starts with" />
         </Field>
         <Field label="Header">
           <input name="header" value={draft.header ?? ""} placeholder="name=value" />
@@ -53,7 +52,7 @@ export function MessagesPage() {
 /** Bulk actions are hidden while the form is edited, because they would ignore the conditions that it shows. */
 function Results({ isEdited }: { isEdited: boolean }) {
   const { params, hrefWith } = useParams();
-  const { queue, id, header } = params;
+  const { queue, id, header, error_group } = params;
   const error = searchError(new URLSearchParams(location.search));
   if (error) {
     return (
@@ -62,37 +61,22 @@ function Results({ isEdited }: { isEdited: boolean }) {
       </Notice>
     );
   }
-  if (id) return <SearchResults queue={queue} query={{ id, page_token: params.page }} />;
-  if (!queue && !header) return <QueueChooser />;
-
-  const search: Search = {
-    state: STATES.find((state) => state === params.state) ?? "scheduled",
-    header: header ? [header] : [],
-  };
-  const tabs = STATES.map((state) => ({
-    label: humanize(state),
-    href: hrefWith({ state }),
-    current: state === search.state,
-  }));
+  const state = STATES.find((known) => known === params.state);
+  const hint = isEdited && <p class="muted">Choose Search to apply your changes.</p>;
+  if (!id && !header && !error_group) {
+    if (queue) return <QueueMessages queue={queue} state={state} hint={hint} />;
+    if (!state) return <QueueChooser />;
+  }
+  const search: Search = { state, id_prefix: id, header: header ? [header] : [], error_group };
   return (
     <>
-      <Tabs label="State" tabs={tabs} />
-      {queue ? (
-        <Card
-          title={`${humanize(search.state)} messages`}
-          actions={
-            isEdited ? (
-              <p class="muted">Choose Search to apply your changes.</p>
-            ) : (
-              <BulkActions queue={queue} search={search} />
-            )
-          }
-        >
-          <MessageList queue={queue} search={search} />
-        </Card>
-      ) : (
-        <SearchResults query={search} />
+      {error_group && (
+        <Notice tone="info">
+          Only the messages of one error group are shown.{" "}
+          <a href={hrefWith({ error_group: undefined })}>Remove this condition</a>
+        </Notice>
       )}
+      <SearchResults key={hrefWith({})} queue={queue || undefined} search={search} hint={hint} />
     </>
   );
 }

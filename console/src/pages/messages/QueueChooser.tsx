@@ -8,8 +8,8 @@ import { Card } from "../../ui/layout";
 import { type Column, Pager, Table } from "../../ui/table";
 import { STATES } from "./search";
 
-function browseLink({ name, counts }: Queue) {
-  return <a href={href("/messages", { queue: name, state: STATES.find((state) => counts[state]) })}>{name}</a>;
+function browseLink({ name }: Queue) {
+  return <a href={href("/messages", { queue: name })}>{name}</a>;
 }
 
 const COLUMNS: Column<Queue>[] = [

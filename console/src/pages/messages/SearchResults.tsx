@@ -1,75 +1,94 @@
-import { nullIf } from "../../api/errors";
-import { useResource } from "../../api/queries";
-import { getHistory, listMessages, listQueues, type QueryOf } from "../../api/resources";
-import { plural } from "../../lib/format";
-import { useParams } from "../../lib/navigation";
-import { Empty, Loaded, Notice } from "../../ui/feedback";
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import type { SearchResult } from "../../api/schema";
+import { useSearch } from "../../api/search";
+import { formatCount, plural } from "../../lib/format";
+import { Empty, ErrorNotice, Notice } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
-import { Pager } from "../../ui/table";
-import { HistoryList } from "./HistoryList";
-import { MessageTable } from "./MessageList";
+import { BulkActions, isRetryable } from "./BulkActions";
+import { Departed } from "./Departed";
+import { MessageTable } from "./MessageTable";
+import { StateTabs } from "./StateTabs";
+import { type Search, toFilter } from "./search";
 
-/** There is no index across queues, so each one costs at least one request. */
-const QUEUES_MAX = 25;
-const MESSAGES_PER_QUEUE = 10;
+const ROWS = 100;
+const ROWS_MAX = 1000;
 
-type Query = QueryOf<"list_messages">;
-type Found = Awaited<ReturnType<typeof searchQueue>>;
-
-async function searchQueue(queue: string, query: Query) {
-  const page = await listMessages(queue, { ...query, page_size: MESSAGES_PER_QUEUE });
-  const history = query.id && page.messages.length === 0 ? await getHistory(queue, { id: query.id }) : undefined;
-  return { queue, history, ...page };
+interface SearchResultsProps {
+  queue?: string;
+  search: Search;
+  /** A note to show instead of the bulk actions. */
+  hint?: ComponentChildren;
 }
 
-async function search(queue: string | undefined, query: Query) {
-  if (queue) return { results: [await searchQueue(queue, query)], isComplete: true };
-  const { queues, next_page_token } = await listQueues({ page_size: QUEUES_MAX });
-  const searches = queues.map(({ name }) => searchQueue(name, query).catch(nullIf("permission_denied", "not_found")));
-  return { results: (await Promise.all(searches)).filter((found) => found !== null), isComplete: !next_page_token };
-}
-
-const isRelevant = (found: Found) => found.messages.length || found.history?.events.length || found.next_page_token;
-
-/** The matches in one queue or in several, including the history of messages that have left their queue. */
-export function SearchResults({ queue, query }: { queue?: string; query: Query }) {
-  const resource = useResource(["search", queue, query], () => search(queue, query));
+/** The progress and the matches of a search. It looks complete only if the server says that it is. */
+export function SearchResults({ queue, search, hint }: SearchResultsProps) {
+  const [limit, setLimit] = useState(ROWS);
+  const { result, isRunning, error, stop, repeat } = useSearch({ queue, filter: toFilter(search), limit });
+  const { done = false, matched = 0, messages = [] } = result ?? {};
+  const isCut = messages.length < matched;
+  const actions = done && matched > 0 && (
+    <BulkActions queue={queue} search={search} canRetry={isCut || messages.some(isRetryable)} />
+  );
+  const empty = done && (
+    <Empty title="No matches">An ID matches from its start, and a header must match exactly.</Empty>
+  );
   return (
-    <Loaded resource={resource}>
-      {({ results, isComplete }) => (
-        <>
-          {isComplete ? (
-            <p class="muted">Searched {plural(results.length, "queue")}.</p>
-          ) : (
-            <Notice tone="warning">
-              Searched only the first {plural(results.length, "queue")}. Enter a queue name to search another.
-            </Notice>
-          )}
-          {results.filter(isRelevant).map((found) => (
-            <QueueResults key={found.queue} found={found} />
-          ))}
-          {!results.some(isRelevant) && <Empty title="No messages found">IDs and headers must match exactly.</Empty>}
-          {queue && <Pager next={results[0]?.next_page_token} />}
-        </>
+    <>
+      <StateTabs current={search.state} counts={done && !search.state ? result?.counts : undefined} withAll />
+      {!isRunning && <ErrorNotice error={error} />}
+      {!isRunning && !done && (result || !error) && (
+        <Notice tone="warning">
+          <strong>Incomplete.</strong> The search stopped early, so more messages may match.
+        </Notice>
       )}
-    </Loaded>
+      {result && result.queues_denied > 0 && <Denied result={result} />}
+      <Card
+        title={`${plural(matched, "message")} found${done ? "" : " so far"}`}
+        subtitle={result && coverage(result)}
+        actions={hint || actions}
+      >
+        {!done && (
+          <div class="row toolbar">
+            <progress aria-label="Search progress" value={result?.examined ?? 0} max={result?.total || 1} />
+            <button type="button" onClick={isRunning ? stop : repeat}>
+              {isRunning ? "Stop search" : "Search again"}
+            </button>
+          </div>
+        )}
+        <MessageTable messages={messages} queue={queue} state={search.state} empty={empty} />
+        {done && isCut && (
+          <div class="row spread toolbar">
+            <p class="muted">
+              Showing {formatCount(messages.length)} of {formatCount(matched)}.
+            </p>
+            {messages.length === ROWS && (
+              <button type="button" onClick={() => setLimit(ROWS_MAX)}>
+                Show up to {formatCount(ROWS_MAX)}
+              </button>
+            )}
+          </div>
+        )}
+      </Card>
+      {done &&
+        search.id_prefix &&
+        !search.state &&
+        !search.header?.length &&
+        !messages.some(({ id }) => id === search.id_prefix) && <Departed queue={queue} id={search.id_prefix} />}
+    </>
   );
 }
 
-function QueueResults({ found: { queue, messages, history, next_page_token } }: { found: Found }) {
-  const { params, hrefWith } = useParams();
-  const label = next_page_token ? "Continue in this queue" : "Search only this queue";
+function coverage({ done, examined, total, queues_searched }: SearchResult) {
+  const part = done ? "" : `${formatCount(examined)} of `;
+  return `Searched ${part}${plural(total, "message")} in ${plural(queues_searched, "queue")}.`;
+}
+
+function Denied({ result: { queues_denied, denied_names } }: { result: SearchResult }) {
   return (
-    <Card
-      title={queue}
-      subtitle={history && "The message has left this queue. This is its history."}
-      actions={!params.queue && <a href={hrefWith({ queue })}>{label}</a>}
-    >
-      {history ? (
-        <HistoryList history={history} />
-      ) : (
-        <MessageTable messages={messages} empty={<Empty title="No matches so far" />} />
-      )}
-    </Card>
+    <Notice tone="warning">
+      <strong>Incomplete.</strong> You may not browse {plural(queues_denied, "queue")}: {denied_names.join(", ")}
+      {denied_names.length < queues_denied && " and others"}.
+    </Notice>
   );
 }

@@ -5,18 +5,22 @@ export const STATES: MessageState[] = ["scheduled", "ready", "leased", "failed",
 
 /** The conditions that a list of messages and its bulk actions share. */
 export interface Search {
-  state: MessageState;
+  /** Without a state, all states match. */
+  state?: MessageState;
+  id_prefix?: string;
+  error_group?: string;
+  retrying?: boolean;
   /** Conditions of the form `name=value`. */
   header?: string[];
   due_from?: string;
   due_before?: string;
 }
 
-export function toFilter({ state, header, due_from, due_before }: Search): Filter {
-  return { states: [state], headers: parseHeaders(header), due_from, due_before };
+export function toFilter({ state, header, ...conditions }: Search): Filter {
+  return { states: state && [state], headers: parseHeaders(header), ...conditions };
 }
 
-const PARAMETERS = ["namespace", "queue", "id", "header", "state", "page"];
+const PARAMETERS = ["namespace", "queue", "id", "header", "error_group", "state", "page"];
 
 /** Returns why a URL is not a valid search. Ignoring a condition would extend bulk actions to other messages. */
 export function searchError(params: URLSearchParams): string | undefined {
@@ -24,8 +28,7 @@ export function searchError(params: URLSearchParams): string | undefined {
     if (!PARAMETERS.includes(name)) return `The URL has the unknown parameter "${name}".`;
     if (params.getAll(name).length > 1) return `The URL repeats the parameter "${name}".`;
   }
-  const { id, header, state } = Object.fromEntries(params);
+  const { header, state } = Object.fromEntries(params);
   if (state && !STATES.some((known) => known === state)) return `The URL has the unknown state "${state}".`;
-  if (id && header) return "Search by either message ID or header, not both.";
   return header && !header.includes("=") ? "Enter the header as name=value." : undefined;
 }
