@@ -14,6 +14,8 @@ test("the console survives the loss of the leader, and then of its own node", as
 
   cluster.kill(leader);
   await expect(ui.row("Unreachable")).toContainText(`Node ${leader}`);
+  expect(await ui.card("Namespaces").innerText()).not.toContain(`Node ${leader}`);
+  await expect(ui.card("Namespaces")).toContainText(new RegExp(`Node [^${leader}]`));
   await expect(ui.value("Leader")).toHaveText(new RegExp(`Node [^${leader}]`));
   await ui.link("Queues").click();
   await ui.link("emails").click();

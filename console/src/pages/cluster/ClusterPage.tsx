@@ -19,13 +19,19 @@ export function ClusterPage() {
       status={data && <HealthBadge health={data.health} />}
     >
       <Loaded resource={resource}>{(cluster) => <Nodes cluster={cluster} />}</Loaded>
-      <Namespaces />
+      <Namespaces cluster={data} />
     </Page>
   );
 }
 
+/** Returns `id` unless that node is unreachable. Replicas go on naming a lost leader until they elect another. */
+function ifReachable(cluster: Cluster | undefined, id?: number | null) {
+  return cluster?.nodes.some((node) => node.id === id && !node.reachable) ? undefined : id;
+}
+
 function Nodes({ cluster }: { cluster: Cluster }) {
-  const { nodes, leader_id } = cluster;
+  const { nodes } = cluster;
+  const leader_id = ifReachable(cluster, cluster.leader_id);
   const role = (node: Node) => {
     if (node.id === leader_id) return <Badge tone="info">Leader</Badge>;
     return node.voter ? "Follower" : "Learner";
@@ -91,13 +97,18 @@ const NAMESPACE_COLUMNS: Column<Namespace>[] = [
   usageColumn("Size", "bytes", formatBytes),
 ];
 
-function Namespaces() {
+function Namespaces({ cluster }: { cluster?: Cluster }) {
   const query = { page_size: PAGE_SIZE, page_token: useParams().params.page };
-  const resource = useResource(["namespaces", query], () => listNamespaces(query), { pollMs: SLOW_POLL_MS });
+  // Leaders change while a node is down.
+  const polling = cluster?.health === "healthy" ? { pollMs: SLOW_POLL_MS } : { pollMs: POLL_MS, backOff: false };
+  const resource = useResource(["namespaces", query], () => listNamespaces(query), polling);
+  const toRow = (namespace: Namespace) => ({ ...namespace, leader_id: ifReachable(cluster, namespace.leader_id) });
   return (
     <Card title="Namespaces">
       <Loaded resource={resource}>
-        {({ namespaces }) => <Table rows={namespaces} columns={NAMESPACE_COLUMNS} rowKey={({ name }) => name} />}
+        {({ namespaces }) => (
+          <Table rows={namespaces.map(toRow)} columns={NAMESPACE_COLUMNS} rowKey={({ name }) => name} />
+        )}
       </Loaded>
       <Pager next={resource.data?.next_page_token} />
     </Card>
