@@ -20,10 +20,25 @@ test("a schedule is previewed with DST changes, created, triggered and deleted",
 
   await ui.act("Trigger");
   await expect(ui.row("Triggered manually")).toContainText("Stored");
+  await ui.row("Triggered manually").getByRole("link").click();
+  await expect(ui.value("Queue")).toHaveText("reports");
+  await page.goBack();
   await ui.act("Pause");
   expect(await broker.schedule("daily")).toMatchObject({ paused: true });
   await ui.act("Delete");
   await ui.expectText("No schedules yet");
+});
+
+test("a firing through an exchange links to its copies", async ({ page, broker, ui }) => {
+  for (const queue of ["audit", "reports"]) {
+    await broker.createQueue(queue);
+    await broker.call("POST", "/exchanges/amq.fanout/bindings", { queue });
+  }
+  await broker.createSchedule("sync", { every: "1s", firings_max: 2, message: { exchange: "amq.fanout" } });
+  await page.goto("/schedules/sync");
+  await expect(ui.link("2 messages")).toHaveCount(2);
+  await ui.link("2 messages").first().click();
+  for (const queue of ["audit", "reports"]) await expect(ui.row(queue)).toHaveCount(1);
 });
 
 test("an edit preserves the fields that the form does not show", async ({ page, broker, ui }) => {

@@ -1,13 +1,13 @@
 import { api, read } from "../../api/client";
 import { POLL_MS, useResource } from "../../api/queries";
-import type { Firing, Schedule, ScheduleDetails } from "../../api/schema";
+import type { Schedule, ScheduleDetails } from "../../api/schema";
 import { humanize } from "../../lib/format";
 import { href } from "../../lib/navigation";
-import { Badge, Empty, Loaded, Notice, Warnings } from "../../ui/feedback";
+import { Loaded, Notice, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties } from "../../ui/layout";
-import { type Column, Table } from "../../ui/table";
-import { RelativeTime, Time } from "../../ui/time";
+import { Time } from "../../ui/time";
 import { Content } from "../messages/Content";
+import { FiredMessages, Firings } from "./Firings";
 import { ScheduleActions } from "./ScheduleActions";
 import { describeDestination, describeRecurrence, scheduleStatus } from "./summary";
 import { LOOKAHEAD, Upcoming } from "./Upcoming";
@@ -29,17 +29,8 @@ export function SchedulePage({ name }: { name: string }) {
   );
 }
 
-const FIRING_COLUMNS: Column<Firing>[] = [
-  { title: "Fired", cell: ({ fired_at }) => <RelativeTime at={fired_at} /> },
-  {
-    title: "Outcome",
-    cell: ({ outcome }) => <Badge tone={outcome === "stored" ? "success" : "warning"}>{humanize(outcome)}</Badge>,
-  },
-  { title: "Note", layout: "text", cell: ({ error, due_at }) => error ?? (!due_at && "Triggered manually") },
-];
-
 function Details({ schedule }: { schedule: ScheduleDetails }) {
-  const { definition, history, next_due: times } = schedule;
+  const { definition, next_due: times } = schedule;
   return (
     <>
       <Warnings warnings={schedule.warnings} />
@@ -56,16 +47,10 @@ function Details({ schedule }: { schedule: ScheduleDetails }) {
           <Card title="Upcoming firings" subtitle={schedule.paused && "The schedule does not fire while it is paused."}>
             <Upcoming times={times} zone={definition.time_zone} />
           </Card>
-          <Card title="Recent firings">
-            <Table
-              rows={history.toReversed()}
-              columns={FIRING_COLUMNS}
-              rowKey={(_, index) => index}
-              empty={<Empty title="The schedule has not fired yet" />}
-            />
-          </Card>
+          <Firings schedule={schedule} />
         </div>
       </div>
+      <FiredMessages schedule={schedule.name} />
     </>
   );
 }
