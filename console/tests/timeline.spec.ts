@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { repeat } from "./support/broker";
 import { expect, test } from "./support/fixtures";
 
-// 100 bars of 40.96 s that start at a bar boundary, so that the position of each message is known.
-const BAR_MS = 40_960;
+// 100 bars of a minute that start at a bar boundary, so that the position of each message is known.
+const BAR_MS = 60_000;
 const FROM = (Math.ceil(Date.now() / BAR_MS) + 1000) * BAR_MS;
 const timeAt = (bars: number, ms = 0) => new Date(FROM + bars * BAR_MS + ms).toISOString();
 
@@ -16,7 +16,7 @@ test.beforeEach(async ({ page, broker, ui }) => {
   ]);
   await broker.createQueue("orders", [{ id: "order", due_at: timeAt(50.5) }]);
   await broker.createSchedule("digest", { dates: [timeAt(1)], message: { queue: "emails" } });
-  await page.goto(`/?from=${timeAt(0)}&span=4096s`);
+  await page.goto(`/?from=${timeAt(0)}&span=6000s`);
   await expect(ui.value("Messages due")).toHaveText("9");
 });
 
@@ -44,7 +44,7 @@ test("a click lists a bar's messages, and a drag zooms", async ({ page, ui }) =>
   await ui.field("Queue").fill("orders");
   await page.keyboard.press("Enter");
   await expect(ui.value("Messages due")).toHaveText("1");
-  await ui.link("5m").click();
+  await ui.link("1h").click();
   await ui.expectText("Nothing is due in this range");
   await ui.link("10y").click();
   await expect(ui.value("Messages due")).toHaveText("1");

@@ -29,7 +29,20 @@ export function toggleTheme() {
   chosenTheme.value = next === systemTheme.value ? "" : next;
 }
 
-export const localZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+/** Chromium reports these zones by former names, under which people would not look for them. */
+const RENAMED_ZONES: Record<string, string> = {
+  "America/Godthab": "America/Nuuk",
+  "Asia/Calcutta": "Asia/Kolkata",
+  "Asia/Katmandu": "Asia/Kathmandu",
+  "Asia/Rangoon": "Asia/Yangon",
+  "Asia/Saigon": "Asia/Ho_Chi_Minh",
+  "Europe/Kiev": "Europe/Kyiv",
+};
+const currentName = (zone: string) => RENAMED_ZONES[zone] ?? zone;
+
+// A misconfigured system reports no zone, or a name that the server would refuse.
+const systemZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+export const localZone = systemZone?.includes("/") && systemZone !== "Etc/Unknown" ? currentName(systemZone) : "UTC";
 export const chosenZone = persistent("dwell.time-zone");
-export const usesUtc = computed(() => chosenZone.value === "UTC");
-export const timeZone = computed(() => (usesUtc.value ? "UTC" : localZone));
+export const ZONES = [...new Set(["UTC", ...Intl.supportedValuesOf("timeZone").map(currentName).sort()])];
+export const timeZone = computed(() => (ZONES.includes(chosenZone.value) ? chosenZone.value : localZone));

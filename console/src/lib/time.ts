@@ -1,5 +1,6 @@
+import { computed } from "@preact/signals";
 import { DAY, HOUR, MINUTE, SECOND, YEAR } from "./clock";
-import { usesUtc } from "./preferences";
+import { timeZone } from "./preferences";
 
 /** An RFC 3339 timestamp, or milliseconds since the Unix epoch. */
 export type Instant = string | number;
@@ -38,10 +39,28 @@ export function formatOffset(seconds: number): string {
   return `UTC${seconds < 0 ? "-" : "+"}${toTimestamp(Math.abs(seconds) * SECOND).slice(11, 16)}`;
 }
 
+const offsets = computed(() => new Intl.DateTimeFormat("en", { timeZone: timeZone.value, timeZoneName: "longOffset" }));
+
+/** Returns the UTC offset of the user's chosen time zone. */
+function offsetMsAt(ms: number): number {
+  const [, sign, hours = 0, minutes = 0] = offsets.value.format(ms).match(/GMT(.)(\d+):(\d+)/) ?? [];
+  return (sign === "+" ? 1 : -1) * (Number(hours) * HOUR + Number(minutes) * MINUTE);
+}
+
+/** Converts a local time as `Date` does: a repeated time is the earlier one, and a skipped time moves forward. */
+function fromWallClock(wallMs: number): number {
+  const [before, after] = [wallMs - offsetMsAt(wallMs - DAY), wallMs - offsetMsAt(wallMs + DAY)];
+  return [before, after].find((ms) => ms + offsetMsAt(ms) === wallMs) ?? before;
+}
+
+/** Returns the start of the date that is `days` after that of `ms`, in the user's chosen time zone. */
+export const startOfDay = (ms: number, days: number) =>
+  fromWallClock((Math.floor((ms + offsetMsAt(ms)) / DAY) + days) * DAY);
+
 /** Formats a time with its UTC offset, which defaults to that of the user's chosen time zone. */
 export function formatTime(at: Instant, offsetSeconds?: number): string {
   if (Number.isNaN(toMs(at))) return String(at);
-  const offset = offsetSeconds ?? (usesUtc.value ? 0 : -60 * new Date(at).getTimezoneOffset());
+  const offset = offsetSeconds ?? offsetMsAt(toMs(at)) / SECOND;
   const wallClock = toTimestamp(toMs(at) + offset * SECOND)
     .replace("T", " ")
     .replace(/\..*/, "");
@@ -50,5 +69,5 @@ export function formatTime(at: Instant, offsetSeconds?: number): string {
 
 /** Converts the value of a `datetime-local` input in the user's chosen time zone. */
 export function parseTimeInput(value: string): string {
-  return toTimestamp(usesUtc.value ? `${value}Z` : value);
+  return toTimestamp(fromWallClock(toMs(`${value}Z`)));
 }

@@ -3,12 +3,13 @@ import { clusterApi, session } from "../api/client";
 import { isStale, SLOW_POLL_MS, useResource } from "../api/queries";
 import { getCluster, listNamespaces } from "../api/resources";
 import { href, namespace } from "../lib/navigation";
-import { chosenZone, localZone, theme, toggleTheme } from "../lib/preferences";
+import { chosenZone, localZone, theme, toggleTheme, ZONES } from "../lib/preferences";
 import { HealthBadge } from "../pages/cluster/HealthBadge";
 import { IconButton, Select } from "../ui/controls";
 import { showToast } from "../ui/toast";
 
 const NAMESPACES_MAX = 1000;
+const ZONE_OPTIONS = { "": `Local time (${localZone})`, ...Object.fromEntries(ZONES.map((zone) => [zone, zone])) };
 
 async function logOut() {
   const result = await clusterApi.DELETE("/api/v1/session").catch(() => null);
@@ -38,7 +39,7 @@ export function TopBar({ user, section }: { user?: string | null; section: strin
         )}
         <Select
           aria-label="Show times in"
-          options={{ "": `Local time (${localZone})`, UTC: "UTC" }}
+          options={ZONE_OPTIONS}
           value={chosenZone.value}
           onChange={(event) => {
             chosenZone.value = event.currentTarget.value;

@@ -6,7 +6,7 @@ import type { ScheduleDefinition, ScheduleDetails } from "../../api/schema";
 import { capitalize } from "../../lib/format";
 import { type FormValues, useDebounced } from "../../lib/forms";
 import { scheduleHref } from "../../lib/navigation";
-import { timeZone } from "../../lib/preferences";
+import { timeZone, ZONES } from "../../lib/preferences";
 import { Field, Select } from "../../ui/controls";
 import { ActionDialog } from "../../ui/dialog";
 import { Empty, Loaded, Warnings } from "../../ui/feedback";
@@ -20,7 +20,6 @@ const KINDS = Object.fromEntries(RECURRENCES.map(({ kind, label }) => [kind, lab
 const MISFIRES = { once: "Fire once", skip: "Skip", all: "Fire all" };
 const OVERLAPS = { allow: "Allow", skip: "Skip" };
 const STATES = { active: "Active", paused: "Paused" };
-const ZONES = Intl.supportedValuesOf("timeZone");
 
 /** Edits `schedule`, or creates one if it is absent. */
 export function ScheduleDialog(props: { schedule?: ScheduleDetails }) {

@@ -2,22 +2,32 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type uPlot from "uplot";
 import type { Timeline } from "../../api/schema";
 import { plural } from "../../lib/format";
-import { theme, usesUtc } from "../../lib/preferences";
-import { formatTime } from "../../lib/time";
+import { theme } from "../../lib/preferences";
+import { toMs } from "../../lib/time";
 import { Empty } from "../../ui/feedback";
+import { barLabel } from "./labels";
 import { createPlot, DRAG_MIN, drawTimeline, INSET } from "./plot";
-import { barRange, clamp, formatRange, fullRange, midpoint, type Range, type TimelineView } from "./range";
+import { barRange, clamp, midpoint, type Range, type TimelineView } from "./range";
 
 /** The interactive chart. Assistive technology sees a slider whose positions are the bars. */
 export function Histogram({ timeline, view, helpId }: { timeline: Timeline; view: TimelineView; helpId: string }) {
-  const canvas = usePlot(timeline, usesUtc.value, view.show);
+  const canvas = usePlot(timeline, view.show);
   const pressedAtX = useRef(0);
   const [cursor, setCursor] = useState<number>();
-  const last = timeline.messages.length - 1;
+  const { buckets } = timeline;
+  const last = buckets.length - 1;
   const index = clamp(cursor ?? 0, 0, last);
-  const bar = barRange(timeline, index);
-  const messages = plural(timeline.messages[index] ?? 0, "message");
-  const firings = plural(timeline.firings[index] ?? 0, "firing");
+  const bucket = buckets[index];
+  if (!bucket) return null;
+  const bar = barRange(bucket);
+  const label = barLabel(timeline, bucket);
+  const messages = (timeline.messages_estimated ? "≈ " : "") + plural(bucket.messages, "message");
+  const firings = (timeline.firings_estimated ? "≈ " : "") + plural(bucket.firings, "firing");
+  const selected = buckets.findIndex(({ start }) => toMs(start) === view.bar?.from);
+  const position = (index: number) => ({
+    left: `${(100 * index) / buckets.length}%`,
+    width: `${100 / buckets.length}%`,
+  });
 
   function indexAt(event: MouseEvent & { currentTarget: HTMLElement }) {
     const { left, width } = event.currentTarget.getBoundingClientRect();
@@ -55,7 +65,7 @@ export function Histogram({ timeline, view, helpId }: { timeline: Timeline; view
       aria-valuemin={0}
       aria-valuemax={last}
       aria-valuenow={index}
-      aria-valuetext={`${messages} and ${firings}, ${formatRange(bar)}`}
+      aria-valuetext={`${messages} and ${firings}, ${label}`}
       onKeyDown={handleKey}
       onFocus={() => setCursor((cursor) => cursor ?? 0)}
       onBlur={() => setCursor(undefined)}
@@ -65,50 +75,42 @@ export function Histogram({ timeline, view, helpId }: { timeline: Timeline; view
         pressedAtX.current = event.clientX;
       }}
       onClick={(event) => {
-        if (Math.abs(event.clientX - pressedAtX.current) < DRAG_MIN) view.selectBar(barRange(timeline, indexAt(event)));
+        if (Math.abs(event.clientX - pressedAtX.current) < DRAG_MIN)
+          view.selectBar(barRange(buckets[indexAt(event)] ?? bucket));
       }}
     >
       <div class="histogram-canvas" ref={canvas} />
       <div class="histogram-overlay" style={INSET}>
-        {![...timeline.messages, ...timeline.firings].some(Boolean) && (
+        {!buckets.some((bucket) => bucket.messages || bucket.firings) && (
           <Empty title="Nothing is due in this range">Choose a longer range, or publish a message with a delay.</Empty>
         )}
-        {view.bar && <div class="band selected" style={position(timeline, view.bar)} />}
+        {selected >= 0 && <div class="band selected" style={position(selected)} />}
         {cursor !== undefined && (
-          <div class="band" style={position(timeline, bar)}>
-            <div class="tooltip" data-side={index > last / 2 ? "left" : "right"}>
+          <>
+            <div class="band" style={position(index)} />
+            <div class="tooltip" style={{ "--at": `${(100 * (index + 0.5)) / buckets.length}%` }}>
+              <span class="muted">{label}</span>
               <strong class="series messages">{messages}</strong>
               <strong class="series firings">{firings}</strong>
-              <span class="muted">
-                {formatTime(bar.from)} to
-                <br />
-                {formatTime(bar.to)}
-              </span>
             </div>
-          </div>
+          </>
         )}
       </div>
     </div>
   );
 }
 
-function position(timeline: Timeline, range: Range) {
-  const { from, to } = fullRange(timeline);
-  const percent = (ms: number) => `${(100 * ms) / (to - from)}%`;
-  return { left: percent(range.from - from), width: percent(range.to - range.from) };
-}
-
 /** Returns a ref for the element to draw in. New data reuses the plot, so that a poll does not interrupt a drag. */
-function usePlot(timeline: Timeline, utc: boolean, onDrag: (range: Range) => void) {
+function usePlot(timeline: Timeline, onDrag: (range: Range) => void) {
   const ref = useRef<HTMLDivElement>(null);
   const [plot, setPlot] = useState<uPlot>();
-  const latestOnDrag = useRef(onDrag);
-  latestOnDrag.current = onDrag;
+  const latest = useRef({ timeline, onDrag });
+  latest.current = { timeline, onDrag };
 
   useLayoutEffect(() => {
     const element = ref.current;
     if (!element) return;
-    const plot = createPlot(element, utc, (range) => latestOnDrag.current(range));
+    const plot = createPlot(element, () => latest.current);
     const observer = new ResizeObserver(() =>
       plot.setSize({ width: element.clientWidth, height: element.clientHeight }),
     );
@@ -118,7 +120,7 @@ function usePlot(timeline: Timeline, utc: boolean, onDrag: (range: Range) => voi
       observer.disconnect();
       plot.destroy();
     };
-  }, [utc]);
+  }, []);
 
   useLayoutEffect(() => {
     if (!plot) return;

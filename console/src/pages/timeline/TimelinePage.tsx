@@ -5,19 +5,20 @@ import { getTimeline } from "../../api/resources";
 import type { Timeline } from "../../api/schema";
 import { formatBytes, formatCount } from "../../lib/format";
 import { useParams } from "../../lib/navigation";
-import { formatDuration } from "../../lib/time";
-import { IconButton, Tabs } from "../../ui/controls";
+import { IconButton, Select, Tabs } from "../../ui/controls";
 import { Loaded, Notice } from "../../ui/feedback";
 import { Card, Page, Stat, Stats } from "../../ui/layout";
 import { QueuePicker } from "../../ui/QueuePicker";
 import { Attention } from "../queues/Attention";
 import { BarMessages } from "./BarMessages";
 import { Histogram } from "./Histogram";
+import { rangeLabel } from "./labels";
 import { NextFirings } from "./NextFirings";
-import { formatRange, fullRange, type TimelineView, useTimelineView } from "./range";
+import { fitsBars, type TimelineView, useTimelineView } from "./range";
 import { TopQueues } from "./TopQueues";
 
-const sum = (counts: number[]) => counts.reduce((total, count) => total + count, 0);
+const sum = ({ buckets }: Timeline, series: "messages" | "firings") =>
+  buckets.reduce((total, bucket) => total + bucket[series], 0);
 
 export function TimelinePage() {
   const { update } = useParams();
@@ -43,7 +44,7 @@ export function TimelinePage() {
           <>
             <Summary timeline={timeline} />
             <Chart timeline={timeline} view={view} />
-            {bar && <BarMessages bar={bar} view={view} />}
+            {bar && fitsBars(timeline, bar) && <BarMessages bar={bar} view={view} />}
             <div class="columns">
               <TopQueues queues={timeline.queues} />
               <NextFirings queue={query.queue} />
@@ -57,8 +58,8 @@ export function TimelinePage() {
 
 function Summary({ timeline }: { timeline: Timeline }) {
   const { counts, firings_estimated } = timeline;
-  const messages = (timeline.messages_estimated ? "≈ " : "") + formatCount(sum(timeline.messages));
-  const firings = (firings_estimated ? "≈ " : "") + formatCount(sum(timeline.firings));
+  const messages = (timeline.messages_estimated ? "≈ " : "") + formatCount(sum(timeline, "messages"));
+  const firings = (firings_estimated ? "≈ " : "") + formatCount(sum(timeline, "firings"));
   return (
     <Stats>
       <Stat label="Messages due" value={messages} hint="in this range" />
@@ -75,13 +76,19 @@ function Chart({ timeline, view }: { timeline: Timeline; view: TimelineView }) {
   const helpId = useId();
   const actions = (
     <>
+      <Select
+        aria-label="Bar width"
+        options={Object.fromEntries(view.units.map((unit) => [unit, `By ${unit}`]))}
+        value={view.query.unit ?? timeline.unit ?? ""}
+        onChange={(event) => view.selectUnit(event.currentTarget.value)}
+      />
       <IconButton icon={ChevronLeft} label="Earlier" onClick={() => view.pan(-1)} />
       <IconButton icon={ChevronRight} label="Later" onClick={() => view.pan(1)} />
       <IconButton icon={ZoomIn} label="Zoom in" onClick={() => view.zoom(0.5)} />
       <IconButton icon={ZoomOut} label="Zoom out" onClick={() => view.zoom(2)} />
     </>
   );
-  const subtitle = `${formatRange(fullRange(timeline))} · ${formatDuration(timeline.bucket_ms)} per bar`;
+  const subtitle = `${rangeLabel(timeline)} · ${timeline.time_zone}`;
   return (
     <Card title="What becomes due" subtitle={subtitle} actions={actions}>
       {timeline.truncated && (

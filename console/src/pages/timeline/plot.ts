@@ -1,10 +1,11 @@
 // Draws the histogram. Messages rise above the baseline, and firings hang below it on a scale of their own.
+// The x-axis counts bars, so that days and months of different lengths are equally wide.
 
 import uPlot from "uplot";
 import type { Timeline } from "../../api/schema";
-import { DAY, MINUTE, SECOND, YEAR } from "../../lib/clock";
 import { formatCompact } from "../../lib/format";
-import { barRange, fullRange, midpoint, type Range } from "./range";
+import { axisLabels } from "./labels";
+import { barRange, type Range } from "./range";
 
 /** The space around the bars, in pixels. */
 export const INSET = { top: 12, right: 56, bottom: 48, left: 56 };
@@ -12,18 +13,16 @@ export const INSET = { top: 12, right: 56, bottom: 48, left: 56 };
 export const DRAG_MIN = 6;
 /** The height of the firings relative to that of the messages. */
 const FIRINGS_HEIGHT = 0.16;
+/** The width in pixels that a label on the x-axis needs. */
+const LABEL_WIDTH = 60;
 
-// The columns are the tick interval, the label, and the suffixes for a new year, month, day, hour, minute and second.
-const DATE = "\n{MMM} {D}";
-const TIME_LABELS = [
-  [YEAR, "{YYYY}", null, null, null, null, null, null, 1],
-  [28 * DAY, "{MMM}", "\n{YYYY}", null, null, null, null, null, 1],
-  [DAY, "{MMM} {D}", "\n{YYYY}", null, null, null, null, null, 1],
-  [MINUTE, "{HH}:{mm}", DATE, null, DATE, null, null, null, 1],
-  [SECOND, "{HH}:{mm}:{ss}", DATE, null, DATE, null, null, null, 1],
-];
+export interface PlotInput {
+  timeline: Timeline;
+  onDrag: (range: Range) => void;
+}
 
-export function createPlot(element: HTMLElement, utc: boolean, onDrag: (range: Range) => void): uPlot {
+export function createPlot(element: HTMLElement, latest: () => PlotInput): uPlot {
+  const labels = (plot: uPlot) => axisLabels(latest().timeline, (plot.width - INSET.left - INSET.right) / LABEL_WIDTH);
   // Colors are looked up on each draw, so that they follow the theme.
   const style = getComputedStyle(element);
   const color = (name: string) => () => style.getPropertyValue(name);
@@ -33,13 +32,15 @@ export function createPlot(element: HTMLElement, utc: boolean, onDrag: (range: R
     ticks: { show: false },
     grid: { show: false },
   };
-  const bars = { paths: uPlot.paths.bars?.({ size: [0.8, Infinity], radius: 0.2 }), width: 0, points: { show: false } };
+  const bars = {
+    paths: uPlot.paths.bars?.({ size: [0.8, Infinity], radius: 0.08 }),
+    width: 0,
+    points: { show: false },
+  };
   const options: uPlot.Options = {
     width: element.clientWidth,
     height: element.clientHeight,
     padding: [INSET.top, 0, 0, 0],
-    ms: 1,
-    tzDate: (ms) => (utc ? uPlot.tzDate(new Date(ms), "Etc/UTC") : new Date(ms)),
     legend: { show: false },
     cursor: {
       x: false,
@@ -48,14 +49,23 @@ export function createPlot(element: HTMLElement, utc: boolean, onDrag: (range: R
       drag: { setScale: false, dist: DRAG_MIN, click: () => {} },
       bind: { dblclick: () => null },
     },
-    scales: { messages: { auto: false }, firings: { auto: false } },
+    scales: {
+      x: { time: false, range: () => [0, latest().timeline.buckets.length] },
+      messages: { auto: false },
+      firings: { auto: false },
+    },
     series: [
       {},
       { ...bars, scale: "messages", fill: color("--messages") },
       { ...bars, scale: "firings", fill: color("--firings") },
     ],
     axes: [
-      { ...axis, size: INSET.bottom, space: 80, values: TIME_LABELS },
+      {
+        ...axis,
+        size: INSET.bottom,
+        splits: (plot) => [...labels(plot).keys()],
+        values: (plot) => [...labels(plot).values()],
+      },
       {
         ...axis,
         scale: "messages",
@@ -77,33 +87,35 @@ export function createPlot(element: HTMLElement, utc: boolean, onDrag: (range: R
           ),
       },
     ],
-    hooks: { setSelect: [(plot) => finishDrag(plot, onDrag)] },
+    hooks: { setSelect: [(plot) => finishDrag(plot, latest())] },
   };
   return new uPlot(options, [[], [], []], element);
 }
 
 const countOrNull = (tick: number) => (tick >= 0 && Number.isInteger(tick) ? tick : null);
 
-function finishDrag(plot: uPlot, onDrag: (range: Range) => void) {
+function finishDrag(plot: uPlot, { timeline, onDrag }: PlotInput) {
   const { left, width } = plot.select;
   plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
-  if (width >= DRAG_MIN) onDrag({ from: plot.posToVal(left, "x"), to: plot.posToVal(left + width, "x") });
+  const [from, to] = [plot.posToVal(left, "x"), plot.posToVal(left + width, "x")];
+  const covered = timeline.buckets.filter((_, index) => index + 1 > from && index < to);
+  if (width >= DRAG_MIN && covered[0]) onDrag(barRange(covered[0], covered.at(-1)));
 }
 
-export function drawTimeline(plot: uPlot, timeline: Timeline) {
-  const { messages, firings } = timeline;
-  const { from, to } = fullRange(timeline);
+export function drawTimeline(plot: uPlot, { buckets }: Timeline) {
+  const messages = buckets.map((bucket) => bucket.messages);
+  const firings = buckets.map((bucket) => bucket.firings);
   const messagesMax = 1.05 * Math.max(...messages, 4);
   const firingsMax = Math.max(...firings, 1);
   // Bars have a minimum height, so that a single message remains visible next to a million.
   const data: uPlot.AlignedData = [
-    messages.map((_, index) => midpoint(barRange(timeline, index))),
+    messages.map((_, index) => index + 0.5),
     messages.map((count) => count && Math.max(count, messagesMax / 100)),
     firings.map((count) => count && -Math.max(count, firingsMax / 100 / FIRINGS_HEIGHT)),
   ];
   plot.batch(() => {
     plot.setData(data);
-    plot.setScale("x", { min: from, max: to });
+    plot.setScale("x", { min: 0, max: buckets.length });
     plot.setScale("messages", { min: -messagesMax * FIRINGS_HEIGHT, max: messagesMax });
     plot.setScale("firings", { min: -firingsMax, max: firingsMax / FIRINGS_HEIGHT });
   });
