@@ -14,10 +14,11 @@ def test_messages_and_firings_fall_into_their_buckets(client: dwell.Client, queu
         queue.publish(b"", due_at=at)
     client.schedule(queue.name).declare(dwell.dates([due]), queue, b"")
 
-    timeline = client.timeline("1d", queue=queue.name, start=start, buckets=24)
+    timeline = client.timeline("1d", queue=queue.name, start=start, time_zone="Asia/Kathmandu")
     [bucket] = [bucket for bucket in timeline.buckets if bucket.messages or bucket.firings]
     assert (bucket.messages, bucket.firings) == (2, 1)
-    assert bucket.start <= due < bucket.start + timeline.bucket_width
+    assert bucket.start <= due < bucket.end
+    assert (timeline.unit, bucket.start.strftime("%M:%S%z")) == ("hour", "00:00+0545")
     assert len(timeline.buckets) <= 25
     assert timeline.queues == {queue.name: 2}
     assert client.timeline("1d", start=start).queues[queue.name] == 2
@@ -26,6 +27,7 @@ def test_messages_and_firings_fall_into_their_buckets(client: dwell.Client, queu
 def test_invalid_arguments_are_rejected(client: dwell.Client) -> None:
     with pytest.raises(dwell.NotFound):
         client.timeline("1d", queue="no-such-queue")
-    for buckets in (-1, 501):
-        with pytest.raises(dwell.InvalidArgument, match="buckets"):
-            client.timeline("1d", buckets=buckets)
+    with pytest.raises(dwell.InvalidArgument, match="500 buckets"):
+        client.timeline("1d", unit="minute")
+    with pytest.raises(dwell.InvalidArgument, match="time_zone"):
+        client.timeline("1d", time_zone="Kathmandu")

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
+from typing import Literal, TypeAlias, cast
 
+from dwell.enums import word
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import inventory_pb2
+
+CalendarUnit: TypeAlias = Literal["minute", "hour", "day", "month"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +19,9 @@ class TimelineBucket:
     """The counts for one interval of a timeline."""
 
     start: datetime
-    """The start of the interval."""
+    """The start of the interval, in local time."""
+    end: datetime
+    """The exclusive end of the interval, with the UTC offset of `start`."""
     messages: int
     """The number of scheduled messages that become due."""
     firings: int
@@ -28,7 +34,7 @@ class Timeline:
 
     buckets: tuple[TimelineBucket, ...]
     """The consecutive buckets, including empty ones."""
-    bucket_width: timedelta
+    unit: CalendarUnit
     """The length of each bucket's interval."""
     queues: Mapping[str, int]
     """The message counts of the 50 queues with the most messages in the range, in descending order."""
@@ -40,15 +46,17 @@ class Timeline:
     """Whether some queues or schedules were omitted to limit the cost."""
 
 
+def _bucket(bucket: inventory_pb2.TimelineBucket) -> TimelineBucket:
+    zone = timezone(timedelta(seconds=bucket.utc_offset_seconds))
+    start, end = (from_epoch_milliseconds(ms).astimezone(zone) for ms in (bucket.start_ms, bucket.end_ms))
+    return TimelineBucket(start, end, bucket.messages, bucket.firings)
+
+
 def timeline_from_proto(response: inventory_pb2.GetTimelineResponse) -> Timeline:
     """Converts the server's response."""
-    start, width = from_epoch_milliseconds(response.from_ms), timedelta(milliseconds=response.bucket_ms)
     return Timeline(
-        buckets=tuple(
-            TimelineBucket(start + index * width, bucket.messages, bucket.firings)
-            for index, bucket in enumerate(response.buckets)
-        ),
-        bucket_width=width,
+        buckets=tuple(map(_bucket, response.buckets)),
+        unit=cast(CalendarUnit, word(inventory_pb2.CalendarUnit, response.unit)),
         queues={queue.name: queue.messages for queue in response.queues},
         messages_estimated=response.messages_estimated,
         firings_estimated=response.firings_estimated,

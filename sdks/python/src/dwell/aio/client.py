@@ -20,11 +20,10 @@ from dwell.enums import number
 from dwell.exchanges import ExchangeInfo, exchange_info
 from dwell.greenlets import reject_greenlets
 from dwell.options import Options, options
-from dwell.outgoing import require_integer
 from dwell.policies import PolicyInfo, policy_info
 from dwell.schedules import ScheduleInfo, schedule_info
 from dwell.settings import QueueInfo, queue_info
-from dwell.timeline import Timeline, timeline_from_proto
+from dwell.timeline import CalendarUnit, Timeline, timeline_from_proto
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.users import UserInfo, user_info
 from dwell.v1 import exchanges_pb2, inventory_pb2, methods, policies_pb2, queues_pb2, schedules_pb2, users_pb2
@@ -98,20 +97,28 @@ class Client:
             yield policy_info(policy)
 
     async def timeline(
-        self, span: Duration, *, queue: str | None = None, start: datetime | None = None, buckets: int = 100
+        self,
+        span: Duration,
+        *,
+        queue: str | None = None,
+        start: datetime | None = None,
+        unit: CalendarUnit | None = None,
+        time_zone: str = "UTC",
     ) -> Timeline:
         """Returns a histogram of the messages and schedules that are due within `span` of `start` (default: now).
 
-        Covers the named `queue`, or else all queues that the user can list. The range is widened to whole buckets, and
-        the result can have fewer than `buckets` (at most 500), or one more.
+        Covers the named `queue`, or else all queues that the user can list. The range is widened to at most 500
+        buckets, each a whole `unit` in the IANA zone `time_zone`. The default unit depends on the span.
 
         Raises `NotFound` if the queue does not exist.
         """
+        unit_number: Any = None if unit is None else number(inventory_pb2.CalendarUnit, unit, "unit")
         request = inventory_pb2.GetTimelineRequest(
             queue=queue or "",
             from_ms=None if start is None else epoch_milliseconds(start, "start"),
             span_ms=milliseconds(span, "span"),
-            buckets=require_integer("buckets", buckets, 1),
+            unit=unit_number,
+            time_zone=time_zone,
         )
         result = await self.session.cluster.call(methods.GET_TIMELINE, request, Idempotency.READ_ONLY)
         return timeline_from_proto(result.response)
