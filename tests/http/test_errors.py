@@ -60,7 +60,8 @@ PREVIEW = "POST /schedule-preview"
         ("GET /queues?page_size=1001", None, "`page_size`"),
         ("GET /queues?namespace=a&namespace=b", None, "`namespace`"),
         ("GET /namespaces/-.time.days", None, "(got `-.time.days`)"),
-        ("GET /timeline?buckets=501", None, "`buckets`"),
+        ("GET /timeline?unit=minute", None, "`unit`"),
+        ("GET /timeline?time_zone=Kathmandu", None, "`time_zone`"),
         (f"GET /timeline?from={LATE[:-1]}+01:00", None, "%2B"),
     ],
 )

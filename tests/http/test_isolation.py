@@ -67,7 +67,7 @@ def test_searching_for_an_exact_name_finds_nothing(user):
 def test_totals_cover_only_the_users_queue(shared, user):
     for api, queues in [(shared.api, 3), (user, 1)]:
         timeline = api.get("/timeline")
-        assert (sum(timeline["messages"]), sum(timeline["firings"])) == (queues, 2 * queues)
+        assert [sum(it[key] for it in timeline["buckets"]) for key in ("messages", "firings")] == [queues, 2 * queues]
         assert len(timeline["queues"]) == len(api.get("/dead-letters")["queues"]) == queues
         assert (api.get("/namespaces/default")["usage"] is None) == (api is user)
         assert (api.get("/cluster")["nodes"][0]["storage"] is None) == (api is user)
