@@ -198,7 +198,7 @@ pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
 /// because it reveals as much information as a real run.
 pub fn selected(selection: Option<&v1::Selection>) -> Requirements<'_> {
     let needs: Requirements<'_> = selection.into_iter().flat_map(named_queues).map(Recall).collect();
-    if needs.is_empty() { vec![Requirement::Admitted] } else { needs }
+    if needs.is_empty() { vec![Requirement::AnyPermission] } else { needs }
 }
 
 /// Returns the queues that a selection names. With `all_queues`, the handler checks each queue instead.

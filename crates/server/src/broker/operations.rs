@@ -151,7 +151,7 @@ operations! {
         GetHistoryRequest => inventory.get_history, |it| vec![Browse(&it.queue)];
         GetJobHistoryRequest => inventory.get_job_history, |it| vec![Browse(&it.queue)];
         ListErrorGroupsRequest => inventory.list_error_groups,
-            |it| vec![if it.queue.is_empty() { AnyPermission } else { Browse(&it.queue) }];
+            |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
         BrowseMessagesRequest => inventory.browse_messages, |it| vec![Browse(&it.queue)];
         SearchMessagesRequest => inventory.search_messages,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
