@@ -100,7 +100,7 @@ impl<'a> Permissions<'a> {
                 let kinds = [Requirement::Read, Requirement::Write, Requirement::Configure, Requirement::Recall];
                 return kinds.iter().any(|kind| self.allow(&kind(name)));
             }
-            (Requirement::AnyPermission, Some(given)) => return !given.is_read_only(),
+            (Requirement::AnyChange, Some(given)) => return !given.is_read_only(),
             (Requirement::Enqueue(name), _) => {
                 return self.allow(&Requirement::Write(name))
                     || self.allow(&Requirement::Write(DEFAULT_EXCHANGE_ALIAS));

@@ -23,7 +23,7 @@ pub enum Requirement<'a> {
     /// in the `default` namespace.
     Admitted,
     /// Requires at least one permission other than view and browse in the namespace, even in `default`.
-    AnyPermission,
+    AnyChange,
     /// The administrator role.
     Administrator,
     /// Permission to configure a queue, an exchange or a schedule.
@@ -73,7 +73,7 @@ impl fmt::Display for Requirement<'_> {
         match self {
             Requirement::User => write!(formatter, "a login"),
             Requirement::Admitted => write!(formatter, "any permission"),
-            Requirement::AnyPermission => write!(formatter, "any permission other than view and browse"),
+            Requirement::AnyChange => write!(formatter, "any permission other than view and browse"),
             Requirement::Administrator => write!(formatter, "the administrator role"),
             Requirement::Configure(name) | Requirement::DeclareReplyQueue(name) => {
                 write!(formatter, "the permission to configure `{}`", shown(name))
@@ -198,7 +198,7 @@ pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
 /// because it reveals as much information as a real run.
 pub fn selected(selection: Option<&v1::Selection>) -> Requirements<'_> {
     let needs: Requirements<'_> = selection.into_iter().flat_map(named_queues).map(Recall).collect();
-    if needs.is_empty() { vec![Requirement::AnyPermission] } else { needs }
+    if needs.is_empty() { vec![Requirement::AnyChange] } else { needs }
 }
 
 /// Returns the queues that a selection names. With `all_queues`, the handler checks each queue instead.

@@ -7,9 +7,7 @@ use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
 use dwell_api::{MessageStream, Operation as _};
 use dwell_proto::v1;
 
-use crate::auth::Requirement::{
-    Administrator, Admitted, AnyPermission, Browse, Configure, List, Purge, Read, User, Write,
-};
+use crate::auth::Requirement::{Administrator, Admitted, AnyChange, Browse, Configure, List, Purge, Read, User, Write};
 use crate::auth::requirements::{
     PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, selected, targets, targets_of,
     updated, viewed,
@@ -108,7 +106,7 @@ operations! {
         ListQueuesRequest => queues.list_queues, |_| vec![Admitted];
         DescribeQueueRequest => queues.describe_queue, |it| match it.renew {
             // A responder checks whether a requester is still waiting. The queue's random name is its authorization.
-            true if it.queue.starts_with(REPLY_QUEUE_PREFIX) => vec![AnyPermission],
+            true if it.queue.starts_with(REPLY_QUEUE_PREFIX) => vec![AnyChange],
             _ => vec![viewed(&it.queue)],
         };
         // Exchange requests. A binding requires read permission on its source and write permission on its destination.

@@ -52,7 +52,7 @@ impl ExchangesHandler {
         // Create a standard exchange with its standard settings first, so that no declaration can redefine it.
         if let Some(standard) = standard_exchange(&request.exchange) {
             // AMQP clients expect these exchanges to exist, so a viewer gets no error, but creates nothing.
-            if ![Requirement::AnyPermission, Requirement::Administrator].iter().any(|it| call.caller.meets(it)) {
+            if ![Requirement::AnyChange, Requirement::Administrator].iter().any(|it| call.caller.meets(it)) {
                 return Ok(v1::DeclareExchangeResponse::default());
             }
             let mut command = validate::declare_exchange(standard)?;
