@@ -8,6 +8,7 @@ import { Card, Page, Properties, Stat, Stats } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { Time } from "../../ui/time";
 import { STATES } from "../messages/search";
+import { Bindings } from "./Bindings";
 import { Consumers } from "./Consumers";
 import { Diagnosis } from "./Diagnosis";
 import { Graphs } from "./Graphs";
@@ -35,6 +36,7 @@ export function QueuePage({ name }: { name: string }) {
             <Depth queue={queue} />
             <Graphs queue={name} />
             <Consumers queue={queue} />
+            <Bindings queue={name} />
             <div class="columns">
               <Activity queue={queue} />
               <Settings queue={queue} />
