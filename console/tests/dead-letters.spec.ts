@@ -8,13 +8,13 @@ test("dead letters are redriven by group, and retained ones from their own queue
   await broker.deadLetter("stuck", ["timeout"]);
   await page.goto("/dead-letters");
 
-  const withoutError = ui.row("No error reported").getByRole("button");
+  const withoutError = ui.row("No error reported").getByRole("button", { name: "Retry" });
   await withoutError.click();
   await expect(ui.dialog).toContainText("1 message in dead");
   await page.keyboard.press("Escape");
   await expect(withoutError).toBeFocused();
 
-  await ui.row("timeout").getByRole("button").click();
+  await ui.row("timeout").getByRole("button", { name: "Retry" }).click();
   await ui.submit();
   await ui.expectText("Finished: 2 messages redriven");
   await ui.button("Close").click();
@@ -22,7 +22,7 @@ test("dead letters are redriven by group, and retained ones from their own queue
   expect(await broker.counts("hooks")).toMatchObject({ ready: 2 });
 
   await ui.link("stuck (1)").click();
-  await ui.button("Redrive retained").click();
+  await ui.button("Retry all").click();
   await ui.submit();
   await ui.expectText("Finished: 1 message redriven");
   expect(await broker.counts("stuck")).toMatchObject({ ready: 1, retained: 0 });
@@ -36,15 +36,4 @@ test("failed messages are retried from their own queue", async ({ page, broker, 
   await ui.submit();
   await ui.expectText("Finished: 1 message retried");
   expect(await broker.counts("jobs")).toMatchObject({ ready: 1, failed: 0 });
-});
-
-test("a dead letter shows the worker and the stack trace", async ({ page, broker, ui }) => {
-  await broker.createQueue("dead");
-  await broker.createQueue("hooks", [], { dead_letter: { routing_key: "dead" } });
-  await broker.deadLetter("hooks", ["timeout"], { worker: "web-1", stack_trace: "at send (hooks.ts:7)" });
-  await page.goto("/messages?queue=dead&state=ready");
-  await page.getByRole("table").getByRole("link").first().click();
-  await expect(ui.value("Worker")).toHaveText("web-1");
-  await page.getByText("Stack trace").click();
-  await ui.expectText("at send (hooks.ts:7)");
 });

@@ -10,6 +10,7 @@ import { MessagePage } from "../pages/messages/MessagePage";
 import { MessagesPage } from "../pages/messages/MessagesPage";
 import { QueuePage } from "../pages/queues/QueuePage";
 import { QueuesPage } from "../pages/queues/QueuesPage";
+import { RetryingPage } from "../pages/retrying/RetryingPage";
 import { SchedulePage } from "../pages/schedules/SchedulePage";
 import { SchedulesPage } from "../pages/schedules/SchedulesPage";
 import { TimelinePage } from "../pages/timeline/TimelinePage";
@@ -56,6 +57,7 @@ function Routes() {
       <Route path="/messages/:queue/:sequence" component={MessagePage} />
       <Route path="/queues" component={QueuesPage} />
       <Route path="/queues/:name" component={QueuePage} />
+      <Route path="/retrying" component={RetryingPage} />
       <Route path="/dead-letters" component={DeadLettersPage} />
       <Route path="/schedules" component={SchedulesPage} />
       <Route path="/schedules/:name" component={SchedulePage} />

@@ -1,4 +1,4 @@
-import { CalendarClock, ChartColumn, Layers, Mail, MailX, Server } from "lucide-preact";
+import { CalendarClock, ChartColumn, Layers, Mail, MailX, RotateCcw, Server } from "lucide-preact";
 import type { RenderableProps } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 import { useLocation } from "preact-iso/router";
@@ -13,6 +13,7 @@ const SECTIONS = [
   { path: "/", title: "Timeline", Icon: ChartColumn },
   { path: "/messages", title: "Messages", Icon: Mail },
   { path: "/queues", title: "Queues", Icon: Layers },
+  { path: "/retrying", title: "Retrying", Icon: RotateCcw },
   { path: "/dead-letters", title: "Dead letters", Icon: MailX },
   { path: "/schedules", title: "Schedules", Icon: CalendarClock },
   { path: "/cluster", title: "Cluster", Icon: Server },

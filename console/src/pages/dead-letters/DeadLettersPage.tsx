@@ -1,15 +1,18 @@
 import { api, read } from "../../api/client";
 import { useResource } from "../../api/queries";
-import type { DeadLetterQueues } from "../../api/schema";
-import { formatCount } from "../../lib/format";
+import type { DeadLetterQueue, DeadLetterQueues, MessageState } from "../../api/schema";
+import { formatCount, plural } from "../../lib/format";
 import { useParams } from "../../lib/navigation";
 import { RefreshButton, Tabs } from "../../ui/controls";
 import { Empty, Loaded, Notice } from "../../ui/feedback";
-import { Page } from "../../ui/layout";
+import { Card, Page } from "../../ui/layout";
+import { Permitted } from "../../ui/Permitted";
 import { QueuePicker } from "../../ui/QueuePicker";
-import { Groups, Retained } from "./Groups";
+import { GroupTable, Omissions, RetryButton, useErrorGroups } from "./ErrorGroups";
 
 const TABS_MAX = 20;
+
+const total = ({ ready, retained, failed }: DeadLetterQueue) => ready + retained + failed;
 
 export function DeadLettersPage() {
   const { params, update } = useParams();
@@ -30,28 +33,51 @@ export function DeadLettersPage() {
   return (
     <Page title="Dead letters" subtitle="Messages that failed, expired or were evicted." actions={actions}>
       <Loaded resource={resource}>{(list) => <QueueTabs list={list} selected={queue} />}</Loaded>
-      {queue && (
-        <>
-          <Retained queue={queue} />
-          <Groups queue={queue} />
-        </>
+      {queue && resource.data && (
+        <Errors queue={queue} counts={resource.data.queues.find(({ name }) => name === queue)} />
       )}
     </Page>
   );
 }
 
+function Errors({ queue, counts }: { queue: string; counts?: DeadLetterQueue }) {
+  // The ready messages of a queue that receives no dead letters are its backlog, which can be large.
+  const states: MessageState[] = counts?.ready === 0 ? ["failed", "retained"] : ["failed", "retained", "ready"];
+  const resource = useErrorGroups({ queue, state: states });
+  const retry = (
+    <Permitted to="recall" on={queue}>
+      <RetryButton label="Retry all" queue={queue} filter={{ states }} />
+    </Permitted>
+  );
+  return (
+    <>
+      {counts && counts.retained > 0 && (
+        <Notice tone="warning">
+          This queue retains {plural(counts.retained, "message")} without a route to a destination.
+        </Notice>
+      )}
+      {resource.data && <Omissions result={resource.data} />}
+      <Card title={`Errors in ${queue}`} subtitle="Numbers and IDs are shown as *." actions={retry}>
+        <Loaded resource={resource}>
+          {({ groups }) => <GroupTable groups={groups} empty={<Empty title="No dead letters in this queue" />} />}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
 async function loadLargestFirst() {
   const list = await read(api.GET("/api/v1/dead-letters"));
-  list.queues.sort((a, b) => b.ready + b.retained - a.ready - a.retained);
+  list.queues.sort((a, b) => total(b) - total(a));
   return list;
 }
 
 function QueueTabs({ list: { queues, truncated }, selected }: { list: DeadLetterQueues; selected?: string }) {
   const { hrefWith } = useParams();
-  const tabs = queues.slice(0, TABS_MAX).map(({ name, ready, retained }) => ({
-    label: `${name} (${formatCount(ready + retained)})`,
-    href: hrefWith({ queue: name }),
-    current: name === selected,
+  const tabs = queues.slice(0, TABS_MAX).map((queue) => ({
+    label: `${queue.name} (${formatCount(total(queue))})`,
+    href: hrefWith({ queue: queue.name }),
+    current: queue.name === selected,
   }));
   return (
     <>
@@ -61,9 +87,7 @@ function QueueTabs({ list: { queues, truncated }, selected }: { list: DeadLetter
       )}
       {!selected && (
         <div class="card">
-          <Empty title="No dead letters">
-            Failed messages appear here if their queue has a dead-letter destination.
-          </Empty>
+          <Empty title="No dead letters">Messages appear here when a queue gives up on them.</Empty>
         </div>
       )}
     </>

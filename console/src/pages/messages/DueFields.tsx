@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { FormValues } from "../../lib/forms";
 import { timeZone } from "../../lib/preferences";
-import { parseTimeInput } from "../../lib/time";
+import { formatTime, parseTimeInput } from "../../lib/time";
 import { Field, Select } from "../../ui/controls";
 
 /** Returns the due time that the user entered in `DueFields`. */
@@ -9,8 +9,10 @@ export function dueFrom({ delay, due_at }: FormValues) {
   return due_at ? { due_at: parseTimeInput(due_at) } : { delay };
 }
 
-export function DueFields({ required }: { required?: boolean }) {
-  const [mode, setMode] = useState("delay");
+/** The inputs for a due time. They start from the `current` one, if there is one. */
+export function DueFields({ required, current }: { required?: boolean; current?: string }) {
+  const [mode, setMode] = useState(current ? "time" : "delay");
+  const initial = current && formatTime(current).split(" ", 2).join("T");
   const options = { delay: "After a delay", time: "At a time" };
   return (
     <div class="fields">
@@ -23,7 +25,7 @@ export function DueFields({ required }: { required?: boolean }) {
         </Field>
       ) : (
         <Field key="time" label={`Time (${timeZone.value})`}>
-          <input name="due_at" type="datetime-local" step={1} max="9999-12-31T00:00" required />
+          <input name="due_at" type="datetime-local" defaultValue={initial} step={1} max="9999-12-31T00:00" required />
         </Field>
       )}
     </div>

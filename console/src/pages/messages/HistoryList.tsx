@@ -1,9 +1,9 @@
-import type { Disposition, History, HistoryEvent, HistoryEventKind } from "../../api/schema";
+import type { Disposition, History, HistoryEvent, HistoryEventKind, HistoryGap, JobHistory } from "../../api/schema";
 import { humanize } from "../../lib/format";
+import { messageHref } from "../../lib/navigation";
 import { formatTime } from "../../lib/time";
 import { Badge, Empty, type Tone } from "../../ui/feedback";
 import { Time } from "../../ui/time";
-import { StackTrace } from "./StackTrace";
 
 const TONES: Partial<Record<HistoryEventKind, Tone>> = {
   acknowledged: "success",
@@ -27,7 +27,7 @@ const DISPOSITIONS: Record<Disposition, string> = {
 
 export function HistoryList({ history: { events, enabled, truncated, complete, since } }: { history: History }) {
   const hint = enabled
-    ? "By default, a message without an ID records only failures."
+    ? "By default, a message without an ID is recorded from its first failure."
     : "This queue records no history.";
   return (
     <>
@@ -46,17 +46,54 @@ export function HistoryList({ history: { events, enabled, truncated, complete, s
   );
 }
 
+const GAPS: Record<HistoryGap, string> = {
+  denied: "You may not browse this queue.",
+  disabled: "This queue records no history.",
+  queue_deleted: "This queue was deleted with its history.",
+  trimmed: "Earlier events may have been deleted from this queue's history.",
+};
+
+/** The events of a job in each queue that it has been in. */
+export function JobHistoryList({ history: { stages, truncated } }: { history: JobHistory }) {
+  return (
+    <>
+      {stages.map(({ queue, sequence, events, gap }, index) => (
+        <div key={index} class="stage">
+          {stages.length > 1 && (
+            <h3>{queue && sequence ? <a href={messageHref(queue, sequence)}>In {queue}</a> : "In another queue"}</h3>
+          )}
+          {(gap || events.length === 0) && (
+            <p class="muted">
+              {gap ? GAPS[gap] : "No events. By default, a message without an ID has none until it fails."}
+            </p>
+          )}
+          {events.length > 0 && (
+            <ol class="events">
+              {events.map((event, index) => (
+                <EventItem key={index} event={event} />
+              ))}
+            </ol>
+          )}
+        </div>
+      ))}
+      {truncated && (
+        <footer class="muted small">The history is too long. Open another of its queues to see more.</footer>
+      )}
+    </>
+  );
+}
+
 function EventItem({ event }: { event: HistoryEvent }) {
   return (
     <li data-tone={(event.kind && TONES[event.kind]) ?? "info"}>
       <div class="row">
         <strong>{humanize(event.kind)}</strong>
+        {event.user && <span>by {event.user}</span>}
         {event.attempt && <Badge>Attempt {event.attempt}</Badge>}
         {event.disposition && <Badge tone="danger">{DISPOSITIONS[event.disposition]}</Badge>}
         {event.due_at && <span>due {formatTime(event.due_at)}</span>}
       </div>
-      {event.error && <code>{event.error}</code>}
-      {event.stack_trace && <StackTrace text={event.stack_trace} />}
+      {event.error && <code class="truncate">{event.error}</code>}
       <p class="muted small">
         <Time at={event.at} />
         {event.worker && ` · ${event.worker}`}

@@ -1,9 +1,10 @@
 import { Clock, Play, RotateCcw, Trash2 } from "lucide-preact";
 import { api, write } from "../../api/client";
 import type { IdempotencyHeader } from "../../api/queries";
-import type { Message, Mutated, MutationOutcome } from "../../api/schema";
+import type { Message, Mutated, MutationOutcome, Progress } from "../../api/schema";
 import type { FormValues } from "../../lib/forms";
 import { ActionDialog, DialogButton } from "../../ui/dialog";
+import { Permitted } from "../../ui/Permitted";
 import { showToast } from "../../ui/toast";
 import { DueFields, dueFrom } from "./DueFields";
 
@@ -30,7 +31,23 @@ function report({ results }: Mutated, success: string) {
   else showToast("warning", "The outcome is unknown. Check the message's history.");
 }
 
-export function MessageActions({ message: { queue, sequence, state } }: { message: Message }) {
+function reportRedrive(progress: Progress) {
+  if (progress.mutated) showToast("success", "The job was queued again.");
+  else if (progress.superseded) showToast("warning", `The message ${REASONS.replaced}.`);
+  else if (progress.queue_full) showToast("warning", "Nothing changed: the job's queue is full.");
+  else if (progress.queue_missing) showToast("warning", "Nothing changed: the job's queue was deleted.");
+  else showToast("warning", `Nothing changed: the message ${progress.leased ? REASONS.leased : REASONS.gone}.`);
+}
+
+/** Returns the queue to which a retry returns a message, if it is a dead letter or has failed. */
+function retryQueue({ queue, state, deaths: [death] }: Message) {
+  if (!death || death.redriven || state === "leased") return undefined;
+  return state === "failed" || state === "retained" || death.queue !== queue ? death.queue : undefined;
+}
+
+export function MessageActions({ message }: { message: Message }) {
+  const { queue, sequence, state } = message;
+  const origin = retryQueue(message);
   const path = { queue };
   const target = (values: FormValues) => ({ sequences: [sequence], revoke: Boolean(values.revoke) });
 
@@ -44,6 +61,10 @@ export function MessageActions({ message: { queue, sequence, state } }: { messag
     report(await write(api.POST("/api/v1/queues/{queue}/recall", request)), "The message was recalled.");
   }
 
+  async function retry() {
+    reportRedrive(await write(api.POST("/api/v1/bulk/redrive", { body: { handles: [{ queue, sequence }] } })));
+  }
+
   const revoke = state === "leased" && (
     <label>
       <input type="checkbox" name="revoke" /> Revoke the lease. The consumer may still process the message.
@@ -55,13 +76,15 @@ export function MessageActions({ message: { queue, sequence, state } }: { messag
     </ActionDialog>
   );
   const retryDialog = (
-    <ActionDialog title="Retry message" verb="Retry" run={(_, header) => reschedule({ delay: "0s" }, header)}>
-      <p>The message becomes ready for delivery again, with all its attempts.</p>
+    <ActionDialog title="Retry message" verb="Retry" run={retry}>
+      <p>
+        The message is delivered from <code>{origin}</code> again, with all its attempts.
+      </p>
     </ActionDialog>
   );
   const rescheduleDialog = (
     <ActionDialog title="Reschedule message" verb="Reschedule" run={reschedule}>
-      <DueFields required />
+      <DueFields required current={message.due_at} />
       {revoke}
     </ActionDialog>
   );
@@ -72,11 +95,11 @@ export function MessageActions({ message: { queue, sequence, state } }: { messag
     </ActionDialog>
   );
   return (
-    <>
+    <Permitted to="recall" on={queue}>
       {state === "scheduled" && <DialogButton label="Run now" icon={Play} dialog={runDialog} />}
-      {state === "failed" && <DialogButton label="Retry" icon={RotateCcw} dialog={retryDialog} />}
+      {origin && <DialogButton variant="primary" label="Retry" icon={RotateCcw} dialog={retryDialog} />}
       <DialogButton label="Reschedule" icon={Clock} dialog={rescheduleDialog} />
       <DialogButton label="Recall" icon={Trash2} variant="danger" dialog={recallDialog} />
-    </>
+    </Permitted>
   );
 }

@@ -1,8 +1,8 @@
 import { Scrollable } from "../../ui/layout";
 
-export function StackTrace({ text }: { text: string }) {
+export function StackTrace({ text, open }: { text: string; open?: boolean }) {
   return (
-    <details>
+    <details open={open}>
       <summary>Stack trace</summary>
       <Scrollable>
         <pre>{text}</pre>
