@@ -42,6 +42,8 @@ type StoredMessage struct {
 	DueAt         time.Time
 	ExpiresAt     time.Time // zero if the message does not expire
 	Deaths        []Death   // the dead-letter history, newest first
+	LastError     string    // the first 256 bytes of the last failure's error
+	ErrorGroup    string    // an ID shared by failures that differ only in numbers or IDs
 }
 
 func storedFrom(s *pb.StoredMessage) StoredMessage {
@@ -54,6 +56,7 @@ func storedFrom(s *pb.StoredMessage) StoredMessage {
 		Attempt: int(s.GetAttempt()), Exchange: s.GetExchange(), RoutingKey: s.GetRoutingKey(),
 		PublishedAt: fromMillis(s.GetPublishedAtMs()), DueAt: fromMillis(s.GetDueAtMs()),
 		ExpiresAt: fromMillis(s.GetExpiresAtMs()), Deaths: deathsFrom(s.GetDeaths()),
+		LastError: s.GetLastFailure().GetError(), ErrorGroup: s.GetLastFailure().GetErrorGroup(),
 	}
 }
 
@@ -105,16 +108,23 @@ type Filter struct {
 	PriorityMin uint8
 	// PriorityMax is the highest matching priority.
 	PriorityMax *uint8
+	// ErrorGroup is the required [StoredMessage.ErrorGroup]. Without State, it matches in every state.
+	ErrorGroup string
+	// Retrying matches only messages that wait for another attempt after a failed one.
+	Retrying bool
 }
 
 func (f Filter) proto() *pb.Filter {
 	filter := &pb.Filter{
 		Headers: f.Headers, AbsentHeaders: f.AbsentHeaders, PriorityMin: uint32(f.PriorityMin),
-		MessageId: f.ID, MessageIdPrefix: f.IDPrefix,
+		MessageId: f.ID, MessageIdPrefix: f.IDPrefix, Retrying: f.Retrying,
 		DueFromMs: optionalMillis(f.DueFrom), DueBeforeMs: optionalMillis(f.DueBefore),
 	}
 	if f.State != "" {
 		filter.States = []pb.MessageState{enumValue[pb.MessageState]("MESSAGE_STATE_", f.State)}
+	}
+	if f.ErrorGroup != "" {
+		filter.ErrorGroup = &f.ErrorGroup
 	}
 	if f.PriorityMax != nil {
 		filter.PriorityMax = new(uint32(*f.PriorityMax))

@@ -32,3 +32,13 @@ def test_recall_reports_the_newest_message_with_the_id(queue: dwell.Queue) -> No
     queue.publish(b"", id="order")
     receive(queue).ack()
     assert queue.recall(id="order").outcome == "acknowledged"
+
+
+def test_retries_are_selected_by_error_group(queue: dwell.Queue) -> None:
+    errors = ["order 1 declined", "order 2 declined", "timeout"]
+    queue.publish_all([*errors, "healthy"])
+    for message, error in [(receive(queue), error) for error in errors]:
+        message.nack(error=error)
+    retries = list(queue.browse(retrying=True))
+    assert [message.last_error for message in retries] == errors
+    assert len(list(queue.browse(error_group=retries[0].error_group))) == 2

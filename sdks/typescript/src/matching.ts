@@ -28,6 +28,10 @@ export interface Filter {
   dueBefore?: Date;
   priorityMin?: number;
   priorityMax?: number;
+  /** The `errorGroup` of a stored message. Without `state`, it matches in every state. */
+  errorGroup?: string;
+  /** Matches only messages that wait for another attempt after a failed one. */
+  retrying?: boolean;
 }
 
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
@@ -44,7 +48,7 @@ export interface MatchingOptions extends Filter, CallOptions {
   onProgress?(progress: Progress): void;
 }
 
-export function encodeFilter({ id, idPrefix, ...filter }: Filter): proto.Filter {
+export function encodeFilter({ id, idPrefix, errorGroup, retrying = false, ...filter }: Filter): proto.Filter {
   const { state, headers, absentHeaders = [], dueFrom, dueBefore, priorityMin = 0, priorityMax, ...rest } = filter;
   rejectUnknown(rest);
   if (!Array.isArray(absentHeaders)) throw invalid("absentHeaders", "must be an array", absentHeaders);
@@ -52,6 +56,8 @@ export function encodeFilter({ id, idPrefix, ...filter }: Filter): proto.Filter 
     states: state === undefined ? [] : [enumValue(MessageState, state, "state")],
     messageId: text(id, "id"),
     messageIdPrefix: text(idPrefix, "idPrefix"),
+    errorGroup: errorGroup === undefined ? undefined : text(errorGroup, "errorGroup"),
+    retrying,
     headers: encodeHeaders(headers),
     absentHeaders,
     dueFromMs: epochMilliseconds(dueFrom, "dueFrom"),

@@ -23,6 +23,10 @@ export class StoredMessage<T = unknown> extends MessageContent<T> {
   readonly state: EnumName<typeof MessageState>;
   readonly bodyBytes: number;
   readonly expiresAt: Date | undefined;
+  /** The first 256 bytes of the last failure's error, or empty if there is none. */
+  readonly lastError: string;
+  /** An ID shared by failures that differ only in numbers or IDs, or empty if the message has not failed. */
+  readonly errorGroup: string;
 
   /** @internal */
   constructor(stored: proto.StoredMessage, hasBody: boolean) {
@@ -30,6 +34,8 @@ export class StoredMessage<T = unknown> extends MessageContent<T> {
     this.state = enumName(MessageState, stored.state);
     this.bodyBytes = Number(stored.bodyBytes);
     this.expiresAt = stored.expiresAtMs ? toDate(stored.expiresAtMs) : undefined;
+    this.lastError = stored.lastFailure?.error ?? "";
+    this.errorGroup = stored.lastFailure?.errorGroup ?? "";
     if (!hasBody) Object.defineProperty(this, "body", { enumerable: false, get: missingBody });
   }
 }

@@ -226,6 +226,16 @@ class StoredMessage(Content):
         """The dead-letter history, newest first."""
         return [_death(death) for death in self._stored.deaths]
 
+    @property
+    def last_error(self) -> str:
+        """The first 256 bytes of the last failure's error, or empty if there is none."""
+        return self._stored.last_failure.error
+
+    @property
+    def error_group(self) -> str:
+        """An ID shared by failures that differ only in numbers or IDs, or empty if the message has not failed."""
+        return self._stored.last_failure.error_group
+
 
 def _death(death: message_pb2.Death) -> Death:
     return Death(

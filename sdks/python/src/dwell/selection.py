@@ -43,6 +43,10 @@ class Filter(TypedDict, total=False):
     """The minimum priority, inclusive."""
     priority_max: int
     """The maximum priority, inclusive."""
+    error_group: str
+    """The required `StoredMessage.error_group`. Without `state`, it matches in every state."""
+    retrying: bool
+    """If true, only messages that wait for another attempt after a failed one match."""
 
 
 def message_filter(
@@ -55,6 +59,8 @@ def message_filter(
     due_before: datetime | None = None,
     priority_min: int = 0,
     priority_max: int | None = None,
+    error_group: str | None = None,
+    retrying: bool = False,
 ) -> inventory_pb2.Filter:
     """Builds a protobuf filter."""
     return inventory_pb2.Filter(
@@ -66,6 +72,8 @@ def message_filter(
         due_before_ms=None if due_before is None else epoch_milliseconds(due_before, "due_before"),
         priority_min=priority_min,
         priority_max=priority_max,
+        error_group=error_group,
+        retrying=retrying,
     )
 
 
