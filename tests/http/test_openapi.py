@@ -54,7 +54,7 @@ BODIES = {
     "declare_exchange": {"kind": "fanout"},
     "log_in": {"token": "unused"},
 }
-QUERIES = {"get_history": {"id": NAME}, "declare_schedule": {"replace": "true"}}
+QUERIES = {"get_history": {"id": NAME}, "get_job_history": {"id": NAME}, "declare_schedule": {"replace": "true"}}
 
 
 @pytest.fixture(scope="module")
