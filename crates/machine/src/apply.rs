@@ -95,6 +95,7 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::Identify(command) => Ok(step.meta.identify(&command)),
         Command::AdvanceIds(command) => Ok(ids::advance(step, &command)),
         Command::PutUser(command) => user::put(step, command),
+        Command::SyncExternalUser(command) => user::sync_external(step, command),
         Command::RemoveUser(command) => user::remove(step, &command.user),
         Command::OpenConsoleSession(command) => Ok(console_session::open(step, *command)),
         Command::TouchConsoleSessions(command) => Ok(console_session::touch(step, &command)),

@@ -423,8 +423,14 @@ pub enum Refusal {
     UserExists { user: String },
     #[error("cannot create the first user because the cluster already has users")]
     NotTheFirstUser,
-    #[error("user `{user}` is the last administrator; add another administrator first")]
+    #[error("user `{user}` is the last administrator with a local account; add another administrator first")]
     LastAdministrator { user: String },
+    #[error("user `{user}` is managed by single sign-on; change its groups at the identity provider, or `oidc_groups`")]
+    UserIsExternal { user: String },
+    #[error("the user name `{user}` belongs to another account; an administrator must remove that user first")]
+    UserNameTaken { user: String },
+    #[error("single sign-on needs a local administrator first; set `initial_password_file`")]
+    NoInitialUser,
     #[error("the cluster has reached its limit of {limit} users")]
     TooManyUsers { limit: usize },
     #[error("policy `{policy}` does not exist")]

@@ -2,6 +2,7 @@
 //!
 //! `PROPTEST_CASES` sets the number of cases.
 
+mod external_users;
 mod reference;
 
 use dwell_machine::limits::{DRAINING_MAX, NAMESPACE_PERMISSIONS_MAX, NAMESPACES_MAX};

@@ -299,7 +299,12 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
 fn auth_method_names(user: &User) -> Vec<&'static str> {
     let AuthMethods { password, token, certificate } =
         user.auth_methods.unwrap_or(AuthMethods { password: true, token: true, certificate: true });
-    let named = [(password && user.has_password, "password"), (token, "token"), (certificate, "certificate")];
+    let named = [
+        (password && user.has_password, "password"),
+        (token, "token"),
+        (certificate, "certificate"),
+        (!user.oidc_issuer.is_empty(), "oidc"),
+    ];
     named.into_iter().filter_map(|(is_one, name)| is_one.then_some(name)).collect()
 }
 
@@ -309,6 +314,9 @@ fn to_json(user: &User) -> Value {
     add_fields!(value, user => administrator, has_password, created_at_ms);
     value["user"] = json!(user.name);
     value["auth_methods"] = json!(auth_method_names(user));
+    if !user.oidc_issuer.is_empty() {
+        add_fields!(value, user => oidc_issuer, oidc_subject);
+    }
     value["namespaces"] =
         user.namespaces.iter().map(|(name, permission)| (name, permission_json(permission))).collect();
     value

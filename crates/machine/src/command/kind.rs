@@ -15,7 +15,7 @@ use super::schedule::{ControlSchedule, DeclareSchedule, DeleteSchedule, FireSche
 use super::storage_limits::StorageLimits;
 use super::time::SetClusterTime;
 use super::time_zones::RenewTimeZones;
-use super::user::{PutUser, RemoveUser, SetWriteGrants};
+use super::user::{PutUser, RemoveUser, SetWriteGrants, SyncExternalUser};
 
 /// A command for the state machine.
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -75,6 +75,8 @@ pub enum Command {
     PutUser(PutUser),
     #[prost(message, tag = "27")]
     RemoveUser(RemoveUser),
+    #[prost(message, tag = "90")]
+    SyncExternalUser(SyncExternalUser),
     #[prost(message, tag = "28")]
     SetClusterTime(SetClusterTime),
     #[prost(message, tag = "29")]

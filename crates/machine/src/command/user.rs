@@ -108,6 +108,41 @@ pub struct AuthMethods {
     pub certificate: bool,
 }
 
+/// An account at an identity provider.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ExternalIdentity {
+    /// The provider's issuer URL.
+    #[prost(string, tag = "1")]
+    pub issuer: String,
+    /// The provider's ID for the account, which it never reassigns.
+    #[prost(string, tag = "2")]
+    pub subject: String,
+}
+
+/// A command that creates, updates or removes the user of an account at an identity provider.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SyncExternalUser {
+    /// The account, which selects the user.
+    #[prost(message, required, tag = "1")]
+    pub identity: ExternalIdentity,
+    /// The name for a new user. An existing user keeps its name, because resources and audit records refer to it.
+    #[prost(string, tag = "2")]
+    pub user: String,
+    /// Whether the user may manage the cluster and its users.
+    #[prost(bool, tag = "3")]
+    pub administrator: bool,
+    /// All of the user's permissions, by namespace. Namespaces that do not exist are ignored.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub permissions: BTreeMap<String, Permission>,
+}
+
+impl SyncExternalUser {
+    /// Returns whether the command grants nothing, in which case it removes the user.
+    pub fn is_removal(&self) -> bool {
+        !self.administrator && self.permissions.values().all(Permission::is_empty)
+    }
+}
+
 /// A command that updates a namespace's copy of the users' write patterns. The state machine uses the copy to authorize
 /// dead letters whose routing key selects the destination queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::command::{AuthMethods, CredentialsVersion, Permission};
+use crate::command::{AuthMethods, CredentialsVersion, ExternalIdentity, Permission};
 
 /// A row of [`crate::Table::Users`].
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -34,6 +34,9 @@ pub struct UserRecord {
     /// unlisted namespaces.
     #[prost(btree_map = "string, message", tag = "8")]
     pub namespaces: BTreeMap<String, Permission>,
+    /// The account that logs in as this user through single sign-on, or `None` for a local user.
+    #[prost(message, optional, tag = "15")]
+    pub external: Option<ExternalIdentity>,
 }
 
 impl UserRecord {

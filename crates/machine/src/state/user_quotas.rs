@@ -93,7 +93,7 @@ impl Account {
 #[derive(Debug, Default)]
 pub(crate) struct UserQuotas {
     /// The index of each user's quota account. Unused accounts are never removed. This is acceptable because only
-    /// administrators can create users, and at most 1,000 users exist at a time.
+    /// administrators and the identity provider can create users, and at most 1,000 users exist at a time.
     by_name: BTreeMap<Arc<str>, usize>,
     counts: Vec<[usize; RESOURCES]>,
     totals: [usize; RESOURCES],

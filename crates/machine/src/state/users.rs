@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::catalog::Catalog;
-use crate::command::{Permission, PutUser, PutUserWhen};
+use crate::command::{
+    AuthMethods, DEFAULT_NAMESPACE, ExternalIdentity, Permission, PutUser, PutUserWhen, SyncExternalUser,
+};
 use crate::limits::{NAMESPACE_PERMISSIONS_MAX, USERS_MAX};
 use crate::record::UserRecord;
 use crate::reply::Refusal;
@@ -28,6 +30,10 @@ impl Users {
         &self.0
     }
 
+    pub fn by_identity(&self, identity: &ExternalIdentity) -> Option<&UserRecord> {
+        self.0.values().find(|user| user.external.as_ref() == Some(identity))
+    }
+
     /// Returns whether the user who owns a resource has been removed.
     pub fn is_removed(&self, owner: &str) -> bool {
         // Only the system Raft group stores users, and it always has at least one administrator. If the user table is
@@ -48,6 +54,9 @@ impl Users {
         let namespace = command.other_namespace().map(str::to_owned);
         let mut user = match (users.get(&command.user), when) {
             (_, PutUserWhen::First) if !users.is_empty() => return Err(Refusal::NotTheFirstUser),
+            (Some(user), PutUserWhen::Existing) if user.external.is_some() => {
+                return Err(Refusal::UserIsExternal { user: command.user });
+            }
             (Some(user), PutUserWhen::Existing) => user.clone(),
             (Some(_), _) => return Err(Refusal::UserExists { user: command.user }),
             (None, PutUserWhen::Existing) => return Err(Refusal::UserNotFound { user: command.user }),
@@ -71,6 +80,41 @@ impl Users {
             Some(namespace) => self.permit(&mut user, namespace, command.permission)?,
         }
         user.auth_methods = command.auth_methods.or(user.auth_methods);
+        store.put_record(Table::Users, user.name.as_bytes(), &user);
+        self.0.insert(user.name.clone(), user);
+        Ok(())
+    }
+
+    /// Creates the user of an external account, or replaces its role and permissions.
+    pub fn put_external(
+        &mut self,
+        store: &mut impl Store,
+        catalog: &Catalog,
+        now_ms: u64,
+        command: SyncExternalUser,
+    ) -> Result<(), Refusal> {
+        let SyncExternalUser { identity, user: name, administrator, mut permissions } = command;
+        let known = match self.by_identity(&identity) {
+            Some(user) => user.clone(),
+            // The initial user is created only in a cluster without users.
+            None if self.0.is_empty() => return Err(Refusal::NoInitialUser),
+            None if self.0.contains_key(&name) => return Err(Refusal::UserNameTaken { user: name }),
+            None if self.0.len() >= USERS_MAX => return Err(Refusal::TooManyUsers { limit: USERS_MAX }),
+            None => UserRecord {
+                name,
+                created_at_ms: now_ms,
+                // A token or certificate with the same name must not log in as this user.
+                auth_methods: Some(AuthMethods::default()),
+                external: Some(identity),
+                ..UserRecord::default()
+            },
+        };
+        let permission = permissions.remove(DEFAULT_NAMESPACE).unwrap_or_default();
+        permissions.retain(|namespace, given| !given.is_empty() && catalog.get(namespace).is_some());
+        if self.namespace_permissions() - known.namespaces.len() + permissions.len() > NAMESPACE_PERMISSIONS_MAX {
+            return Err(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
+        }
+        let user = UserRecord { administrator, permission, namespaces: permissions, ..known };
         store.put_record(Table::Users, user.name.as_bytes(), &user);
         self.0.insert(user.name.clone(), user);
         Ok(())
@@ -102,17 +146,22 @@ impl Users {
             user.namespaces.remove(&namespace);
             return Ok(());
         }
-        let given: usize = self.0.values().map(|user| user.namespaces.len()).sum();
-        if given >= NAMESPACE_PERMISSIONS_MAX && !user.namespaces.contains_key(&namespace) {
+        if self.namespace_permissions() >= NAMESPACE_PERMISSIONS_MAX && !user.namespaces.contains_key(&namespace) {
             return Err(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
         }
         user.namespaces.insert(namespace, permission);
         Ok(())
     }
 
-    /// Fails if the user is the last administrator. Without an administrator, nobody could create a new one.
+    /// Returns the number of permissions that all users hold in namespaces other than `default`.
+    fn namespace_permissions(&self) -> usize {
+        self.0.values().map(|user| user.namespaces.len()).sum()
+    }
+
+    /// Fails if the user is the last administrator. Without an administrator, nobody could create a new one. External
+    /// users do not count, because their provider can demote them or be unavailable.
     fn check_not_last_administrator(&self, name: &str) -> Result<(), Refusal> {
-        let is_other = |user: &UserRecord| user.administrator && user.name != name;
+        let is_other = |user: &UserRecord| user.administrator && user.external.is_none() && user.name != name;
         let is_one = self.0.get(name).is_some_and(|user| user.administrator);
         if is_one && !self.0.values().any(is_other) {
             return Err(Refusal::LastAdministrator { user: name.to_owned() });

@@ -3,7 +3,7 @@
 use super::console_session;
 use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
-use crate::command::{PutUser, SetWriteGrants};
+use crate::command::{PutUser, SetWriteGrants, SyncExternalUser};
 use crate::limits::CONSUMERS_ENDED_MAX;
 use crate::reply::{Effect, Reply};
 use crate::state::Resource;
@@ -15,6 +15,17 @@ pub fn put(step: &mut Step<'_, impl Store>, command: PutUser) -> ApplyResult {
     step.users.put(step.store, step.catalog, step.clock.now_ms(), command)?;
     console_session::end_outdated(step, &name);
     step.emit(Effect::UsersChanged);
+    Ok(Reply::Done)
+}
+
+/// Creates, updates or removes the user of an account at an identity provider.
+pub fn sync_external(step: &mut Step<'_, impl Store>, command: SyncExternalUser) -> ApplyResult {
+    if !command.is_removal() {
+        step.users.put_external(step.store, step.catalog, step.clock.now_ms(), command)?;
+        step.emit(Effect::UsersChanged);
+    } else if let Some(name) = step.users.by_identity(&command.identity).map(|user| user.name.clone()) {
+        remove(step, &name)?;
+    }
     Ok(Reply::Done)
 }
 

@@ -87,7 +87,11 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::SequenceTooOld { oldest, .. } => new(Reason::SequenceTooOld).with("oldest", oldest),
         Refusal::SequenceReused { .. } => new(Reason::SequenceReused),
         Refusal::ProducerEnded { .. } => new(Reason::ProducerEnded),
-        Refusal::NotTheFirstUser | Refusal::LastAdministrator { .. } => new(Reason::UserChangeRefused),
+        Refusal::NotTheFirstUser
+        | Refusal::LastAdministrator { .. }
+        | Refusal::UserIsExternal { .. }
+        | Refusal::UserNameTaken { .. }
+        | Refusal::NoInitialUser => new(Reason::UserChangeRefused),
         Refusal::DefaultNamespace | Refusal::NamespaceDeleting { .. } => new(Reason::NamespaceChangeRefused),
         Refusal::TimeWasSet { .. } | Refusal::TimeMismatch { .. } => new(Reason::TimeChangeRefused),
         Refusal::TimeZonesNotNewer { .. } | Refusal::TimeZoneInUse { .. } => new(Reason::TimeZonesRefused),

@@ -204,6 +204,7 @@ fn user_of(user: UserRecord) -> v1::User {
         token,
         certificate,
     });
+    let external = user.external.unwrap_or_default();
     v1::User {
         namespaces: user.namespaces.into_iter().map(|(name, given)| (name, permission_to_proto(given))).collect(),
         name: user.name,
@@ -212,5 +213,7 @@ fn user_of(user: UserRecord) -> v1::User {
         permission: Some(permission_to_proto(user.permission)),
         created_at_ms: signed(user.created_at_ms),
         auth_methods,
+        oidc_issuer: external.issuer,
+        oidc_subject: external.subject,
     }
 }
