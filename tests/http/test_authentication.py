@@ -34,12 +34,20 @@ def issue_token(key, lifetime):
 
 def test_every_operation_requires_authentication(secure_node):
     api = secure_node.client()
-    operations = api.operations()
+    operations = [(method, path) for method, path in api.operations() if not path.startswith("/session/sso")]
     operations.remove(("POST", "/session"))
     operations.remove(("DELETE", "/session"))
     for method, path in operations:
         api.fails(401, "unauthenticated", method, re.sub(r"{\w+}", "1", path))
     assert api.request("HEAD", "/queues").status_code == 401
+
+
+def test_single_sign_on_is_off_by_default_and_rejects_other_origins(secure_node):
+    api = secure_node.client()
+    assert api.get("/session/sso") == {"console_url": None}
+    for path, body in [("/session/sso/start", None), ("/session/sso/finish", {"secret": "a", "query": "code=b"})]:
+        api.fails(409, "failed_precondition", "POST", path, body)
+        api.fails(403, "cross_origin", "POST", path, body, headers={"Origin": "https://other.example"})
 
 
 def test_a_failed_login_does_not_reveal_whether_the_user_exists(secure_node):
@@ -108,7 +116,7 @@ def test_every_write_in_a_session_requires_its_csrf_token(secure_node):
     (api, csrf), (_, foreign) = log_in(secure_node), log_in(secure_node)
     assert api.get("/session") == {"user": "admin", "administrator": True, "csrf_token": csrf["X-CSRF-Token"]}
     for method, path in api.operations():
-        if method != "GET" and (method, path) != ("POST", "/session"):
+        if method != "GET" and (method, path) != ("POST", "/session") and not path.startswith("/session/sso"):
             for headers in [{}, foreign]:
                 api.fails(403, "cross_origin", method, re.sub(r"{\w+}", "1", path), headers=headers)
     api.delete(f"/queues/{secure_node.api.new_queue()}", headers=csrf)

@@ -9,6 +9,7 @@ use http::HeaderValue;
 use tonic::Status;
 
 use crate::session_store::SessionStore;
+use crate::single_sign_on::SingleSignOn;
 
 /// Memory that counts toward a user's limit until it is dropped.
 pub type Reservation = Box<dyn Send + Sync>;
@@ -27,6 +28,9 @@ pub trait Backend: Send + Sync {
 
     /// Returns the console sessions, or `None` if authentication is disabled.
     fn sessions(&self) -> Option<&dyn SessionStore>;
+
+    /// Returns the single sign-on, or `None` if it is not configured.
+    fn single_sign_on(&self) -> Option<&dyn SingleSignOn>;
 }
 
 /// The effective permissions of a user.

@@ -9,6 +9,7 @@
 //! 4. A handler in `v1` or `management` calls the broker through a `Caller`.
 
 mod session_store;
+mod single_sign_on;
 mod backend;
 mod problem;
 mod json;
@@ -31,5 +32,6 @@ pub use self::backend::{Account, Backend, Permissions, Reservation};
 pub use self::browser_policy::{authority, is_own_host};
 pub use self::server::{DEFAULT_PORT, Server};
 pub use self::session_store::{Proof, SessionSecret, SessionStore};
+pub use self::single_sign_on::SingleSignOn;
 pub use self::state::Options;
 pub use self::v1::resources;

@@ -25,6 +25,7 @@ mod schedules;
 mod permissions;
 mod namespaces;
 mod cluster;
+mod sso;
 mod session;
 pub mod resources;
 

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use dwell_admin::Report;
-use dwell_server::{Config, ConfigOverrides, MemoryBudget};
+use dwell_server::{Config, ConfigOverrides, GroupMapping, MemoryBudget};
 use serde_json::json;
 
 pub use self::claims::Claim;
@@ -93,6 +93,7 @@ impl Release {
 
     fn load_config(&self) -> anyhow::Result<Config> {
         let config = Config::load(Some(self.config.as_path()), ConfigOverrides::default())?;
+        GroupMapping::new(&config.oidc_groups)?;
         MemoryBudget::check_limit(&config, self.memory_limit.as_ref().map(|limit| limit.bytes))?;
         Ok(config)
     }

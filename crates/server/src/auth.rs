@@ -30,6 +30,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dwell_consensus::group::{Consistency, Group};
+use dwell_machine::{ExternalIdentity, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::v1::ErrorReason;
 use dwell_transport::{CertificateName, Remote};
@@ -170,6 +171,12 @@ impl Access {
             Some((name.clone(), pattern.to_owned()))
         });
         Some(patterns.collect())
+    }
+
+    /// Returns the user of an account at an identity provider.
+    pub fn external_user(&self, identity: &ExternalIdentity) -> Option<UserRecord> {
+        let users = self.guard.as_ref()?.directory.all();
+        users.values().map(|user| &user.record).find(|user| user.external.as_ref() == Some(identity)).cloned()
     }
 
     /// Subscribes to changes in this node's user cache. Returns `None` if authentication is disabled.

@@ -4,12 +4,16 @@
 
 mod local_path;
 mod member;
+mod group_grant;
 mod settings;
 mod render;
 mod check;
 mod load;
 
-pub use self::check::{Problem, check_user_name, parse_otlp_endpoint};
+pub use self::check::{
+    OIDC_CALLBACK_PATH, Problem, check_user_name, is_secure_url, is_user_name_byte, parse_otlp_endpoint,
+};
+pub use self::group_grant::GroupGrant;
 pub use self::load::{ConfigError, ConfigOverrides, EffectiveSetting};
 pub use self::local_path::{NotLocal, check_local_path};
 pub use self::member::{Member, MemberError};

@@ -14,6 +14,7 @@
 //! | `audit` | the audit log |
 //! | `auth` | authentication and permissions |
 //! | `broker` | request validation and handlers |
+//! | `single_sign_on` | users and permissions for the accounts of an identity provider |
 //! | `router` | local execution and forwarding to the leader |
 //! | `grpc` | the gRPC front end |
 //! | `hosting` | starting, moving and removing namespace replicas |
@@ -31,6 +32,7 @@ mod telemetry;
 mod audit;
 mod auth;
 mod broker;
+mod single_sign_on;
 mod router;
 mod grpc;
 mod hosting;
@@ -46,8 +48,8 @@ pub use dwell_machine::build_tzdb_version;
 pub use admission::memory_budget::MemoryBudget;
 pub use admission::resource_usage::{ResourceMeter, ResourceUsage};
 pub use config::{
-    Config, ConfigError, ConfigOverrides, EffectiveSetting, Member, MemberError, NotLocal, Problem, check_local_path,
-    example,
+    Config, ConfigError, ConfigOverrides, EffectiveSetting, GroupGrant, Member, MemberError, NotLocal, Problem,
+    check_local_path, example, is_secure_url,
 };
 pub use node::Node;
 pub use node::cluster_id_file::check_bootstrap;
@@ -57,3 +59,5 @@ pub use node::http::{ENROLMENT_PATH, ENROLMENT_STARTED, READY_FOR_DEFAULT_PATH};
 pub use node::preflight::preflight;
 pub use node::run::run;
 pub use node::test_server::TestServer;
+pub use single_sign_on::mapping::GroupMapping;
+pub use single_sign_on::provider::{ExternalAccount, IdentityProvider, SignOnError};

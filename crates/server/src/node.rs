@@ -66,6 +66,8 @@ use crate::node::system_group::SystemGroup;
 use crate::queue_health::QueueMonitor;
 use crate::router::admit::Router;
 use crate::router::fence::Fences;
+use crate::single_sign_on::mapping::GroupMapping;
+use crate::single_sign_on::service::SignOnService;
 use crate::telemetry::metrics::PublishMetrics;
 use crate::telemetry::traces::Traces;
 
@@ -88,6 +90,7 @@ pub struct Node {
     hosting_context: HostingContext,
     amqp: AmqpGateway,
     api: HttpApi,
+    sign_on: Option<SignOnService>,
     fences: Arc<Fences>,
     client_incoming: Incoming,
     peer_incoming: Incoming,
@@ -110,6 +113,7 @@ impl Node {
         let peer_incoming = listen(&environment.peer_transport, config.peer_address, "peers").await?;
         let first_user = FirstUser::read(&config)?;
         let tokens = TokenSettings::new(&config).map(Tokens::open).transpose()?;
+        let mapping = GroupMapping::new(&config.oidc_groups).map_err(ServerError::GroupMapping)?;
         let SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft } =
             SystemGroup::start(&config, &environment, &registry, manual_clock).await?;
         let storage = stores.replicas.clone();
@@ -166,6 +170,8 @@ impl Node {
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };
         let scaler = Scaler::new(&resources, replicas.clone(), &registry)?;
+        let sign_on =
+            SignOnService::new(&config, environment.identity_provider.clone(), mapping, &resources, &registry)?;
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.create(resources.group.clone()));
         }
@@ -204,6 +210,7 @@ impl Node {
             hosting_context,
             amqp,
             api,
+            sign_on,
             fences,
             client_incoming,
             peer_incoming,
@@ -244,6 +251,7 @@ impl Node {
             hosting_context,
             amqp,
             api,
+            sign_on,
             fences,
             client_incoming,
             peer_incoming,
@@ -273,7 +281,7 @@ impl Node {
             .http2_max_pending_accept_reset_streams(Some(peer::CANCELLED_CALLS_MAX))
             .add_routes(grpc.clone().routes(Port::Client))
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
-        let api_server = api.serve(router.clone(), &resources, &config).map(Ok);
+        let api_server = api.serve(router.clone(), &resources, &config, sign_on).map(Ok);
         // Wait for the AMQP gateway too, so that the unacknowledged messages of AMQP clients are requeued before the
         // node exits.
         let client_servers = futures::future::try_join3(client_server, api_server, amqp.serve(router).map(Ok));

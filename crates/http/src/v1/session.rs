@@ -27,7 +27,7 @@ pub fn routes() -> OpenApiRouter<AppState> {
 
 /// Returns the routes that do their own authentication.
 pub fn login_route() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(log_in, log_out))
+    OpenApiRouter::default().routes(routes!(log_in, log_out)).merge(super::sso::routes())
 }
 
 /// The authenticated user.

@@ -334,6 +334,7 @@ impl Reference {
                 Ok(Reply::Done)
             }
             Command::PutUser(put) => self.put_user(put),
+            Command::SyncExternalUser(_) => panic!("external users are tested separately"),
             Command::RemoveUser(remove) => self.remove_user(remove),
             Command::SetClusterTime(set) => self.set_cluster_time(set),
         }

@@ -5,8 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_machine::{Permission, SyncExternalUser};
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::fields;
@@ -28,6 +29,11 @@ pub enum SessionEvent<'a> {
     /// A single sign-on that failed.
     Refused {
         reason: &'a str,
+    },
+    /// A single sign-on that created, changed or removed its user. `groups` are those that granted the access.
+    Provisioned {
+        command: &'a SyncExternalUser,
+        groups: &'a [&'a str],
     },
 }
 
@@ -68,6 +74,9 @@ impl LoginAudit {
                 ("login", Limit::Logins, user, json!({ "credentials": credentials }))
             }
             SessionEvent::Logout => ("logout", Limit::Logins, user, json!({})),
+            SessionEvent::Provisioned { command, groups } => {
+                ("user_provisioned", Limit::Targeted, user, provisioning(command, groups))
+            }
             // Strangers can cause these under any name, so all names share one limit.
             SessionEvent::Refused { reason } => {
                 let details = json!({ "user": fields::text(user), "error": fields::text(reason) });
@@ -78,6 +87,22 @@ impl LoginAudit {
         details["session"] = json!(true);
         self.log.record(Some(limit), Subject { event, user: user.to_owned(), ..Subject::default() }, details);
     }
+}
+
+fn provisioning(command: &SyncExternalUser, groups: &[&str]) -> Value {
+    let patterns = |Permission { configure, write, read, recall, view, browse }: &Permission| {
+        json!({
+            "view": view, "browse": browse, "read": read, "write": write, "recall": recall, "configure": configure,
+        })
+    };
+    json!({
+        "issuer": command.identity.issuer,
+        "subject": command.identity.subject,
+        "groups": groups,
+        "removed": command.is_removal(),
+        "administrator": command.administrator,
+        "permissions": command.permissions.iter().map(|(name, given)| (name, patterns(given))).collect::<Value>(),
+    })
 }
 
 #[cfg(test)]

@@ -47,7 +47,9 @@ pub use settle::{ack, extend, nack};
 pub use time::{advance_clock, cluster_time, set_cluster_time};
 pub use time_zones::load_time_zones;
 pub use timeline::{TimelineQuery, timeline};
-pub use users::{add_user, end_sessions, password, set_auth_methods, set_password, set_permission, user_name};
+pub use users::{
+    add_user, end_sessions, password, permission, set_auth_methods, set_password, set_permission, user_name,
+};
 
 use std::collections::BTreeMap;
 

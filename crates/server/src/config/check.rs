@@ -1,6 +1,7 @@
 //! Configuration validation.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,8 @@ use super::render;
 use super::settings::{Config, SETTINGS, Setting};
 
 const STATE_MEMORY_BYTES_MIN: usize = 8 << 20;
+/// The page of the web console to which the identity provider returns.
+pub const OIDC_CALLBACK_PATH: &str = "/login/callback";
 
 /// A problem with one configuration setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +52,7 @@ impl Config {
         self.check_order(&mut problems);
         self.check_tls(&mut problems);
         self.check_authentication(&mut problems);
+        self.check_oidc(&mut problems);
         self.check_amqp(&mut problems);
         self.check_api(&mut problems);
         let proxies = TrustedProxies::parse(&self.trusted_proxies);
@@ -230,6 +234,34 @@ impl Config {
         }
     }
 
+    fn check_oidc(&self, problems: &mut Vec<Problem>) {
+        let required = [
+            ("oidc_client_id", !self.oidc_client_id.is_empty()),
+            ("oidc_redirect_url", self.oidc_redirect_url.is_some()),
+            ("oidc_groups", !self.oidc_groups.is_empty()),
+        ];
+        for (field, is_set) in required {
+            if is_set != self.oidc_issuer.is_some() {
+                problems.push(Problem::new(field, "and `oidc_issuer` must be set together"));
+            }
+        }
+        if self.oidc_issuer.is_some() && !self.authentication {
+            problems.push(Problem::new("oidc_issuer", "requires `authentication`"));
+        }
+        for (field, url) in [("oidc_issuer", &self.oidc_issuer), ("oidc_redirect_url", &self.oidc_redirect_url)] {
+            if let Some(url) = url.as_ref().filter(|url| !is_secure_url(url) || url.contains(['?', '#'])) {
+                let problem = format!("is `{url}`: must be an HTTPS URL (or HTTP on loopback) without a query");
+                problems.push(Problem::new(field, problem));
+            }
+        }
+        if let Some(url) = &self.oidc_redirect_url
+            && url.parse::<Uri>().is_ok_and(|url| url.path() != OIDC_CALLBACK_PATH)
+        {
+            let problem = format!("is `{url}`: its path must be `{OIDC_CALLBACK_PATH}`");
+            problems.push(Problem::new("oidc_redirect_url", problem));
+        }
+    }
+
     /// Returns warnings about settings that could leak information. These warnings do not prevent the node from
     /// starting.
     pub fn warnings(&self) -> Vec<String> {
@@ -252,7 +284,12 @@ impl Config {
 
     /// Returns the files that contain secrets but are accessible to all local users.
     fn world_readable_secrets(&self) -> Vec<PathBuf> {
-        let secrets = [&self.client_tls_key_file, &self.peer_tls_key_file, &self.initial_password_file];
+        let secrets = [
+            &self.client_tls_key_file,
+            &self.peer_tls_key_file,
+            &self.initial_password_file,
+            &self.oidc_client_secret_file,
+        ];
         let is_open = |file: &PathBuf| std::fs::metadata(file).is_ok_and(|file| file.permissions().mode() & 0o007 != 0);
         let open: BTreeSet<&PathBuf> = secrets.into_iter().flatten().filter(|file| is_open(file)).collect();
         open.into_iter().cloned().collect()
@@ -268,10 +305,25 @@ pub fn parse_otlp_endpoint(endpoint: &str) -> Result<Uri, String> {
     if is_whole { Ok(uri) } else { Err(wrong()) }
 }
 
+/// Returns whether a URL uses HTTPS, or HTTP on a loopback host.
+pub fn is_secure_url(url: &str) -> bool {
+    let Ok(url) = url.parse::<Uri>() else { return false };
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    match url.scheme_str() {
+        Some("https") => !host.is_empty(),
+        Some("http") => host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()),
+        _ => false,
+    }
+}
+
+/// Returns whether a user name may contain `byte`.
+pub fn is_user_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"._@-:/".contains(&byte)
+}
+
 /// Checks the syntax of a user name.
 pub fn check_user_name(name: &str) -> Result<(), String> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._@-:/".contains(&byte);
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_user_name_byte) {
         return Err(format!(
             "must be 1 to {NAME_BYTES_MAX} characters long and contain only letters, digits and `. _ @ - : /`"
         ));

@@ -12,6 +12,7 @@ use dwell_consensus::types::{NodeAddress, NodeId};
 use dwell_transport::{TlsFiles, TrustedProxies};
 use serde::{Deserialize, Serialize};
 
+use super::group_grant::GroupGrant;
 use super::member::Member;
 
 pub(super) const MIB: u64 = 1 << 20;
@@ -173,6 +174,29 @@ settings! {
     /// The expected token audience. A token's `aud` claim must equal or contain this value, so that tokens issued for
     /// other services are rejected.
     jwt_audience: String = String::new();
+    /// The issuer URL of an OpenID Connect provider. Setting this enables single sign-on for the web console. Requires
+    /// `authentication`, `oidc_client_id`, `oidc_redirect_url` and `oidc_groups`. The `oidc_*` settings must be the same
+    /// on every node. See docs/operations/single-sign-on.md.
+    oidc_issuer: Option<String> = None, example = r#""https://login.example.com""#;
+    /// The client ID that the provider assigned to this cluster.
+    #[serde(deserialize_with = "text_or_number")]
+    oidc_client_id: String = String::new();
+    /// A file that contains the client secret. It is read at each login. Leave it unset for a public client.
+    oidc_client_secret_file: Option<PathBuf> = None, example = r#""/etc/dwell/oidc-secret""#;
+    /// The redirect URL that is registered with the provider: the console's address, followed by `/login/callback`.
+    oidc_redirect_url: Option<String> = None, example = r#""https://dwell.example.com/login/callback""#;
+    /// The PEM file with the CA certificates used to verify the provider. If unset, the system's are used.
+    oidc_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/oidc-ca.crt""#;
+    /// The scopes to request in addition to `openid`. Some providers report groups only with the scope `groups`.
+    oidc_scopes: Vec<String> = vec!["profile".to_owned(), "email".to_owned()];
+    /// The claim that names a user at the first login.
+    oidc_user_claim: String = "email".to_owned();
+    /// The claim that lists a user's groups. Select a nested claim with a JSON pointer, such as `/realm_access/roles`.
+    oidc_groups_claim: String = "groups".to_owned();
+    /// The access that each `group` grants: the `administrator` role, and the patterns `view`, `browse`, `read`,
+    /// `write`, `recall` and `configure` in one `namespace`. A user gets the union of all matching entries, and cannot
+    /// log in without one.
+    oidc_groups: Vec<GroupGrant> = Vec::new(), example = r#"[{ group = "support", namespace = "shop", view = ".*" }]"#;
     /// Whether to allow listening on non-loopback addresses without TLS or without `authentication`. By default, a node
     /// with such a configuration refuses to start. Enable this only on a trusted network.
     allow_insecure: bool = false;

@@ -87,6 +87,28 @@ fn the_otlp_endpoint_must_be_an_http_url_without_a_path() {
 }
 
 #[test]
+fn single_sign_on_needs_complete_settings_and_secure_urls() {
+    let valid = || Config {
+        authentication: true,
+        oidc_issuer: Some("https://login.example/realms/staff".into()),
+        oidc_client_id: "dwell".into(),
+        oidc_redirect_url: Some("http://[::1]:7604/login/callback".into()),
+        oidc_groups: vec![GroupGrant::default()],
+        ..Config::default()
+    };
+    assert_eq!(valid().problems(), []);
+    for (field, config) in [
+        ("oidc_issuer", Config { authentication: false, ..valid() }),
+        ("oidc_issuer", Config { oidc_issuer: Some("http://localhost.example".into()), ..valid() }),
+        ("oidc_client_id", Config { oidc_issuer: None, ..valid() }),
+        ("oidc_groups", Config { oidc_groups: Vec::new(), ..valid() }),
+        ("oidc_redirect_url", Config { oidc_redirect_url: Some("https://dwell.example".into()), ..valid() }),
+    ] {
+        assert_eq!(config.problems()[0].field, field);
+    }
+}
+
+#[test]
 fn incomplete_tls_settings_are_rejected() {
     let file = || Some(PathBuf::from("x.pem"));
     let check = |config: Config| check::lines(&config.problems());

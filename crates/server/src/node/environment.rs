@@ -7,6 +7,8 @@ use dwell_machine::COMMAND_FORMAT;
 use dwell_storage::log::GroupLogs;
 use dwell_transport::{Tcp, Transport};
 
+use crate::single_sign_on::provider::IdentityProvider;
+
 /// The external dependencies of a node. A simulation supplies its own implementations.
 pub struct Environment {
     /// The source of this node's local time.
@@ -19,6 +21,8 @@ pub struct Environment {
     pub api_transport: Option<Arc<dyn Transport>>,
     /// The transport for connections to and from peers.
     pub peer_transport: Arc<dyn Transport>,
+    /// The client for `oidc_issuer`. If `None`, single sign-on is not offered.
+    pub identity_provider: Option<Arc<dyn IdentityProvider>>,
     /// The Raft logs. If `None`, they are stored in the data directory.
     pub logs: Option<Arc<dyn GroupLogs>>,
     /// See [`dwell_storage::state::StateOptions::compacts`].
@@ -36,6 +40,7 @@ impl Default for Environment {
             amqp_transport: Arc::new(Tcp::default()),
             api_transport: None,
             peer_transport: Arc::new(Tcp::default()),
+            identity_provider: None,
             logs: None,
             state_compacts: true,
             newest_format: COMMAND_FORMAT,

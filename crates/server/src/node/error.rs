@@ -60,6 +60,9 @@ pub enum ServerError {
     /// The JWKS file is unreadable or invalid.
     #[error("failed to load the JWT verification keys: {0}")]
     Keys(#[from] KeysError),
+    /// An entry of `oidc_groups` is invalid.
+    #[error("{0}")]
+    GroupMapping(Problem),
     /// The initial user's password file is unreadable, or the password is invalid.
     #[error("failed to read the initial password from {file}: {source}")]
     InitialPassword {

@@ -4,7 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use dwell_api::Broker;
-use dwell_http::{Account, Backend, DEFAULT_PORT, Options, Permissions, Reservation, Server, SessionStore};
+use dwell_http::{
+    Account, Backend, DEFAULT_PORT, Options, Permissions, Reservation, Server, SessionStore, SingleSignOn,
+};
 use dwell_transport::{Incoming, Remote, Transport};
 use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;
@@ -22,6 +24,7 @@ use crate::config::Config;
 use crate::node::error::ServerError;
 use crate::router::admit::Router;
 use crate::router::node_broker::NodeBroker;
+use crate::single_sign_on::service::SignOnService;
 
 /// The HTTP API server and, if it is listening, its incoming connections.
 pub(crate) struct HttpApi {
@@ -56,12 +59,12 @@ impl HttpApi {
     }
 
     /// Serves clients until the node drains and all responses have been sent.
-    pub async fn serve(self, router: Arc<Router>, system: &Resources, config: &Config) {
+    pub async fn serve(self, router: Arc<Router>, system: &Resources, config: &Config, sign_on: Option<SignOnService>) {
         let Some(incoming) = self.incoming else { return };
         let Resources { access, in_flight, .. } = system.clone();
         let sessions = ConsoleSessions::new(&access, &system.catalog_sync, config);
         let replication = OptionFuture::from(sessions.clone().map(ConsoleSessions::replicate));
-        let backend = NodeBackend { router, access, limits: in_flight, sessions };
+        let backend = NodeBackend { router, access, limits: in_flight, sessions, sign_on };
         tokio::select! {
             () = self.server.serve(incoming, Arc::new(backend), system.stopping.drain_token()) => {}
             Some(()) = replication => {}
@@ -94,6 +97,7 @@ struct NodeBackend {
     access: Access,
     limits: PerUserLimits,
     sessions: Option<ConsoleSessions>,
+    sign_on: Option<SignOnService>,
 }
 
 impl Backend for NodeBackend {
@@ -122,6 +126,10 @@ impl Backend for NodeBackend {
 
     fn sessions(&self) -> Option<&dyn SessionStore> {
         self.sessions.as_ref().map(|sessions| sessions as _)
+    }
+
+    fn single_sign_on(&self) -> Option<&dyn SingleSignOn> {
+        self.sign_on.as_ref().map(|service| service as _)
     }
 }
 

@@ -11,6 +11,7 @@ use super::tls::TlsPorts;
 use crate::admission::{connection_limits, memory_budget};
 use crate::auth::{TokenSettings, Tokens};
 use crate::config::{Config, Problem};
+use crate::single_sign_on::mapping::GroupMapping;
 
 /// Checks the memory and file limits, certificates, secrets and data directory, and returns all problems found. Does
 /// not write to disk.
@@ -25,6 +26,7 @@ pub fn preflight(config: &Config) -> Vec<Problem> {
     if let Some(Err(error)) = TokenSettings::new(config).map(Tokens::open) {
         problems.push(Problem::new("jwks_file", error.to_string()));
     }
+    problems.extend(GroupMapping::new(&config.oidc_groups).err());
     let files = connection_limits::files_max();
     if files < connection_limits::FILES_MIN {
         let problem = format!(

@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::lifecycle::shutdown::Signals;
 use crate::node::known_hosts::ClusterHosts;
 use crate::node::tls::TlsPorts;
+use crate::single_sign_on::provider::IdentityProvider;
 use crate::telemetry::metrics;
 use crate::telemetry::process;
 
@@ -28,13 +29,18 @@ use crate::telemetry::process;
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a node until the process receives SIGTERM or SIGINT, or until storage fails.
-pub fn run(config: Config) -> BoxFuture<'static, Result<(), ServerError>> {
+///
+/// `identity_provider` is the client for `oidc_issuer`, if that is set.
+pub fn run(
+    config: Config,
+    identity_provider: Option<Arc<dyn IdentityProvider>>,
+) -> BoxFuture<'static, Result<(), ServerError>> {
     // Box the future so that the server is compiled only once, as part of this crate. Otherwise, every binary that
     // awaits the future would compile its own copy, at its own optimization level.
-    Box::pin(run_inner(config))
+    Box::pin(run_inner(config, identity_provider))
 }
 
-async fn run_inner(config: Config) -> Result<(), ServerError> {
+async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityProvider>>) -> Result<(), ServerError> {
     memory_budget::check(&config).map_err(ServerError::Memory)?;
     let newest_format = newest_format()?;
     let signals = Signals::listen()?;
@@ -68,6 +74,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
         amqp_transport: tls.clients.transport(limits.amqp, |tls| tls),
         api_transport: Some(tls.clients.transport(limits.api, Tls::with_http1)),
         peer_transport,
+        identity_provider,
         newest_format,
         ..Environment::default()
     };

@@ -90,7 +90,7 @@ pub fn start(configure: impl Fn(Config) -> Config) -> (Cluster, Vec<SocketAddr>)
             ..Config::default()
         };
         let config = configure(config);
-        runtime.spawn(async move { dwell_server::run(config).await.unwrap() });
+        runtime.spawn(async move { dwell_server::run(config, None).await.unwrap() });
     }
     let cluster = Cluster { runtime: Some(runtime), _directory: directory };
     (cluster, addresses.iter().map(|[client, ..]| *client).collect())

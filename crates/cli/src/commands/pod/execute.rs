@@ -9,8 +9,8 @@ use super::arguments::{BackupArguments, PodCommand, PrepareArguments, RunArgumen
 use crate::arguments::GlobalArguments;
 use crate::output;
 use crate::process::logging::{self, LogFormat};
-use crate::process::malloc;
 use crate::process::signals::shutdown_signal;
+use crate::process::{identity_provider, malloc};
 
 pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Result<()> {
     let report = &global.output;
@@ -42,7 +42,10 @@ async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Res
     let config = Config::load(config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
     malloc::fit_to_memory_limit(&config);
     let options = global.streaming_options()?;
-    Node { config, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options }.run(shutdown_signal()).await
+    let identity_provider = identity_provider::open(&config).context("the node cannot start")?;
+    Node { config, identity_provider, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options }
+        .run(shutdown_signal())
+        .await
 }
 
 async fn stop(global: &GlobalArguments, arguments: StopArguments) -> anyhow::Result<()> {

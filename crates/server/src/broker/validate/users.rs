@@ -132,7 +132,8 @@ fn auth_methods(auth_methods: Option<v1::AuthMethods>) -> Checked<AuthMethods> {
     Ok(AuthMethods { password, token, certificate })
 }
 
-fn permission(permission: Option<v1::Permission>) -> Checked<Permission> {
+/// Validates the patterns of a permission.
+pub fn permission(permission: Option<v1::Permission>) -> Checked<Permission> {
     let v1::Permission { configure, write, read, recall, view, browse } = permission.unwrap_or_default();
     let patterns = [
         ("configure", Some(&configure)),
