@@ -88,6 +88,8 @@ REFUSED = [
         },
         "requires authentication.enabled",
     ),
+    ({"authentication": {"oidc": {"issuer": "https://x"}}}, "must be set together"),
+    ({"authentication": {"oidc": {"issuer": "https://x", "clientId": "x", "groups": [{"group": "x"}]}}}, "redirectUrl"),
     ({"authentication": {"jwks": {"issuer": "https://x"}}}, "require configMap"),
     (
         {

@@ -167,6 +167,21 @@ authentication:
     key: jwks.json
     issuer: ""
     audience: ""
+  # To enable single sign-on for the web console, specify an OpenID Connect provider. Scopes and claim names are set in
+  # `config`. See docs/operations/single-sign-on.md.
+  oidc:
+    issuer: ""
+    clientId: ""
+    # The Secret with the client secret. Leave the name empty for a public client.
+    clientSecret:
+      name: ""
+      key: client-secret
+    # Defaults to /login/callback at `api.ingress.host`.
+    redirectUrl: ""
+    # A ConfigMap whose `ca.crt` verifies the provider, if that has a private CA.
+    caConfigMap: ""
+    # The access that each group grants, such as `{group: support, view: ".*"}`.
+    groups: []
 
 networkPolicy:
   enabled: true
@@ -187,6 +202,10 @@ networkPolicy:
   # NetworkPolicy peers that nodes may send traces to. They must include the collector at `config.otlp_endpoint`. An
   # empty list blocks trace export.
   collectors: []
+  # The provider at `authentication.oidc.issuer`. An empty list of peers allows any destination on these ports.
+  identityProvider:
+    ports: [443]
+    peers: []
   # The Kubernetes API server, as listed by `kubectl --namespace default get endpointslice kubernetes`.
   apiServer:
     ports: [443, 6443, 8443]

@@ -1,4 +1,4 @@
-# The web console and the HTTP API behind an Ingress.
+# The web console and the HTTP API behind an Ingress, with single sign-on.
 api:
   exposed: true
   allowedHosts: [dwell.internal.example.com]
@@ -15,3 +15,13 @@ networkPolicy:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: ingress-nginx
+authentication:
+  oidc:
+    issuer: https://login.example.com
+    clientId: dwell
+    clientSecret:
+      name: dwell-oidc
+    caConfigMap: company-ca
+    groups:
+      - {group: support, namespace: shop, view: 'orders\..*'}
+      - {group: platform, administrator: true}

@@ -30,6 +30,18 @@
     {{- $_ := set $settings "jwt_issuer" .jwks.issuer -}}
     {{- $_ := set $settings "jwt_audience" .jwks.audience -}}
   {{- end -}}
+  {{- if .oidc.issuer -}}
+    {{- $_ := set $settings "oidc_issuer" .oidc.issuer -}}
+    {{- $_ := set $settings "oidc_client_id" .oidc.clientId -}}
+    {{- $atIngress := printf "https://%s/login/callback" $.Values.api.ingress.host -}}
+    {{- $_ := set $settings "oidc_redirect_url" (.oidc.redirectUrl | default $atIngress) -}}
+    {{- if .oidc.clientSecret.name -}}
+      {{- $_ := set $settings "oidc_client_secret_file" "/etc/dwell/oidc/client-secret" -}}
+    {{- end -}}
+    {{- if .oidc.caConfigMap -}}
+      {{- $_ := set $settings "oidc_ca_file" "/etc/dwell/oidc/ca.crt" -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 {{- range $key, $value := .Values.config -}}
   {{- /* A null value unsets the setting. */ -}}
@@ -43,6 +55,12 @@
 {{- /* Avoid Helm's toToml, which writes integers as floats. */ -}}
 {{- range $key, $value := $settings }}
 {{ $key }} = {{ if kindIs "float64" $value }}{{ int64 $value }}{{ else }}{{ toJson $value }}{{ end }}
+{{- end -}}
+{{- range .Values.authentication.oidc.groups }}
+[[oidc_groups]]
+{{- range $key, $value := . }}
+{{ $key }} = {{ toJson $value }}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 

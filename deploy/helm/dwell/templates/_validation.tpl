@@ -20,6 +20,17 @@
 {{- if and .Values.authentication.enabled (not .Values.tls.enabled) -}}
 {{- fail "authentication.enabled requires tls.enabled, because passwords would otherwise be sent in plaintext" -}}
 {{- end -}}
+{{- with .Values.authentication.oidc -}}
+{{- if and (or .issuer .clientId .groups) (not (and .issuer .clientId .groups)) -}}
+{{- fail "authentication.oidc: issuer, clientId and groups must be set together" -}}
+{{- end -}}
+{{- if and .issuer (not $.Values.authentication.enabled) -}}
+{{- fail "authentication.oidc requires authentication.enabled" -}}
+{{- end -}}
+{{- if and .issuer (not (or .redirectUrl $.Values.api.ingress.enabled)) -}}
+{{- fail "authentication.oidc.redirectUrl is required without api.ingress" -}}
+{{- end -}}
+{{- end -}}
 {{- with .Values.authentication.jwks -}}
 {{- if and .configMap (not $.Values.authentication.enabled) -}}
 {{- fail "authentication.jwks requires authentication.enabled" -}}
@@ -31,7 +42,7 @@
 {{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
 {{- end -}}
 {{- end -}}
-{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" -}}
+{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" -}}
 {{- if hasKey $.Values.config $key -}}
 {{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
 {{- end -}}

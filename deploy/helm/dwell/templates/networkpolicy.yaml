@@ -67,6 +67,18 @@ spec:
       to:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if .Values.authentication.oidc.issuer }}
+    # Allow access to the identity provider.
+    - ports:
+        {{- range .Values.networkPolicy.identityProvider.ports }}
+        - port: {{ . }}
+          protocol: TCP
+        {{- end }}
+      {{- with .Values.networkPolicy.identityProvider.peers }}
+      to:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     {{- with .Values.networkPolicy.collectors }}
     # Allow trace export to the collector on any port.
     - to:

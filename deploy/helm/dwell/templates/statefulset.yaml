@@ -188,6 +188,11 @@ spec:
               mountPath: /etc/dwell/jwks
               readOnly: true
             {{- end }}
+            {{- if or .Values.authentication.oidc.clientSecret.name .Values.authentication.oidc.caConfigMap }}
+            - name: oidc
+              mountPath: /etc/dwell/oidc
+              readOnly: true
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -226,6 +231,28 @@ spec:
         {{- end }}
         {{- if (.Values.restore).claim }}
         {{- include "dwell.restoreVolume" . | nindent 8 }}
+        {{- end }}
+        {{- with .Values.authentication.oidc }}
+        {{- if or .clientSecret.name .caConfigMap }}
+        - name: oidc
+          projected:
+            defaultMode: 0440
+            sources:
+              {{- if .clientSecret.name }}
+              - secret:
+                  name: {{ .clientSecret.name }}
+                  items:
+                    - key: {{ .clientSecret.key }}
+                      path: client-secret
+              {{- end }}
+              {{- if .caConfigMap }}
+              - configMap:
+                  name: {{ .caConfigMap }}
+                  items:
+                    - key: ca.crt
+                      path: ca.crt
+              {{- end }}
+        {{- end }}
         {{- end }}
         {{- with .Values.authentication.jwks }}
         {{- if .configMap }}
