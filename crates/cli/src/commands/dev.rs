@@ -3,6 +3,7 @@
 mod demo;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,16 @@ pub struct DevArguments {
     /// Run a sample web shop workload, with scheduled messages, schedules, dead letters and live traffic
     #[arg(long)]
     demo: bool,
+    /// Environment variable for every node, such as DWELL_BODY_BYTES_MAX=1024 (repeatable)
+    ///
+    /// The nodes do not inherit the shell's DWELL_* variables.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(OsString, OsString)>,
+}
+
+fn variable(text: &str) -> Result<(OsString, OsString), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.into(), value.into()))
 }
 
 /// The files that a client needs in order to connect to the cluster.
@@ -120,6 +131,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
         options.environment.extend(local::users_environment(&file));
         access.password_file = Some(file);
     }
+    options.environment.extend(arguments.env);
     output::line(format!(
         "starting {} in {} ...",
         output::plural(arguments.nodes, "node"),
