@@ -1073,7 +1073,9 @@ type ListBindingsRequest struct {
 	// reaches 1 MiB.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` from the previous response, or 0 for the first page.
-	PageToken     uint64 `protobuf:"varint,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken uint64 `protobuf:"varint,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// If set, only the bindings to this queue are returned.
+	Queue         string `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1127,6 +1129,13 @@ func (x *ListBindingsRequest) GetPageToken() uint64 {
 		return x.PageToken
 	}
 	return 0
+}
+
+func (x *ListBindingsRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
 }
 
 // Response message for `Exchanges.ListBindings`.
@@ -1263,12 +1272,13 @@ const file_dwell_v1_exchanges_proto_rawDesc = "" +
 	"\rUnbindRequest\x12+\n" +
 	"\abinding\x18\x02 \x01(\v2\x11.dwell.v1.BindingR\abindingJ\x04\b\x01\x10\x02\"*\n" +
 	"\x0eUnbindResponse\x12\x18\n" +
-	"\aexisted\x18\x01 \x01(\bR\aexisted\"s\n" +
+	"\aexisted\x18\x01 \x01(\bR\aexisted\"\x89\x01\n" +
 	"\x13ListBindingsRequest\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\tR\bexchange\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\x04R\tpageTokenJ\x04\b\x01\x10\x02\"m\n" +
+	"page_token\x18\x04 \x01(\x04R\tpageToken\x12\x14\n" +
+	"\x05queue\x18\x05 \x01(\tR\x05queueJ\x04\b\x01\x10\x02\"m\n" +
 	"\x14ListBindingsResponse\x12-\n" +
 	"\bbindings\x18\x01 \x03(\v2\x11.dwell.v1.BindingR\bbindings\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken*\xb8\x01\n" +

@@ -117,6 +117,67 @@ func (MutationOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{0}
 }
 
+// The reason that a part of a job's history is unavailable.
+type HistoryGap int32
+
+const (
+	// No attempts are missing.
+	HistoryGap_HISTORY_GAP_UNSPECIFIED HistoryGap = 0
+	// The queue records no history.
+	HistoryGap_HISTORY_GAP_DISABLED HistoryGap = 1
+	// The queue's history does not reach back far enough. See `QueueSettings.history`.
+	HistoryGap_HISTORY_GAP_TRIMMED HistoryGap = 2
+	// The queue was deleted.
+	HistoryGap_HISTORY_GAP_QUEUE_DELETED HistoryGap = 3
+	// The user may not browse the queue.
+	HistoryGap_HISTORY_GAP_DENIED HistoryGap = 4
+)
+
+// Enum value maps for HistoryGap.
+var (
+	HistoryGap_name = map[int32]string{
+		0: "HISTORY_GAP_UNSPECIFIED",
+		1: "HISTORY_GAP_DISABLED",
+		2: "HISTORY_GAP_TRIMMED",
+		3: "HISTORY_GAP_QUEUE_DELETED",
+		4: "HISTORY_GAP_DENIED",
+	}
+	HistoryGap_value = map[string]int32{
+		"HISTORY_GAP_UNSPECIFIED":   0,
+		"HISTORY_GAP_DISABLED":      1,
+		"HISTORY_GAP_TRIMMED":       2,
+		"HISTORY_GAP_QUEUE_DELETED": 3,
+		"HISTORY_GAP_DENIED":        4,
+	}
+)
+
+func (x HistoryGap) Enum() *HistoryGap {
+	p := new(HistoryGap)
+	*p = x
+	return p
+}
+
+func (x HistoryGap) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HistoryGap) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_inventory_proto_enumTypes[1].Descriptor()
+}
+
+func (HistoryGap) Type() protoreflect.EnumType {
+	return &file_dwell_v1_inventory_proto_enumTypes[1]
+}
+
+func (x HistoryGap) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HistoryGap.Descriptor instead.
+func (HistoryGap) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{1}
+}
+
 // What became of a message after a history event.
 type Disposition int32
 
@@ -162,11 +223,11 @@ func (x Disposition) String() string {
 }
 
 func (Disposition) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_inventory_proto_enumTypes[1].Descriptor()
+	return file_dwell_v1_inventory_proto_enumTypes[2].Descriptor()
 }
 
 func (Disposition) Type() protoreflect.EnumType {
-	return &file_dwell_v1_inventory_proto_enumTypes[1]
+	return &file_dwell_v1_inventory_proto_enumTypes[2]
 }
 
 func (x Disposition) Number() protoreflect.EnumNumber {
@@ -175,7 +236,7 @@ func (x Disposition) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Disposition.Descriptor instead.
 func (Disposition) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{1}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{2}
 }
 
 // The kind of a history event. `HISTORY_EVENT_KIND_ACKNOWLEDGED` and the kinds after it are final, except as noted
@@ -290,11 +351,11 @@ func (x HistoryEventKind) String() string {
 }
 
 func (HistoryEventKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_inventory_proto_enumTypes[2].Descriptor()
+	return file_dwell_v1_inventory_proto_enumTypes[3].Descriptor()
 }
 
 func (HistoryEventKind) Type() protoreflect.EnumType {
-	return &file_dwell_v1_inventory_proto_enumTypes[2]
+	return &file_dwell_v1_inventory_proto_enumTypes[3]
 }
 
 func (x HistoryEventKind) Number() protoreflect.EnumNumber {
@@ -303,7 +364,68 @@ func (x HistoryEventKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HistoryEventKind.Descriptor instead.
 func (HistoryEventKind) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{2}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{3}
+}
+
+// A unit of local time.
+type CalendarUnit int32
+
+const (
+	// Not specified.
+	CalendarUnit_CALENDAR_UNIT_UNSPECIFIED CalendarUnit = 0
+	// A minute.
+	CalendarUnit_CALENDAR_UNIT_MINUTE CalendarUnit = 1
+	// An hour on the local clock. An hour that the clocks repeat counts as two.
+	CalendarUnit_CALENDAR_UNIT_HOUR CalendarUnit = 2
+	// A local date, which is shorter or longer than 24 hours when the clocks change.
+	CalendarUnit_CALENDAR_UNIT_DAY CalendarUnit = 3
+	// A calendar month.
+	CalendarUnit_CALENDAR_UNIT_MONTH CalendarUnit = 4
+)
+
+// Enum value maps for CalendarUnit.
+var (
+	CalendarUnit_name = map[int32]string{
+		0: "CALENDAR_UNIT_UNSPECIFIED",
+		1: "CALENDAR_UNIT_MINUTE",
+		2: "CALENDAR_UNIT_HOUR",
+		3: "CALENDAR_UNIT_DAY",
+		4: "CALENDAR_UNIT_MONTH",
+	}
+	CalendarUnit_value = map[string]int32{
+		"CALENDAR_UNIT_UNSPECIFIED": 0,
+		"CALENDAR_UNIT_MINUTE":      1,
+		"CALENDAR_UNIT_HOUR":        2,
+		"CALENDAR_UNIT_DAY":         3,
+		"CALENDAR_UNIT_MONTH":       4,
+	}
+)
+
+func (x CalendarUnit) Enum() *CalendarUnit {
+	p := new(CalendarUnit)
+	*p = x
+	return p
+}
+
+func (x CalendarUnit) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CalendarUnit) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_inventory_proto_enumTypes[4].Descriptor()
+}
+
+func (CalendarUnit) Type() protoreflect.EnumType {
+	return &file_dwell_v1_inventory_proto_enumTypes[4]
+}
+
+func (x CalendarUnit) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CalendarUnit.Descriptor instead.
+func (CalendarUnit) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{4}
 }
 
 // A set of messages in one queue, identified by sequence number or message ID.
@@ -480,10 +602,10 @@ func (x *Sequences) GetSequences() []uint64 {
 	return nil
 }
 
-// A set of messages in one queue, selected by a filter.
+// A set of messages, selected by a filter or by their handles.
 type Selection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the queue.
+	// The name of the queue. Set exactly one of `queue`, `all_queues` and `handles`.
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The conditions that messages must meet.
 	//
@@ -499,7 +621,13 @@ type Selection struct {
 	All bool `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`
 	// If true, the messages are only counted, and nothing changes. A dry run of a redrive does not predict which
 	// destination queues will be full.
-	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// If true, the filter applies to all queues from which the user may recall. The messages are found as in
+	// `Inventory.SearchMessages`. Check `MutationProgress.queues_denied`. Cannot be combined with `all`.
+	AllQueues bool `protobuf:"varint,6,opt,name=all_queues,json=allQueues,proto3" json:"all_queues,omitempty"`
+	// Up to 1,000 messages, in any queues of the call's namespace. The filter is then optional, and all states match by
+	// default. Check `MutationProgress.not_found`. Cannot be combined with `all`.
+	Handles       []*Handle `protobuf:"bytes,7,rep,name=handles,proto3" json:"handles,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -569,12 +697,30 @@ func (x *Selection) GetDryRun() bool {
 	return false
 }
 
+func (x *Selection) GetAllQueues() bool {
+	if x != nil {
+		return x.AllQueues
+	}
+	return false
+}
+
+func (x *Selection) GetHandles() []*Handle {
+	if x != nil {
+		return x.Handles
+	}
+	return nil
+}
+
 // A message filter. A message matches if it meets all conditions.
 type Filter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The states to match. If empty, all states match, except that bulk operations other than a recall skip retained and
 	// failed messages.
 	States []MessageState `protobuf:"varint,1,rep,packed,name=states,proto3,enum=dwell.v1.MessageState" json:"states,omitempty"`
+	// The text that `Message.message_id` must start with.
+	MessageIdPrefix string `protobuf:"bytes,8,opt,name=message_id_prefix,json=messageIdPrefix,proto3" json:"message_id_prefix,omitempty"`
+	// The exact `Message.message_id` to match, or empty for any.
+	MessageId string `protobuf:"bytes,11,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// The headers that a message must have, with exactly these values.
 	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The inclusive lower bound on a message's due time, in milliseconds since the Unix epoch. The bound must be within
@@ -589,6 +735,11 @@ type Filter struct {
 	PriorityMax *uint32 `protobuf:"varint,6,opt,name=priority_max,json=priorityMax,proto3,oneof" json:"priority_max,omitempty"`
 	// The names of the headers that a message must not have.
 	AbsentHeaders []string `protobuf:"bytes,7,rep,name=absent_headers,json=absentHeaders,proto3" json:"absent_headers,omitempty"`
+	// The `LastFailure.error_group` that a message must have. If `states` is empty, this matches in every state.
+	ErrorGroup *string `protobuf:"bytes,9,opt,name=error_group,json=errorGroup,proto3,oneof" json:"error_group,omitempty"`
+	// If true, only scheduled and ready messages that wait for another attempt after a failed one match. They are browsed
+	// in order of sequence number.
+	Retrying      bool `protobuf:"varint,10,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -628,6 +779,20 @@ func (x *Filter) GetStates() []MessageState {
 		return x.States
 	}
 	return nil
+}
+
+func (x *Filter) GetMessageIdPrefix() string {
+	if x != nil {
+		return x.MessageIdPrefix
+	}
+	return ""
+}
+
+func (x *Filter) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
 }
 
 func (x *Filter) GetHeaders() map[string]string {
@@ -670,6 +835,20 @@ func (x *Filter) GetAbsentHeaders() []string {
 		return x.AbsentHeaders
 	}
 	return nil
+}
+
+func (x *Filter) GetErrorGroup() string {
+	if x != nil && x.ErrorGroup != nil {
+		return *x.ErrorGroup
+	}
+	return ""
+}
+
+func (x *Filter) GetRetrying() bool {
+	if x != nil {
+		return x.Retrying
+	}
+	return false
 }
 
 // A new due time for rescheduled messages.
@@ -1088,6 +1267,7 @@ type RedriveMatchingRequest struct {
 	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
 	// The destination queue, which must differ from the source. If empty, each message returns to the queue that last
 	// dead-lettered it. A retained or failed message returns to the source queue.
+	// Cannot be combined with `Selection.all_queues`.
 	ToQueue       string `protobuf:"bytes,4,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1294,7 +1474,12 @@ type MutationProgress struct {
 	Revoked uint64 `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	// The number of messages that a redrive or reschedule dropped in favor of a newer message with their ID. They are not
 	// included in `mutated`. A dry run predicts this only for a redrive.
-	Superseded    uint64 `protobuf:"varint,14,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	Superseded uint64 `protobuf:"varint,14,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	// The number of `Selection.handles` whose messages have left their queue, or do not match the filter.
+	NotFound uint64 `protobuf:"varint,15,opt,name=not_found,json=notFound,proto3" json:"not_found,omitempty"`
+	// With `Selection.all_queues`, the number of non-empty queues that were skipped because the user may see them, but
+	// not recall from them.
+	QueuesDenied  uint64 `protobuf:"varint,16,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1406,6 +1591,20 @@ func (x *MutationProgress) GetSuperseded() uint64 {
 	return 0
 }
 
+func (x *MutationProgress) GetNotFound() uint64 {
+	if x != nil {
+		return x.NotFound
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetQueuesDenied() uint64 {
+	if x != nil {
+		return x.QueuesDenied
+	}
+	return 0
+}
+
 // A message in a queue, with its current state.
 type StoredMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1438,7 +1637,9 @@ type StoredMessage struct {
 	// The message's ordering group, or empty if it has none.
 	Group string `protobuf:"bytes,13,opt,name=group,proto3" json:"group,omitempty"`
 	// The message's dead-letter history, newest first.
-	Deaths        []*Death `protobuf:"bytes,14,rep,name=deaths,proto3" json:"deaths,omitempty"`
+	Deaths []*Death `protobuf:"bytes,14,rep,name=deaths,proto3" json:"deaths,omitempty"`
+	// The failure that explains the message's state. Unset if there has been none since it was published or redriven.
+	LastFailure   *LastFailure `protobuf:"bytes,20,opt,name=last_failure,json=lastFailure,proto3" json:"last_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1571,6 +1772,114 @@ func (x *StoredMessage) GetDeaths() []*Death {
 	return nil
 }
 
+func (x *StoredMessage) GetLastFailure() *LastFailure {
+	if x != nil {
+		return x.LastFailure
+	}
+	return nil
+}
+
+// A summary of a message's last failure.
+type LastFailure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue in which the message failed.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The reason that the queue gave up on the message. Unspecified if the message is being retried.
+	Reason DeathReason `protobuf:"varint,2,opt,name=reason,proto3,enum=dwell.v1.DeathReason" json:"reason,omitempty"`
+	// The first 256 bytes of the error, if any.
+	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// The name of the worker, if known.
+	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The time of the failure.
+	AtMs int64 `protobuf:"varint,5,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	// The number of failed attempts, including those in earlier queues. Rescheduling a failed message resets the count
+	// for its current queue.
+	Attempts uint32 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// An ID that is the same for failures with the same queue and reason whose errors differ only in numbers or IDs.
+	ErrorGroup    string `protobuf:"bytes,7,opt,name=error_group,json=errorGroup,proto3" json:"error_group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastFailure) Reset() {
+	*x = LastFailure{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastFailure) ProtoMessage() {}
+
+func (x *LastFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastFailure.ProtoReflect.Descriptor instead.
+func (*LastFailure) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *LastFailure) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *LastFailure) GetReason() DeathReason {
+	if x != nil {
+		return x.Reason
+	}
+	return DeathReason_DEATH_REASON_UNSPECIFIED
+}
+
+func (x *LastFailure) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *LastFailure) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *LastFailure) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *LastFailure) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *LastFailure) GetErrorGroup() string {
+	if x != nil {
+		return x.ErrorGroup
+	}
+	return ""
+}
+
 // Request message for `Inventory.GetMessage`.
 type GetMessageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1589,7 +1898,7 @@ type GetMessageRequest struct {
 
 func (x *GetMessageRequest) Reset() {
 	*x = GetMessageRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1910,7 @@ func (x *GetMessageRequest) String() string {
 func (*GetMessageRequest) ProtoMessage() {}
 
 func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1923,7 @@ func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageRequest.ProtoReflect.Descriptor instead.
 func (*GetMessageRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetMessageRequest) GetQueue() string {
@@ -1661,7 +1970,7 @@ type GetMessageResponse struct {
 
 func (x *GetMessageResponse) Reset() {
 	*x = GetMessageResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1982,7 @@ func (x *GetMessageResponse) String() string {
 func (*GetMessageResponse) ProtoMessage() {}
 
 func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1995,7 @@ func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageResponse.ProtoReflect.Descriptor instead.
 func (*GetMessageResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetMessageResponse) GetMessage() *StoredMessage {
@@ -1725,7 +2034,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +2046,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +2059,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetHistoryRequest) GetQueue() string {
@@ -1793,7 +2102,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +2114,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +2127,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetHistoryResponse) GetEvents() []*HistoryEvent {
@@ -1856,6 +2165,444 @@ func (x *GetHistoryResponse) GetSinceMs() int64 {
 	return 0
 }
 
+// Request message for `Inventory.GetJobHistory`.
+type GetJobHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of any queue that the job has been in.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The job's `Handle.sequence` in that queue. Set either this or `message_id`.
+	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// A `Message.message_id`, which selects the newest message that has it. Set either this or `sequence`.
+	MessageId     string `protobuf:"bytes,3,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJobHistoryRequest) Reset() {
+	*x = GetJobHistoryRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJobHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJobHistoryRequest) ProtoMessage() {}
+
+func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJobHistoryRequest.ProtoReflect.Descriptor instead.
+func (*GetJobHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *GetJobHistoryRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *GetJobHistoryRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *GetJobHistoryRequest) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+// Response message for `Inventory.GetJobHistory`.
+type GetJobHistoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The job's stays in queues, oldest first.
+	Stages []*JobStage `protobuf:"bytes,1,rep,name=stages,proto3" json:"stages,omitempty"`
+	// True if the job has more than 100 stages, 1,000 events or 1 MiB of stack traces. Request another stage to see more.
+	Truncated     bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJobHistoryResponse) Reset() {
+	*x = GetJobHistoryResponse{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJobHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJobHistoryResponse) ProtoMessage() {}
+
+func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJobHistoryResponse.ProtoReflect.Descriptor instead.
+func (*GetJobHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GetJobHistoryResponse) GetStages() []*JobStage {
+	if x != nil {
+		return x.Stages
+	}
+	return nil
+}
+
+func (x *GetJobHistoryResponse) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+// A job's stay in one queue.
+type JobStage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The message. Unset if the queue was deleted, or if the user has no permission on it.
+	Handle *Handle `protobuf:"bytes,1,opt,name=handle,proto3" json:"handle,omitempty"`
+	// The state of the message, or unspecified if it is not in the queue.
+	State MessageState `protobuf:"varint,2,opt,name=state,proto3,enum=dwell.v1.MessageState" json:"state,omitempty"`
+	// The recorded events, oldest first. A message without an ID is by default recorded from its first failure.
+	Events []*HistoryEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
+	// The reason that attempts may be missing. Unless it is a lack of permission, adjacent stages may be missing too.
+	Gap HistoryGap `protobuf:"varint,4,opt,name=gap,proto3,enum=dwell.v1.HistoryGap" json:"gap,omitempty"`
+	// If the message is in the queue, the failure that explains its state. It does not depend on the history.
+	LastFailure   *LastFailure `protobuf:"bytes,5,opt,name=last_failure,json=lastFailure,proto3" json:"last_failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobStage) Reset() {
+	*x = JobStage{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobStage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobStage) ProtoMessage() {}
+
+func (x *JobStage) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobStage.ProtoReflect.Descriptor instead.
+func (*JobStage) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *JobStage) GetHandle() *Handle {
+	if x != nil {
+		return x.Handle
+	}
+	return nil
+}
+
+func (x *JobStage) GetState() MessageState {
+	if x != nil {
+		return x.State
+	}
+	return MessageState_MESSAGE_STATE_UNSPECIFIED
+}
+
+func (x *JobStage) GetEvents() []*HistoryEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *JobStage) GetGap() HistoryGap {
+	if x != nil {
+		return x.Gap
+	}
+	return HistoryGap_HISTORY_GAP_UNSPECIFIED
+}
+
+func (x *JobStage) GetLastFailure() *LastFailure {
+	if x != nil {
+		return x.LastFailure
+	}
+	return nil
+}
+
+// Request message for `Inventory.ListErrorGroups`.
+type ListErrorGroupsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the queue, or empty for all queues that the user may browse.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The states of the messages to group, or empty for all.
+	States []MessageState `protobuf:"varint,2,rep,packed,name=states,proto3,enum=dwell.v1.MessageState" json:"states,omitempty"`
+	// If true, only messages that wait for another attempt are grouped. The cost then depends only on their number.
+	Retrying      bool `protobuf:"varint,3,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListErrorGroupsRequest) Reset() {
+	*x = ListErrorGroupsRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListErrorGroupsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListErrorGroupsRequest) ProtoMessage() {}
+
+func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListErrorGroupsRequest.ProtoReflect.Descriptor instead.
+func (*ListErrorGroupsRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListErrorGroupsRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ListErrorGroupsRequest) GetStates() []MessageState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *ListErrorGroupsRequest) GetRetrying() bool {
+	if x != nil {
+		return x.Retrying
+	}
+	return false
+}
+
+// Response message for `Inventory.ListErrorGroups`. The counts are cumulative.
+type ListErrorGroupsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// True in the last response of the stream.
+	Done bool `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	// At most 1,000 groups, largest first. Only the last response has them.
+	Groups []*ErrorGroup `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The number of messages read.
+	Examined uint64 `protobuf:"varint,3,opt,name=examined,proto3" json:"examined,omitempty"`
+	// The number of failed messages that are in none of `groups`, because there are too many groups.
+	Ungrouped uint64 `protobuf:"varint,4,opt,name=ungrouped,proto3" json:"ungrouped,omitempty"`
+	// The number of queues that the user may list but not browse.
+	QueuesSkipped uint64 `protobuf:"varint,5,opt,name=queues_skipped,json=queuesSkipped,proto3" json:"queues_skipped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListErrorGroupsResponse) Reset() {
+	*x = ListErrorGroupsResponse{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListErrorGroupsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListErrorGroupsResponse) ProtoMessage() {}
+
+func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListErrorGroupsResponse.ProtoReflect.Descriptor instead.
+func (*ListErrorGroupsResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ListErrorGroupsResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *ListErrorGroupsResponse) GetGroups() []*ErrorGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *ListErrorGroupsResponse) GetExamined() uint64 {
+	if x != nil {
+		return x.Examined
+	}
+	return 0
+}
+
+func (x *ListErrorGroupsResponse) GetUngrouped() uint64 {
+	if x != nil {
+		return x.Ungrouped
+	}
+	return 0
+}
+
+func (x *ListErrorGroupsResponse) GetQueuesSkipped() uint64 {
+	if x != nil {
+		return x.QueuesSkipped
+	}
+	return 0
+}
+
+// The messages in one queue that have the same `LastFailure.error_group`.
+type ErrorGroup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue that holds the messages.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The start of the error, with `*` in place of numbers and IDs.
+	Pattern string `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// The number of messages.
+	Messages uint64 `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`
+	// The time of the oldest failure.
+	FirstAtMs int64 `protobuf:"varint,4,opt,name=first_at_ms,json=firstAtMs,proto3" json:"first_at_ms,omitempty"`
+	// The newest failure, which also has the ID of the group.
+	Latest *LastFailure `protobuf:"bytes,5,opt,name=latest,proto3" json:"latest,omitempty"`
+	// The `Handle.sequence` of the message with the newest failure.
+	LatestSequence uint64 `protobuf:"varint,6,opt,name=latest_sequence,json=latestSequence,proto3" json:"latest_sequence,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ErrorGroup) Reset() {
+	*x = ErrorGroup{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErrorGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErrorGroup) ProtoMessage() {}
+
+func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErrorGroup.ProtoReflect.Descriptor instead.
+func (*ErrorGroup) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ErrorGroup) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ErrorGroup) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
+func (x *ErrorGroup) GetMessages() uint64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *ErrorGroup) GetFirstAtMs() int64 {
+	if x != nil {
+		return x.FirstAtMs
+	}
+	return 0
+}
+
+func (x *ErrorGroup) GetLatest() *LastFailure {
+	if x != nil {
+		return x.Latest
+	}
+	return nil
+}
+
+func (x *ErrorGroup) GetLatestSequence() uint64 {
+	if x != nil {
+		return x.LatestSequence
+	}
+	return 0
+}
+
 // An event in a message's history.
 type HistoryEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1877,14 +2624,17 @@ type HistoryEvent struct {
 	// newest 1 MiB of stack traces.
 	StackTrace string `protobuf:"bytes,13,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
 	// The name of the worker that reported the failure, if any.
-	Worker        string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The user who recalled, rescheduled, expired or redrove the message. Empty for other events, and without
+	// authentication.
+	User          string `protobuf:"bytes,15,opt,name=user,proto3" json:"user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1896,7 +2646,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1909,7 +2659,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HistoryEvent) GetKind() HistoryEventKind {
@@ -1975,6 +2725,13 @@ func (x *HistoryEvent) GetWorker() string {
 	return ""
 }
 
+func (x *HistoryEvent) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
 // Request message for `Inventory.BrowseMessages`.
 type BrowseMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1999,7 +2756,7 @@ type BrowseMessagesRequest struct {
 
 func (x *BrowseMessagesRequest) Reset() {
 	*x = BrowseMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2011,7 +2768,7 @@ func (x *BrowseMessagesRequest) String() string {
 func (*BrowseMessagesRequest) ProtoMessage() {}
 
 func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2024,7 +2781,7 @@ func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BrowseMessagesRequest) GetQueue() string {
@@ -2085,7 +2842,7 @@ type BrowseMessagesResponse struct {
 
 func (x *BrowseMessagesResponse) Reset() {
 	*x = BrowseMessagesResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2854,7 @@ func (x *BrowseMessagesResponse) String() string {
 func (*BrowseMessagesResponse) ProtoMessage() {}
 
 func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2867,7 @@ func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesResponse.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BrowseMessagesResponse) GetMessages() []*StoredMessage {
@@ -2127,6 +2884,190 @@ func (x *BrowseMessagesResponse) GetNextPageToken() []byte {
 	return nil
 }
 
+// Request message for `Inventory.SearchMessages`.
+type SearchMessagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the queue, or empty for all queues that the user may browse.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The conditions that messages must meet. An empty filter matches all messages.
+	Filter *Filter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	// The maximum number of messages to return, up to 1,000. If 0, the default of 100 is used. The list also ends after
+	// 2 MiB. Further matches are only counted.
+	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchMessagesRequest) Reset() {
+	*x = SearchMessagesRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchMessagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchMessagesRequest) ProtoMessage() {}
+
+func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchMessagesRequest.ProtoReflect.Descriptor instead.
+func (*SearchMessagesRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *SearchMessagesRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *SearchMessagesRequest) GetFilter() *Filter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *SearchMessagesRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// The progress of `Inventory.SearchMessages`. All fields except `messages` are cumulative.
+type SearchProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The matches that were found since the previous response. Bodies are cut after 256 bytes, and `deaths` have no stack
+	// traces.
+	Messages []*StoredMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	// The number of messages examined, up to `total`.
+	Examined uint64 `protobuf:"varint,2,opt,name=examined,proto3" json:"examined,omitempty"`
+	// The number of messages to examine.
+	Total uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	// The number of matching messages, including those that were not returned.
+	Matched uint64 `protobuf:"varint,4,opt,name=matched,proto3" json:"matched,omitempty"`
+	// The matching messages by state.
+	Counts *QueueCounts `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"`
+	// The number of queues that the search covers.
+	QueuesSearched uint64 `protobuf:"varint,6,opt,name=queues_searched,json=queuesSearched,proto3" json:"queues_searched,omitempty"`
+	// The number of non-empty queues that were skipped because the user may see them, but not browse them.
+	QueuesDenied uint64 `protobuf:"varint,7,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
+	// The names of the first 20 of those queues.
+	DeniedNames []string `protobuf:"bytes,8,rep,name=denied_names,json=deniedNames,proto3" json:"denied_names,omitempty"`
+	// True in the last response of a complete search.
+	Done          bool `protobuf:"varint,9,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchProgress) Reset() {
+	*x = SearchProgress{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchProgress) ProtoMessage() {}
+
+func (x *SearchProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
+func (*SearchProgress) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *SearchProgress) GetMessages() []*StoredMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *SearchProgress) GetExamined() uint64 {
+	if x != nil {
+		return x.Examined
+	}
+	return 0
+}
+
+func (x *SearchProgress) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *SearchProgress) GetMatched() uint64 {
+	if x != nil {
+		return x.Matched
+	}
+	return 0
+}
+
+func (x *SearchProgress) GetCounts() *QueueCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *SearchProgress) GetQueuesSearched() uint64 {
+	if x != nil {
+		return x.QueuesSearched
+	}
+	return 0
+}
+
+func (x *SearchProgress) GetQueuesDenied() uint64 {
+	if x != nil {
+		return x.QueuesDenied
+	}
+	return 0
+}
+
+func (x *SearchProgress) GetDeniedNames() []string {
+	if x != nil {
+		return x.DeniedNames
+	}
+	return nil
+}
+
+func (x *SearchProgress) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 // Request message for `Inventory.Forecast`.
 type ForecastRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2140,7 +3081,7 @@ type ForecastRequest struct {
 
 func (x *ForecastRequest) Reset() {
 	*x = ForecastRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2152,7 +3093,7 @@ func (x *ForecastRequest) String() string {
 func (*ForecastRequest) ProtoMessage() {}
 
 func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +3106,7 @@ func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastRequest.ProtoReflect.Descriptor instead.
 func (*ForecastRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ForecastRequest) GetQueue() string {
@@ -2197,7 +3138,7 @@ type ForecastResponse struct {
 
 func (x *ForecastResponse) Reset() {
 	*x = ForecastResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +3150,7 @@ func (x *ForecastResponse) String() string {
 func (*ForecastResponse) ProtoMessage() {}
 
 func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +3163,7 @@ func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastResponse.ProtoReflect.Descriptor instead.
 func (*ForecastResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ForecastResponse) GetCounts() *QueueCounts {
@@ -2269,7 +3210,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +3222,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +3235,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Due) GetHorizonMs() int64 {
@@ -2332,18 +3273,20 @@ type GetTimelineRequest struct {
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The start of the range, in milliseconds since the Unix epoch and within 10 years of now. Defaults to now.
 	FromMs *int64 `protobuf:"varint,3,opt,name=from_ms,json=fromMs,proto3,oneof" json:"from_ms,omitempty"`
-	// The length of the range, from 1 ms to 10 years.
+	// The length of the range, from 1 ms to 10 years. The range is widened to whole buckets, of which there can be 500.
 	SpanMs int64 `protobuf:"varint,4,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
-	// The desired number of buckets, at most 500. If 0, the default of 100 is used. The response can have fewer buckets,
-	// or one more.
-	Buckets       uint32 `protobuf:"varint,5,opt,name=buckets,proto3" json:"buckets,omitempty"`
+	// The length of a bucket. Defaults to minutes for a span of up to 3 hours, hours up to 3 days, days up to 120 days,
+	// and otherwise months.
+	Unit CalendarUnit `protobuf:"varint,6,opt,name=unit,proto3,enum=dwell.v1.CalendarUnit" json:"unit,omitempty"`
+	// The IANA name of the time zone in which buckets start. Defaults to `UTC`.
+	TimeZone      string `protobuf:"bytes,7,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetTimelineRequest) Reset() {
 	*x = GetTimelineRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +3298,7 @@ func (x *GetTimelineRequest) String() string {
 func (*GetTimelineRequest) ProtoMessage() {}
 
 func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +3311,7 @@ func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineRequest.ProtoReflect.Descriptor instead.
 func (*GetTimelineRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetTimelineRequest) GetQueue() string {
@@ -2392,11 +3335,18 @@ func (x *GetTimelineRequest) GetSpanMs() int64 {
 	return 0
 }
 
-func (x *GetTimelineRequest) GetBuckets() uint32 {
+func (x *GetTimelineRequest) GetUnit() CalendarUnit {
 	if x != nil {
-		return x.Buckets
+		return x.Unit
 	}
-	return 0
+	return CalendarUnit_CALENDAR_UNIT_UNSPECIFIED
+}
+
+func (x *GetTimelineRequest) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
 }
 
 // Response message for `Inventory.GetTimeline`.
@@ -2404,29 +3354,29 @@ type GetTimelineResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The current cluster time, in milliseconds since the Unix epoch.
 	NowMs int64 `protobuf:"varint,1,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
-	// The start of the first bucket. The range is widened to multiples of `bucket_ms`, so that message counts are exact.
-	FromMs int64 `protobuf:"varint,2,opt,name=from_ms,json=fromMs,proto3" json:"from_ms,omitempty"`
-	// The width of each bucket, which is a multiple of 4,096 ms.
-	BucketMs int64 `protobuf:"varint,3,opt,name=bucket_ms,json=bucketMs,proto3" json:"bucket_ms,omitempty"`
 	// The consecutive buckets, including empty ones.
 	Buckets []*TimelineBucket `protobuf:"bytes,4,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// The 50 queues with the most scheduled messages in the range, in descending order.
 	Queues []*TimelineQueue `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
 	// The current message counts of the selected queues, regardless of the range.
 	Counts *QueueCounts `protobuf:"bytes,6,opt,name=counts,proto3" json:"counts,omitempty"`
-	// True if the firings of a schedule were extrapolated, because it is due more than 1,500 times.
+	// True if the firings of a calendar schedule were extrapolated, because it is due more than 1,500 times.
 	FiringsEstimated bool `protobuf:"varint,7,opt,name=firings_estimated,json=firingsEstimated,proto3" json:"firings_estimated,omitempty"`
 	// True if some queues or schedules were omitted to limit the cost. Select one queue or a shorter range.
 	Truncated bool `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	// True if the number of messages that delayed exchanges hold for the selected queue was estimated.
 	MessagesEstimated bool `protobuf:"varint,9,opt,name=messages_estimated,json=messagesEstimated,proto3" json:"messages_estimated,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The length of a bucket.
+	Unit CalendarUnit `protobuf:"varint,10,opt,name=unit,proto3,enum=dwell.v1.CalendarUnit" json:"unit,omitempty"`
+	// The time zone in which buckets start.
+	TimeZone      string `protobuf:"bytes,11,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetTimelineResponse) Reset() {
 	*x = GetTimelineResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +3388,7 @@ func (x *GetTimelineResponse) String() string {
 func (*GetTimelineResponse) ProtoMessage() {}
 
 func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,26 +3401,12 @@ func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineResponse.ProtoReflect.Descriptor instead.
 func (*GetTimelineResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetTimelineResponse) GetNowMs() int64 {
 	if x != nil {
 		return x.NowMs
-	}
-	return 0
-}
-
-func (x *GetTimelineResponse) GetFromMs() int64 {
-	if x != nil {
-		return x.FromMs
-	}
-	return 0
-}
-
-func (x *GetTimelineResponse) GetBucketMs() int64 {
-	if x != nil {
-		return x.BucketMs
 	}
 	return 0
 }
@@ -2517,20 +3453,40 @@ func (x *GetTimelineResponse) GetMessagesEstimated() bool {
 	return false
 }
 
+func (x *GetTimelineResponse) GetUnit() CalendarUnit {
+	if x != nil {
+		return x.Unit
+	}
+	return CalendarUnit_CALENDAR_UNIT_UNSPECIFIED
+}
+
+func (x *GetTimelineResponse) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
 // The counts for one interval of a timeline.
 type TimelineBucket struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of scheduled messages that become due.
 	Messages uint64 `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
 	// The number of times that a schedule is due, ignoring jitter, overlaps and the delay of its message.
-	Firings       uint64 `protobuf:"varint,2,opt,name=firings,proto3" json:"firings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Firings uint64 `protobuf:"varint,2,opt,name=firings,proto3" json:"firings,omitempty"`
+	// The start of the interval, in milliseconds since the Unix epoch.
+	StartMs int64 `protobuf:"varint,3,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
+	// The exclusive end of the interval, in milliseconds since the Unix epoch.
+	EndMs int64 `protobuf:"varint,4,opt,name=end_ms,json=endMs,proto3" json:"end_ms,omitempty"`
+	// The time zone's offset at the start, in seconds east of UTC.
+	UtcOffsetSeconds int32 `protobuf:"zigzag32,5,opt,name=utc_offset_seconds,json=utcOffsetSeconds,proto3" json:"utc_offset_seconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TimelineBucket) Reset() {
 	*x = TimelineBucket{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +3498,7 @@ func (x *TimelineBucket) String() string {
 func (*TimelineBucket) ProtoMessage() {}
 
 func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +3511,7 @@ func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineBucket.ProtoReflect.Descriptor instead.
 func (*TimelineBucket) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TimelineBucket) GetMessages() uint64 {
@@ -2568,6 +3524,27 @@ func (x *TimelineBucket) GetMessages() uint64 {
 func (x *TimelineBucket) GetFirings() uint64 {
 	if x != nil {
 		return x.Firings
+	}
+	return 0
+}
+
+func (x *TimelineBucket) GetStartMs() int64 {
+	if x != nil {
+		return x.StartMs
+	}
+	return 0
+}
+
+func (x *TimelineBucket) GetEndMs() int64 {
+	if x != nil {
+		return x.EndMs
+	}
+	return 0
+}
+
+func (x *TimelineBucket) GetUtcOffsetSeconds() int32 {
+	if x != nil {
+		return x.UtcOffsetSeconds
 	}
 	return 0
 }
@@ -2585,7 +3562,7 @@ type TimelineQueue struct {
 
 func (x *TimelineQueue) Reset() {
 	*x = TimelineQueue{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +3574,7 @@ func (x *TimelineQueue) String() string {
 func (*TimelineQueue) ProtoMessage() {}
 
 func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +3587,7 @@ func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineQueue.ProtoReflect.Descriptor instead.
 func (*TimelineQueue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TimelineQueue) GetName() string {
@@ -2643,27 +3620,38 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"onlyFailedB\x04\n" +
 	"\x02by\")\n" +
 	"\tSequences\x12\x1c\n" +
-	"\tsequences\x18\x01 \x03(\x04R\tsequences\"\x8e\x01\n" +
+	"\tsequences\x18\x01 \x03(\x04R\tsequences\"\xd9\x01\n" +
 	"\tSelection\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x16\n" +
 	"\x06revoke\x18\x03 \x01(\bR\x06revoke\x12\x10\n" +
 	"\x03all\x18\x04 \x01(\bR\x03all\x12\x17\n" +
-	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"\xa0\x03\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x1d\n" +
+	"\n" +
+	"all_queues\x18\x06 \x01(\bR\tallQueues\x12*\n" +
+	"\ahandles\x18\a \x03(\v2\x10.dwell.v1.HandleR\ahandles\"\xbd\x04\n" +
 	"\x06Filter\x12.\n" +
-	"\x06states\x18\x01 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x127\n" +
+	"\x06states\x18\x01 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x12*\n" +
+	"\x11message_id_prefix\x18\b \x01(\tR\x0fmessageIdPrefix\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\v \x01(\tR\tmessageId\x127\n" +
 	"\aheaders\x18\x02 \x03(\v2\x1d.dwell.v1.Filter.HeadersEntryR\aheaders\x12#\n" +
 	"\vdue_from_ms\x18\x03 \x01(\x03H\x00R\tdueFromMs\x88\x01\x01\x12'\n" +
 	"\rdue_before_ms\x18\x04 \x01(\x03H\x01R\vdueBeforeMs\x88\x01\x01\x12!\n" +
 	"\fpriority_min\x18\x05 \x01(\rR\vpriorityMin\x12&\n" +
 	"\fpriority_max\x18\x06 \x01(\rH\x02R\vpriorityMax\x88\x01\x01\x12%\n" +
-	"\x0eabsent_headers\x18\a \x03(\tR\rabsentHeaders\x1a:\n" +
+	"\x0eabsent_headers\x18\a \x03(\tR\rabsentHeaders\x12$\n" +
+	"\verror_group\x18\t \x01(\tH\x03R\n" +
+	"errorGroup\x88\x01\x01\x12\x1a\n" +
+	"\bretrying\x18\n" +
+	" \x01(\bR\bretrying\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0e\n" +
 	"\f_due_from_msB\x10\n" +
 	"\x0e_due_before_msB\x0f\n" +
-	"\r_priority_max\"O\n" +
+	"\r_priority_maxB\x0e\n" +
+	"\f_error_group\"O\n" +
 	"\aNewTime\x12\x1b\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
 	"\tdue_at_ms\x18\x02 \x01(\x03H\x00R\adueAtMsB\t\n" +
@@ -2698,7 +3686,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	" \x01(\bR\tduplicateJ\x04\b\v\x10\f\"o\n" +
 	"\x0eMutationResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x123\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\xd1\x02\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\x93\x03\n" +
 	"\x10MutationProgress\x12\x1a\n" +
 	"\bexamined\x18\x01 \x01(\x04R\bexamined\x12\x18\n" +
 	"\amutated\x18\x02 \x01(\x04R\amutated\x12\x16\n" +
@@ -2714,7 +3702,9 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\arevoked\x18\r \x01(\x04R\arevoked\x12\x1e\n" +
 	"\n" +
 	"superseded\x18\x0e \x01(\x04R\n" +
-	"superseded\"\xfe\x03\n" +
+	"superseded\x12\x1b\n" +
+	"\tnot_found\x18\x0f \x01(\x04R\bnotFound\x12#\n" +
+	"\rqueues_denied\x18\x10 \x01(\x04R\fqueuesDenied\"\xb8\x04\n" +
 	"\rStoredMessage\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12+\n" +
@@ -2733,7 +3723,17 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\vrouting_key\x18\f \x01(\tR\n" +
 	"routingKey\x12\x14\n" +
 	"\x05group\x18\r \x01(\tR\x05group\x12'\n" +
-	"\x06deaths\x18\x0e \x03(\v2\x0f.dwell.v1.DeathR\x06deaths\"\x80\x01\n" +
+	"\x06deaths\x18\x0e \x03(\v2\x0f.dwell.v1.DeathR\x06deaths\x128\n" +
+	"\flast_failure\x18\x14 \x01(\v2\x15.dwell.v1.LastFailureR\vlastFailure\"\xd2\x01\n" +
+	"\vLastFailure\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12-\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x15.dwell.v1.DeathReasonR\x06reason\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12\x16\n" +
+	"\x06worker\x18\x04 \x01(\tR\x06worker\x12\x13\n" +
+	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\x12\x1a\n" +
+	"\battempts\x18\x06 \x01(\rR\battempts\x12\x1f\n" +
+	"\verror_group\x18\a \x01(\tR\n" +
+	"errorGroup\"\x80\x01\n" +
 	"\x11GetMessageRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x1d\n" +
@@ -2756,7 +3756,39 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x18\n" +
 	"\aenabled\x18\x03 \x01(\bR\aenabled\x12\x1a\n" +
 	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x19\n" +
-	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\"\xb3\x02\n" +
+	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\"g\n" +
+	"\x14GetJobHistoryRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\x03 \x01(\tR\tmessageId\"a\n" +
+	"\x15GetJobHistoryResponse\x12*\n" +
+	"\x06stages\x18\x01 \x03(\v2\x12.dwell.v1.JobStageR\x06stages\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"\xf4\x01\n" +
+	"\bJobStage\x12(\n" +
+	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12.\n" +
+	"\x06events\x18\x03 \x03(\v2\x16.dwell.v1.HistoryEventR\x06events\x12&\n" +
+	"\x03gap\x18\x04 \x01(\x0e2\x14.dwell.v1.HistoryGapR\x03gap\x128\n" +
+	"\flast_failure\x18\x05 \x01(\v2\x15.dwell.v1.LastFailureR\vlastFailure\"z\n" +
+	"\x16ListErrorGroupsRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12.\n" +
+	"\x06states\x18\x02 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x12\x1a\n" +
+	"\bretrying\x18\x03 \x01(\bR\bretrying\"\xbc\x01\n" +
+	"\x17ListErrorGroupsResponse\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\bR\x04done\x12,\n" +
+	"\x06groups\x18\x02 \x03(\v2\x14.dwell.v1.ErrorGroupR\x06groups\x12\x1a\n" +
+	"\bexamined\x18\x03 \x01(\x04R\bexamined\x12\x1c\n" +
+	"\tungrouped\x18\x04 \x01(\x04R\tungrouped\x12%\n" +
+	"\x0equeues_skipped\x18\x05 \x01(\x04R\rqueuesSkipped\"\xd0\x01\n" +
+	"\n" +
+	"ErrorGroup\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
+	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1a\n" +
+	"\bmessages\x18\x03 \x01(\x04R\bmessages\x12\x1e\n" +
+	"\vfirst_at_ms\x18\x04 \x01(\x03R\tfirstAtMs\x12-\n" +
+	"\x06latest\x18\x05 \x01(\v2\x15.dwell.v1.LastFailureR\x06latest\x12'\n" +
+	"\x0flatest_sequence\x18\x06 \x01(\x04R\x0elatestSequence\"\xc7\x02\n" +
 	"\fHistoryEvent\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.dwell.v1.HistoryEventKindR\x04kind\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x1a\n" +
@@ -2767,7 +3799,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\vdisposition\x18\b \x01(\x0e2\x15.dwell.v1.DispositionR\vdisposition\x12\x1f\n" +
 	"\vstack_trace\x18\r \x01(\tR\n" +
 	"stackTrace\x12\x16\n" +
-	"\x06worker\x18\x0e \x01(\tR\x06workerJ\x04\b\a\x10\b\"\xe8\x01\n" +
+	"\x06worker\x18\x0e \x01(\tR\x06worker\x12\x12\n" +
+	"\x04user\x18\x0f \x01(\tR\x04userJ\x04\b\a\x10\b\"\xe8\x01\n" +
 	"\x15BrowseMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12,\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1b\n" +
@@ -2779,7 +3812,21 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x06filter\x18\a \x01(\v2\x10.dwell.v1.FilterR\x06filterJ\x04\b\x01\x10\x02\"u\n" +
 	"\x16BrowseMessagesResponse\x123\n" +
 	"\bmessages\x18\x01 \x03(\v2\x17.dwell.v1.StoredMessageR\bmessages\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"N\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"m\n" +
+	"\x15SearchMessagesRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
+	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\"\xc5\x02\n" +
+	"\x0eSearchProgress\x123\n" +
+	"\bmessages\x18\x01 \x03(\v2\x17.dwell.v1.StoredMessageR\bmessages\x12\x1a\n" +
+	"\bexamined\x18\x02 \x01(\x04R\bexamined\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\x04R\x05total\x12\x18\n" +
+	"\amatched\x18\x04 \x01(\x04R\amatched\x12-\n" +
+	"\x06counts\x18\x05 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\x12'\n" +
+	"\x0fqueues_searched\x18\x06 \x01(\x04R\x0equeuesSearched\x12#\n" +
+	"\rqueues_denied\x18\a \x01(\x04R\fqueuesDenied\x12!\n" +
+	"\fdenied_names\x18\b \x03(\tR\vdeniedNames\x12\x12\n" +
+	"\x04done\x18\t \x01(\bR\x04done\"N\n" +
 	"\x0fForecastRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vhorizons_ms\x18\x03 \x03(\x03R\n" +
@@ -2793,27 +3840,32 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"horizon_ms\x18\x01 \x01(\x03R\thorizonMs\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05exact\x18\x03 \x01(\bR\x05exact\x12\x18\n" +
-	"\afirings\x18\x04 \x01(\x04R\afirings\"\x8d\x01\n" +
+	"\afirings\x18\x04 \x01(\x04R\afirings\"\xc2\x01\n" +
 	"\x12GetTimelineRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1c\n" +
 	"\afrom_ms\x18\x03 \x01(\x03H\x00R\x06fromMs\x88\x01\x01\x12\x17\n" +
-	"\aspan_ms\x18\x04 \x01(\x03R\x06spanMs\x12\x18\n" +
-	"\abuckets\x18\x05 \x01(\rR\abucketsB\n" +
+	"\aspan_ms\x18\x04 \x01(\x03R\x06spanMs\x12*\n" +
+	"\x04unit\x18\x06 \x01(\x0e2\x16.dwell.v1.CalendarUnitR\x04unit\x12\x1b\n" +
+	"\ttime_zone\x18\a \x01(\tR\btimeZoneB\n" +
 	"\n" +
-	"\b_from_msJ\x04\b\x01\x10\x02\"\xf0\x02\n" +
+	"\b_from_msJ\x04\b\x01\x10\x02J\x04\b\x05\x10\x06\"\x8f\x03\n" +
 	"\x13GetTimelineResponse\x12\x15\n" +
-	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x17\n" +
-	"\afrom_ms\x18\x02 \x01(\x03R\x06fromMs\x12\x1b\n" +
-	"\tbucket_ms\x18\x03 \x01(\x03R\bbucketMs\x122\n" +
+	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x122\n" +
 	"\abuckets\x18\x04 \x03(\v2\x18.dwell.v1.TimelineBucketR\abuckets\x12/\n" +
 	"\x06queues\x18\x05 \x03(\v2\x17.dwell.v1.TimelineQueueR\x06queues\x12-\n" +
 	"\x06counts\x18\x06 \x01(\v2\x15.dwell.v1.QueueCountsR\x06counts\x12+\n" +
 	"\x11firings_estimated\x18\a \x01(\bR\x10firingsEstimated\x12\x1c\n" +
 	"\ttruncated\x18\b \x01(\bR\ttruncated\x12-\n" +
-	"\x12messages_estimated\x18\t \x01(\bR\x11messagesEstimated\"F\n" +
+	"\x12messages_estimated\x18\t \x01(\bR\x11messagesEstimated\x12*\n" +
+	"\x04unit\x18\n" +
+	" \x01(\x0e2\x16.dwell.v1.CalendarUnitR\x04unit\x12\x1b\n" +
+	"\ttime_zone\x18\v \x01(\tR\btimeZoneJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04\"\xa6\x01\n" +
 	"\x0eTimelineBucket\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x04R\bmessages\x12\x18\n" +
-	"\afirings\x18\x02 \x01(\x04R\afirings\"?\n" +
+	"\afirings\x18\x02 \x01(\x04R\afirings\x12\x19\n" +
+	"\bstart_ms\x18\x03 \x01(\x03R\astartMs\x12\x15\n" +
+	"\x06end_ms\x18\x04 \x01(\x03R\x05endMs\x12,\n" +
+	"\x12utc_offset_seconds\x18\x05 \x01(\x11R\x10utcOffsetSeconds\"?\n" +
 	"\rTimelineQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xfe\x02\n" +
@@ -2830,7 +3882,14 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x18MUTATION_OUTCOME_REVOKED\x10\t\x12\x1d\n" +
 	"\x19MUTATION_OUTCOME_REPLACED\x10\n" +
 	"\x12\x1b\n" +
-	"\x17MUTATION_OUTCOME_ROUTED\x10\v*\x91\x01\n" +
+	"\x17MUTATION_OUTCOME_ROUTED\x10\v*\x93\x01\n" +
+	"\n" +
+	"HistoryGap\x12\x1b\n" +
+	"\x17HISTORY_GAP_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14HISTORY_GAP_DISABLED\x10\x01\x12\x17\n" +
+	"\x13HISTORY_GAP_TRIMMED\x10\x02\x12\x1d\n" +
+	"\x19HISTORY_GAP_QUEUE_DELETED\x10\x03\x12\x16\n" +
+	"\x12HISTORY_GAP_DENIED\x10\x04*\x91\x01\n" +
 	"\vDisposition\x12\x1b\n" +
 	"\x17DISPOSITION_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19DISPOSITION_DEAD_LETTERED\x10\x01\x12\x18\n" +
@@ -2859,7 +3918,13 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x1bHISTORY_EVENT_KIND_REDRIVEN\x10\x11\x12\x1d\n" +
 	"\x19HISTORY_EVENT_KIND_ROUTED\x10\x12\x12!\n" +
 	"\x1dHISTORY_EVENT_KIND_UNROUTABLE\x10\x13\x12\x1e\n" +
-	"\x1aHISTORY_EVENT_KIND_DROPPED\x10\x142\x9a\a\n" +
+	"\x1aHISTORY_EVENT_KIND_DROPPED\x10\x14*\x8f\x01\n" +
+	"\fCalendarUnit\x12\x1d\n" +
+	"\x19CALENDAR_UNIT_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14CALENDAR_UNIT_MINUTE\x10\x01\x12\x16\n" +
+	"\x12CALENDAR_UNIT_HOUR\x10\x02\x12\x15\n" +
+	"\x11CALENDAR_UNIT_DAY\x10\x03\x12\x17\n" +
+	"\x13CALENDAR_UNIT_MONTH\x10\x042\x95\t\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
@@ -2872,8 +3937,11 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\n" +
 	"GetMessage\x12\x1b.dwell.v1.GetMessageRequest\x1a\x1c.dwell.v1.GetMessageResponse\x12G\n" +
 	"\n" +
-	"GetHistory\x12\x1b.dwell.v1.GetHistoryRequest\x1a\x1c.dwell.v1.GetHistoryResponse\x12S\n" +
-	"\x0eBrowseMessages\x12\x1f.dwell.v1.BrowseMessagesRequest\x1a .dwell.v1.BrowseMessagesResponse\x12A\n" +
+	"GetHistory\x12\x1b.dwell.v1.GetHistoryRequest\x1a\x1c.dwell.v1.GetHistoryResponse\x12P\n" +
+	"\rGetJobHistory\x12\x1e.dwell.v1.GetJobHistoryRequest\x1a\x1f.dwell.v1.GetJobHistoryResponse\x12X\n" +
+	"\x0fListErrorGroups\x12 .dwell.v1.ListErrorGroupsRequest\x1a!.dwell.v1.ListErrorGroupsResponse0\x01\x12S\n" +
+	"\x0eBrowseMessages\x12\x1f.dwell.v1.BrowseMessagesRequest\x1a .dwell.v1.BrowseMessagesResponse\x12M\n" +
+	"\x0eSearchMessages\x12\x1f.dwell.v1.SearchMessagesRequest\x1a\x18.dwell.v1.SearchProgress0\x01\x12A\n" +
 	"\bForecast\x12\x19.dwell.v1.ForecastRequest\x1a\x1a.dwell.v1.ForecastResponse\x12J\n" +
 	"\vGetTimeline\x12\x1c.dwell.v1.GetTimelineRequest\x1a\x1d.dwell.v1.GetTimelineResponseB|\n" +
 	"\fcom.dwell.v1B\x0eInventoryProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
@@ -2890,116 +3958,151 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_inventory_proto_rawDescData
 }
 
-var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
-	(Disposition)(0),                  // 1: dwell.v1.Disposition
-	(HistoryEventKind)(0),             // 2: dwell.v1.HistoryEventKind
-	(*Target)(nil),                    // 3: dwell.v1.Target
-	(*Sequences)(nil),                 // 4: dwell.v1.Sequences
-	(*Selection)(nil),                 // 5: dwell.v1.Selection
-	(*Filter)(nil),                    // 6: dwell.v1.Filter
-	(*NewTime)(nil),                   // 7: dwell.v1.NewTime
-	(*RecallRequest)(nil),             // 8: dwell.v1.RecallRequest
-	(*RescheduleRequest)(nil),         // 9: dwell.v1.RescheduleRequest
-	(*ExpireNowRequest)(nil),          // 10: dwell.v1.ExpireNowRequest
-	(*RecallMatchingRequest)(nil),     // 11: dwell.v1.RecallMatchingRequest
-	(*RescheduleMatchingRequest)(nil), // 12: dwell.v1.RescheduleMatchingRequest
-	(*ExpireMatchingRequest)(nil),     // 13: dwell.v1.ExpireMatchingRequest
-	(*RedriveMatchingRequest)(nil),    // 14: dwell.v1.RedriveMatchingRequest
-	(*MutationResponse)(nil),          // 15: dwell.v1.MutationResponse
-	(*MutationResult)(nil),            // 16: dwell.v1.MutationResult
-	(*MutationProgress)(nil),          // 17: dwell.v1.MutationProgress
-	(*StoredMessage)(nil),             // 18: dwell.v1.StoredMessage
-	(*GetMessageRequest)(nil),         // 19: dwell.v1.GetMessageRequest
-	(*GetMessageResponse)(nil),        // 20: dwell.v1.GetMessageResponse
-	(*GetHistoryRequest)(nil),         // 21: dwell.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 22: dwell.v1.GetHistoryResponse
-	(*HistoryEvent)(nil),              // 23: dwell.v1.HistoryEvent
-	(*BrowseMessagesRequest)(nil),     // 24: dwell.v1.BrowseMessagesRequest
-	(*BrowseMessagesResponse)(nil),    // 25: dwell.v1.BrowseMessagesResponse
-	(*ForecastRequest)(nil),           // 26: dwell.v1.ForecastRequest
-	(*ForecastResponse)(nil),          // 27: dwell.v1.ForecastResponse
-	(*Due)(nil),                       // 28: dwell.v1.Due
-	(*GetTimelineRequest)(nil),        // 29: dwell.v1.GetTimelineRequest
-	(*GetTimelineResponse)(nil),       // 30: dwell.v1.GetTimelineResponse
-	(*TimelineBucket)(nil),            // 31: dwell.v1.TimelineBucket
-	(*TimelineQueue)(nil),             // 32: dwell.v1.TimelineQueue
-	nil,                               // 33: dwell.v1.Filter.HeadersEntry
-	(MessageState)(0),                 // 34: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 35: dwell.v1.ProducerSequence
-	(*Handle)(nil),                    // 36: dwell.v1.Handle
-	(*Message)(nil),                   // 37: dwell.v1.Message
-	(*Death)(nil),                     // 38: dwell.v1.Death
-	(*QueueCounts)(nil),               // 39: dwell.v1.QueueCounts
+	(HistoryGap)(0),                   // 1: dwell.v1.HistoryGap
+	(Disposition)(0),                  // 2: dwell.v1.Disposition
+	(HistoryEventKind)(0),             // 3: dwell.v1.HistoryEventKind
+	(CalendarUnit)(0),                 // 4: dwell.v1.CalendarUnit
+	(*Target)(nil),                    // 5: dwell.v1.Target
+	(*Sequences)(nil),                 // 6: dwell.v1.Sequences
+	(*Selection)(nil),                 // 7: dwell.v1.Selection
+	(*Filter)(nil),                    // 8: dwell.v1.Filter
+	(*NewTime)(nil),                   // 9: dwell.v1.NewTime
+	(*RecallRequest)(nil),             // 10: dwell.v1.RecallRequest
+	(*RescheduleRequest)(nil),         // 11: dwell.v1.RescheduleRequest
+	(*ExpireNowRequest)(nil),          // 12: dwell.v1.ExpireNowRequest
+	(*RecallMatchingRequest)(nil),     // 13: dwell.v1.RecallMatchingRequest
+	(*RescheduleMatchingRequest)(nil), // 14: dwell.v1.RescheduleMatchingRequest
+	(*ExpireMatchingRequest)(nil),     // 15: dwell.v1.ExpireMatchingRequest
+	(*RedriveMatchingRequest)(nil),    // 16: dwell.v1.RedriveMatchingRequest
+	(*MutationResponse)(nil),          // 17: dwell.v1.MutationResponse
+	(*MutationResult)(nil),            // 18: dwell.v1.MutationResult
+	(*MutationProgress)(nil),          // 19: dwell.v1.MutationProgress
+	(*StoredMessage)(nil),             // 20: dwell.v1.StoredMessage
+	(*LastFailure)(nil),               // 21: dwell.v1.LastFailure
+	(*GetMessageRequest)(nil),         // 22: dwell.v1.GetMessageRequest
+	(*GetMessageResponse)(nil),        // 23: dwell.v1.GetMessageResponse
+	(*GetHistoryRequest)(nil),         // 24: dwell.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 25: dwell.v1.GetHistoryResponse
+	(*GetJobHistoryRequest)(nil),      // 26: dwell.v1.GetJobHistoryRequest
+	(*GetJobHistoryResponse)(nil),     // 27: dwell.v1.GetJobHistoryResponse
+	(*JobStage)(nil),                  // 28: dwell.v1.JobStage
+	(*ListErrorGroupsRequest)(nil),    // 29: dwell.v1.ListErrorGroupsRequest
+	(*ListErrorGroupsResponse)(nil),   // 30: dwell.v1.ListErrorGroupsResponse
+	(*ErrorGroup)(nil),                // 31: dwell.v1.ErrorGroup
+	(*HistoryEvent)(nil),              // 32: dwell.v1.HistoryEvent
+	(*BrowseMessagesRequest)(nil),     // 33: dwell.v1.BrowseMessagesRequest
+	(*BrowseMessagesResponse)(nil),    // 34: dwell.v1.BrowseMessagesResponse
+	(*SearchMessagesRequest)(nil),     // 35: dwell.v1.SearchMessagesRequest
+	(*SearchProgress)(nil),            // 36: dwell.v1.SearchProgress
+	(*ForecastRequest)(nil),           // 37: dwell.v1.ForecastRequest
+	(*ForecastResponse)(nil),          // 38: dwell.v1.ForecastResponse
+	(*Due)(nil),                       // 39: dwell.v1.Due
+	(*GetTimelineRequest)(nil),        // 40: dwell.v1.GetTimelineRequest
+	(*GetTimelineResponse)(nil),       // 41: dwell.v1.GetTimelineResponse
+	(*TimelineBucket)(nil),            // 42: dwell.v1.TimelineBucket
+	(*TimelineQueue)(nil),             // 43: dwell.v1.TimelineQueue
+	nil,                               // 44: dwell.v1.Filter.HeadersEntry
+	(*Handle)(nil),                    // 45: dwell.v1.Handle
+	(MessageState)(0),                 // 46: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 47: dwell.v1.ProducerSequence
+	(*Message)(nil),                   // 48: dwell.v1.Message
+	(*Death)(nil),                     // 49: dwell.v1.Death
+	(DeathReason)(0),                  // 50: dwell.v1.DeathReason
+	(*QueueCounts)(nil),               // 51: dwell.v1.QueueCounts
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
-	4,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
-	6,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	34, // 2: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	33, // 3: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
-	3,  // 4: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	35, // 5: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
-	3,  // 6: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
-	7,  // 7: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	35, // 8: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
-	3,  // 9: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	35, // 10: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
-	5,  // 11: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 12: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 13: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	5,  // 14: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	5,  // 15: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	16, // 16: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	36, // 17: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
-	0,  // 18: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	36, // 19: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	34, // 20: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	37, // 21: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	38, // 22: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
-	18, // 23: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
-	18, // 24: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	23, // 25: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
-	2,  // 26: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	1,  // 27: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	34, // 28: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	6,  // 29: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	18, // 30: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	39, // 31: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	28, // 32: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	31, // 33: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	32, // 34: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	39, // 35: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	8,  // 36: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	9,  // 37: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	10, // 38: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	11, // 39: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	12, // 40: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	13, // 41: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	14, // 42: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
-	19, // 43: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	21, // 44: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	24, // 45: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	26, // 46: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	29, // 47: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	15, // 48: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	15, // 49: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	15, // 50: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	17, // 51: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	17, // 52: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	17, // 53: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	17, // 54: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
-	20, // 55: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	22, // 56: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	25, // 57: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	27, // 58: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	30, // 59: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	48, // [48:60] is the sub-list for method output_type
-	36, // [36:48] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
+	8,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
+	45, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
+	46, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	44, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
+	47, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
+	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
+	47, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 10: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
+	47, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	7,  // 12: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
+	9,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
+	7,  // 15: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 16: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
+	18, // 17: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
+	45, // 18: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	0,  // 19: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
+	45, // 20: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	46, // 21: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	48, // 22: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	49, // 23: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	21, // 24: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
+	50, // 25: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	20, // 26: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
+	20, // 27: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
+	32, // 28: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	28, // 29: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
+	45, // 30: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	46, // 31: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	32, // 32: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
+	1,  // 33: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
+	21, // 34: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
+	46, // 35: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	31, // 36: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
+	21, // 37: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
+	3,  // 38: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	2,  // 39: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	46, // 40: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	8,  // 41: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	20, // 42: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	8,  // 43: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
+	20, // 44: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
+	51, // 45: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	51, // 46: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	39, // 47: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	4,  // 48: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
+	42, // 49: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	43, // 50: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	51, // 51: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	4,  // 52: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
+	10, // 53: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 54: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 55: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	13, // 56: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	14, // 57: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	15, // 58: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	16, // 59: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
+	22, // 60: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	24, // 61: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	26, // 62: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	29, // 63: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	33, // 64: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	35, // 65: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	37, // 66: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	40, // 67: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	17, // 68: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	17, // 69: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	17, // 70: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	19, // 71: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	19, // 72: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	19, // 73: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	19, // 74: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
+	23, // 75: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	25, // 76: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	27, // 77: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	30, // 78: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	34, // 79: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	36, // 80: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	38, // 81: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	41, // 82: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	68, // [68:83] is the sub-list for method output_type
+	53, // [53:68] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -3018,14 +4121,14 @@ func file_dwell_v1_inventory_proto_init() {
 		(*NewTime_DelayMs)(nil),
 		(*NewTime_DueAtMs)(nil),
 	}
-	file_dwell_v1_inventory_proto_msgTypes[26].OneofWrappers = []any{}
+	file_dwell_v1_inventory_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   31,
+			NumEnums:      5,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

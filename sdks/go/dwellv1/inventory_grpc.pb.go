@@ -30,7 +30,10 @@ const (
 	Inventory_RedriveMatching_FullMethodName    = "/dwell.v1.Inventory/RedriveMatching"
 	Inventory_GetMessage_FullMethodName         = "/dwell.v1.Inventory/GetMessage"
 	Inventory_GetHistory_FullMethodName         = "/dwell.v1.Inventory/GetHistory"
+	Inventory_GetJobHistory_FullMethodName      = "/dwell.v1.Inventory/GetJobHistory"
+	Inventory_ListErrorGroups_FullMethodName    = "/dwell.v1.Inventory/ListErrorGroups"
 	Inventory_BrowseMessages_FullMethodName     = "/dwell.v1.Inventory/BrowseMessages"
+	Inventory_SearchMessages_FullMethodName     = "/dwell.v1.Inventory/SearchMessages"
 	Inventory_Forecast_FullMethodName           = "/dwell.v1.Inventory/Forecast"
 	Inventory_GetTimeline_FullMethodName        = "/dwell.v1.Inventory/GetTimeline"
 )
@@ -62,7 +65,7 @@ type InventoryClient interface {
 	Reschedule(ctx context.Context, in *RescheduleRequest, opts ...grpc.CallOption) (*MutationResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(ctx context.Context, in *ExpireNowRequest, opts ...grpc.CallOption) (*MutationResponse, error)
-	// Recalls all messages in a queue that match a filter.
+	// Recalls all messages that match a filter, in one queue or in all queues, or the messages with the given handles.
 	//
 	// The server processes messages in bounded batches, interleaved with other requests, and sends a progress update
 	// after each batch. If the call is cancelled, the server stops after the current batch. Completed batches are not
@@ -76,10 +79,10 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid. No messages were changed.
 	RecallMatching(ctx context.Context, in *RecallMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
-	// Reschedules all messages in a queue that match a filter. Batching, dry runs and errors are the same as for
+	// Reschedules all selected messages. Batching, dry runs and errors are the same as for
 	// `RecallMatching`.
 	RescheduleMatching(ctx context.Context, in *RescheduleMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
-	// Expires all messages in a queue that match a filter. Batching, dry runs and errors are the same as for
+	// Expires all selected messages. Batching, dry runs and errors are the same as for
 	// `RecallMatching`.
 	ExpireMatching(ctx context.Context, in *ExpireMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
 	// Moves matching messages from a dead-letter queue back to the queue that last dead-lettered them, or to `to_queue`.
@@ -110,6 +113,22 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (*GetHistoryResponse, error)
+	// Gets the history of one job in every queue that it was dead-lettered or redriven through, before and after the
+	// given message. It includes each failed attempt with its error, stack trace and worker.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist, or has no record of `message_id`.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	GetJobHistory(ctx context.Context, in *GetJobHistoryRequest, opts ...grpc.CallOption) (*GetJobHistoryResponse, error)
+	// Groups dead letters, failed messages and retries by their last error, ignoring numbers and IDs. The server reads all
+	// selected messages in paced steps and reports its progress, so the result is not a snapshot.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	ListErrorGroups(ctx context.Context, in *ListErrorGroupsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListErrorGroupsResponse], error)
 	// Lists the messages in a queue that are in the given state and match an optional filter. The server examines a
 	// limited number of messages per page, so a filtered page can be short or empty even if more pages follow.
 	//
@@ -118,12 +137,27 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	BrowseMessages(ctx context.Context, in *BrowseMessagesRequest, opts ...grpc.CallOption) (*BrowseMessagesResponse, error)
+	// Finds all messages that match a filter, in one queue or in all queues that the user may browse. The stream reports
+	// progress about ten times per second. The result is complete only if the last response has `done` set. Cancel the
+	// call to stop the search.
+	//
+	// The search covers the messages that existed when it started. A message that changes state in the meantime is counted
+	// once. One that moves to another queue can be missed if it is delayed there, if it is a dead letter without an ID, or
+	// if more than 100,000 messages match. A message in a delayed exchange is counted in each queue that will receive it.
+	// If there is none, or one of them is not searched, it is counted in the exchange's holding queue instead.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	// - `RESOURCE_EXHAUSTED`: Too many searches are running.
+	SearchMessages(ctx context.Context, in *SearchMessagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SearchProgress], error)
 	// Returns a queue's message counts by state, and the number of scheduled messages due within each time horizon. The
 	// cost is independent of the number of messages.
 	Forecast(ctx context.Context, in *ForecastRequest, opts ...grpc.CallOption) (*ForecastResponse, error)
 	// Returns a histogram of the scheduled messages and schedule firings in a time range, for one queue or for all queues
-	// that the user can list. It reads stored counts, so the cost is independent of the number of messages. Queues are
-	// read in batches, so the result for many queues is not a snapshot.
+	// that the user can list. Buckets are whole minutes, hours, days or months in a time zone. It reads stored counts
+	// instead of messages. They are read in batches, so the result for many queues or a long range is not a snapshot.
 	//
 	// Errors:
 	//
@@ -266,6 +300,35 @@ func (c *inventoryClient) GetHistory(ctx context.Context, in *GetHistoryRequest,
 	return out, nil
 }
 
+func (c *inventoryClient) GetJobHistory(ctx context.Context, in *GetJobHistoryRequest, opts ...grpc.CallOption) (*GetJobHistoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetJobHistoryResponse)
+	err := c.cc.Invoke(ctx, Inventory_GetJobHistory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *inventoryClient) ListErrorGroups(ctx context.Context, in *ListErrorGroupsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListErrorGroupsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[4], Inventory_ListErrorGroups_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListErrorGroupsRequest, ListErrorGroupsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Inventory_ListErrorGroupsClient = grpc.ServerStreamingClient[ListErrorGroupsResponse]
+
 func (c *inventoryClient) BrowseMessages(ctx context.Context, in *BrowseMessagesRequest, opts ...grpc.CallOption) (*BrowseMessagesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BrowseMessagesResponse)
@@ -275,6 +338,25 @@ func (c *inventoryClient) BrowseMessages(ctx context.Context, in *BrowseMessages
 	}
 	return out, nil
 }
+
+func (c *inventoryClient) SearchMessages(ctx context.Context, in *SearchMessagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SearchProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[5], Inventory_SearchMessages_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[SearchMessagesRequest, SearchProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Inventory_SearchMessagesClient = grpc.ServerStreamingClient[SearchProgress]
 
 func (c *inventoryClient) Forecast(ctx context.Context, in *ForecastRequest, opts ...grpc.CallOption) (*ForecastResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -323,7 +405,7 @@ type InventoryServer interface {
 	Reschedule(context.Context, *RescheduleRequest) (*MutationResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(context.Context, *ExpireNowRequest) (*MutationResponse, error)
-	// Recalls all messages in a queue that match a filter.
+	// Recalls all messages that match a filter, in one queue or in all queues, or the messages with the given handles.
 	//
 	// The server processes messages in bounded batches, interleaved with other requests, and sends a progress update
 	// after each batch. If the call is cancelled, the server stops after the current batch. Completed batches are not
@@ -337,10 +419,10 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid. No messages were changed.
 	RecallMatching(*RecallMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
-	// Reschedules all messages in a queue that match a filter. Batching, dry runs and errors are the same as for
+	// Reschedules all selected messages. Batching, dry runs and errors are the same as for
 	// `RecallMatching`.
 	RescheduleMatching(*RescheduleMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
-	// Expires all messages in a queue that match a filter. Batching, dry runs and errors are the same as for
+	// Expires all selected messages. Batching, dry runs and errors are the same as for
 	// `RecallMatching`.
 	ExpireMatching(*ExpireMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
 	// Moves matching messages from a dead-letter queue back to the queue that last dead-lettered them, or to `to_queue`.
@@ -371,6 +453,22 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	GetHistory(context.Context, *GetHistoryRequest) (*GetHistoryResponse, error)
+	// Gets the history of one job in every queue that it was dead-lettered or redriven through, before and after the
+	// given message. It includes each failed attempt with its error, stack trace and worker.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist, or has no record of `message_id`.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	GetJobHistory(context.Context, *GetJobHistoryRequest) (*GetJobHistoryResponse, error)
+	// Groups dead letters, failed messages and retries by their last error, ignoring numbers and IDs. The server reads all
+	// selected messages in paced steps and reports its progress, so the result is not a snapshot.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	ListErrorGroups(*ListErrorGroupsRequest, grpc.ServerStreamingServer[ListErrorGroupsResponse]) error
 	// Lists the messages in a queue that are in the given state and match an optional filter. The server examines a
 	// limited number of messages per page, so a filtered page can be short or empty even if more pages follow.
 	//
@@ -379,12 +477,27 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	BrowseMessages(context.Context, *BrowseMessagesRequest) (*BrowseMessagesResponse, error)
+	// Finds all messages that match a filter, in one queue or in all queues that the user may browse. The stream reports
+	// progress about ten times per second. The result is complete only if the last response has `done` set. Cancel the
+	// call to stop the search.
+	//
+	// The search covers the messages that existed when it started. A message that changes state in the meantime is counted
+	// once. One that moves to another queue can be missed if it is delayed there, if it is a dead letter without an ID, or
+	// if more than 100,000 messages match. A message in a delayed exchange is counted in each queue that will receive it.
+	// If there is none, or one of them is not searched, it is counted in the exchange's holding queue instead.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	// - `RESOURCE_EXHAUSTED`: Too many searches are running.
+	SearchMessages(*SearchMessagesRequest, grpc.ServerStreamingServer[SearchProgress]) error
 	// Returns a queue's message counts by state, and the number of scheduled messages due within each time horizon. The
 	// cost is independent of the number of messages.
 	Forecast(context.Context, *ForecastRequest) (*ForecastResponse, error)
 	// Returns a histogram of the scheduled messages and schedule firings in a time range, for one queue or for all queues
-	// that the user can list. It reads stored counts, so the cost is independent of the number of messages. Queues are
-	// read in batches, so the result for many queues is not a snapshot.
+	// that the user can list. Buckets are whole minutes, hours, days or months in a time zone. It reads stored counts
+	// instead of messages. They are read in batches, so the result for many queues or a long range is not a snapshot.
 	//
 	// Errors:
 	//
@@ -428,8 +541,17 @@ func (UnimplementedInventoryServer) GetMessage(context.Context, *GetMessageReque
 func (UnimplementedInventoryServer) GetHistory(context.Context, *GetHistoryRequest) (*GetHistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetHistory not implemented")
 }
+func (UnimplementedInventoryServer) GetJobHistory(context.Context, *GetJobHistoryRequest) (*GetJobHistoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetJobHistory not implemented")
+}
+func (UnimplementedInventoryServer) ListErrorGroups(*ListErrorGroupsRequest, grpc.ServerStreamingServer[ListErrorGroupsResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListErrorGroups not implemented")
+}
 func (UnimplementedInventoryServer) BrowseMessages(context.Context, *BrowseMessagesRequest) (*BrowseMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BrowseMessages not implemented")
+}
+func (UnimplementedInventoryServer) SearchMessages(*SearchMessagesRequest, grpc.ServerStreamingServer[SearchProgress]) error {
+	return status.Error(codes.Unimplemented, "method SearchMessages not implemented")
 }
 func (UnimplementedInventoryServer) Forecast(context.Context, *ForecastRequest) (*ForecastResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Forecast not implemented")
@@ -592,6 +714,35 @@ func _Inventory_GetHistory_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Inventory_GetJobHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetJobHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InventoryServer).GetJobHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inventory_GetJobHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InventoryServer).GetJobHistory(ctx, req.(*GetJobHistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Inventory_ListErrorGroups_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListErrorGroupsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(InventoryServer).ListErrorGroups(m, &grpc.GenericServerStream[ListErrorGroupsRequest, ListErrorGroupsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Inventory_ListErrorGroupsServer = grpc.ServerStreamingServer[ListErrorGroupsResponse]
+
 func _Inventory_BrowseMessages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BrowseMessagesRequest)
 	if err := dec(in); err != nil {
@@ -609,6 +760,17 @@ func _Inventory_BrowseMessages_Handler(srv interface{}, ctx context.Context, dec
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _Inventory_SearchMessages_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(SearchMessagesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(InventoryServer).SearchMessages(m, &grpc.GenericServerStream[SearchMessagesRequest, SearchProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Inventory_SearchMessagesServer = grpc.ServerStreamingServer[SearchProgress]
 
 func _Inventory_Forecast_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ForecastRequest)
@@ -674,6 +836,10 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Inventory_GetHistory_Handler,
 		},
 		{
+			MethodName: "GetJobHistory",
+			Handler:    _Inventory_GetJobHistory_Handler,
+		},
+		{
 			MethodName: "BrowseMessages",
 			Handler:    _Inventory_BrowseMessages_Handler,
 		},
@@ -705,6 +871,16 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "RedriveMatching",
 			Handler:       _Inventory_RedriveMatching_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListErrorGroups",
+			Handler:       _Inventory_ListErrorGroups_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "SearchMessages",
+			Handler:       _Inventory_SearchMessages_Handler,
 			ServerStreams: true,
 		},
 	},

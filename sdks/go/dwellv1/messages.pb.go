@@ -1417,7 +1417,11 @@ type Attach struct {
 	Epoch uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// A random number that is the same in all of these requests. It lets another client take over the `consumer_id` with a
 	// lower `epoch`. It can be 0 if the client never reuses a `consumer_id`.
-	InstanceId    uint64 `protobuf:"fixed64,16,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	InstanceId uint64 `protobuf:"fixed64,16,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	// The name under which `Queues.ListConsumers` shows the consumer, such as `host:pid`. At most 255 bytes.
+	Worker string `protobuf:"bytes,17,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The IP address and port of the client for which a gateway consumes. It is shown with the gateway's own address.
+	ClientAddress string `protobuf:"bytes,18,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1555,6 +1559,20 @@ func (x *Attach) GetInstanceId() uint64 {
 		return x.InstanceId
 	}
 	return 0
+}
+
+func (x *Attach) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *Attach) GetClientAddress() string {
+	if x != nil {
+		return x.ClientAddress
+	}
+	return ""
 }
 
 // A request for more messages in on-demand mode. It has no effect outside that mode.
@@ -3646,7 +3664,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\astarted\x18\t \x01(\x04H\x01R\astarted\x88\x01\x01B\t\n" +
 	"\arequestB\n" +
 	"\n" +
-	"\b_started\"\x81\x04\n" +
+	"\b_started\"\xc0\x04\n" +
 	"\x06Attach\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vconsumer_id\x18\x03 \x01(\tR\n" +
@@ -3665,7 +3683,9 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\freconnecting\x18\x0e \x01(\bR\freconnecting\x12\x14\n" +
 	"\x05epoch\x18\x0f \x01(\x04R\x05epoch\x12\x1f\n" +
 	"\vinstance_id\x18\x10 \x01(\x06R\n" +
-	"instanceIdJ\x04\b\x01\x10\x02\"\x1e\n" +
+	"instanceId\x12\x16\n" +
+	"\x06worker\x18\x11 \x01(\tR\x06worker\x12%\n" +
+	"\x0eclient_address\x18\x12 \x01(\tR\rclientAddressJ\x04\b\x01\x10\x02\"\x1e\n" +
 	"\x06Demand\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"S\n" +
 	"\tSettleAck\x12\x1d\n" +

@@ -836,8 +836,8 @@ type HistorySettings struct {
 	RetentionMs int64 `protobuf:"varint,2,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
 	// The size above which the oldest events are deleted, from 4 KiB to 1 GiB. If 0, the default of 16 MiB is used.
 	BytesMax uint64 `protobuf:"varint,3,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
-	// If true, every message is recorded. By default, the history of a message without a `message_id` contains only the
-	// failures that have a reason.
+	// If true, every message is recorded. By default, the history of a message without a `message_id` starts at its first
+	// failed attempt.
 	AllMessages   bool `protobuf:"varint,4,opt,name=all_messages,json=allMessages,proto3" json:"all_messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1405,13 +1405,16 @@ type Queue struct {
 	Deliverable uint64 `protobuf:"varint,26,opt,name=deliverable,proto3" json:"deliverable,omitempty"`
 	// The size of the queue's message history, in bytes.
 	HistoryBytes uint64 `protobuf:"varint,27,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
-	// The time at which the oldest deliverable message became ready, or 0 if there is none. With `round_robin`, this
-	// refers to the message whose turn is next.
+	// The time at which the oldest ready message became ready, or 0 if there is none. Its age is the queue's lateness.
 	OldestDueAtMs int64 `protobuf:"varint,28,opt,name=oldest_due_at_ms,json=oldestDueAtMs,proto3" json:"oldest_due_at_ms,omitempty"`
 	// True if a message that may have crashed a consumer waits for an idle consumer, so that it can run alone.
 	HasSuspect bool `protobuf:"varint,35,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
 	// The highest `DeclareQueueRequest.version` that the queue was declared with.
-	Version       uint32 `protobuf:"varint,36,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint32 `protobuf:"varint,36,opt,name=version,proto3" json:"version,omitempty"`
+	// The queue's status and its cause.
+	Health *QueueHealth `protobuf:"bytes,37,opt,name=health,proto3" json:"health,omitempty"`
+	// The rates during the last 5 to 10 seconds. Not set in the first seconds after the node has started.
+	Rates         *QueueRates `protobuf:"bytes,38,opt,name=rates,proto3" json:"rates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1584,6 +1587,20 @@ func (x *Queue) GetVersion() uint32 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *Queue) GetHealth() *QueueHealth {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+func (x *Queue) GetRates() *QueueRates {
+	if x != nil {
+		return x.Rates
+	}
+	return nil
 }
 
 // Request message for `Queues.DeclareQueue`.
@@ -1978,9 +1995,12 @@ type ListQueuesRequest struct {
 	// The `next_page_token` from the previous response, or empty for the first page.
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// If set, only names that contain this text are returned.
-	NameContains  string `protobuf:"bytes,5,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NameContains string `protobuf:"bytes,5,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
+	// If true, late queues come first, then failing and paused ones, each ordered by name. A queue whose status changes
+	// between two pages can be missed or repeated.
+	UnhealthyFirst bool `protobuf:"varint,6,opt,name=unhealthy_first,json=unhealthyFirst,proto3" json:"unhealthy_first,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListQueuesRequest) Reset() {
@@ -2041,10 +2061,17 @@ func (x *ListQueuesRequest) GetNameContains() string {
 	return ""
 }
 
+func (x *ListQueuesRequest) GetUnhealthyFirst() bool {
+	if x != nil {
+		return x.UnhealthyFirst
+	}
+	return false
+}
+
 // Response message for `Queues.ListQueues`.
 type ListQueuesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The queues, ordered by name.
+	// The queues.
 	Queues []*Queue `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
 	// The token for the next page, or empty if this is the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -2101,8 +2128,8 @@ type DescribeQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the queue.
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// If true, the call also restarts the queue's idle TTL, like a passive declaration in AMQP. It then requires any
-	// permission on the queue instead of read permission. Do not combine this with a stale read.
+	// If true, the call also restarts the queue's idle TTL, like a passive declaration in AMQP. This is ignored if the
+	// user may only view or browse the queue. Do not combine this with a stale read.
 	Renew         bool `protobuf:"varint,3,opt,name=renew,proto3" json:"renew,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2202,7 +2229,7 @@ var File_dwell_v1_queues_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xff\t\n" +
+	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\xff\t\n" +
 	"\rQueueSettings\x12(\n" +
 	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12(\n" +
 	"\x10default_delay_ms\x18\x03 \x01(\x03R\x0edefaultDelayMs\x12$\n" +
@@ -2301,7 +2328,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\breplaced\x18\x1a \x01(\x04R\breplaced\x12\x18\n" +
 	"\arevoked\x18\x1b \x01(\x04R\arevoked\x12\x18\n" +
 	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\x12%\n" +
-	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xa2\x06\n" +
+	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xfd\x06\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12-\n" +
@@ -2324,7 +2351,9 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x10oldest_due_at_ms\x18\x1c \x01(\x03R\roldestDueAtMs\x12\x1f\n" +
 	"\vhas_suspect\x18# \x01(\bR\n" +
 	"hasSuspect\x12\x18\n" +
-	"\aversion\x18$ \x01(\rR\aversion\"\xa5\x01\n" +
+	"\aversion\x18$ \x01(\rR\aversion\x12-\n" +
+	"\x06health\x18% \x01(\v2\x15.dwell.v1.QueueHealthR\x06health\x12*\n" +
+	"\x05rates\x18& \x01(\v2\x14.dwell.v1.QueueRatesR\x05rates\"\xa5\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
@@ -2349,13 +2378,14 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x12#\n" +
 	"\rignore_leased\x18\x05 \x01(\bR\fignoreLeasedJ\x04\b\x01\x10\x02\"1\n" +
 	"\x13DeleteQueueResponse\x12\x1a\n" +
-	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\x92\x01\n" +
+	"\bmessages\x18\x01 \x01(\x04R\bmessages\"\xbb\x01\n" +
 	"\x11ListQueuesRequest\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12#\n" +
-	"\rname_contains\x18\x05 \x01(\tR\fnameContainsJ\x04\b\x01\x10\x02\"e\n" +
+	"\rname_contains\x18\x05 \x01(\tR\fnameContains\x12'\n" +
+	"\x0funhealthy_first\x18\x06 \x01(\bR\x0eunhealthyFirstJ\x04\b\x01\x10\x02\"e\n" +
 	"\x12ListQueuesResponse\x12'\n" +
 	"\x06queues\x18\x01 \x03(\v2\x0f.dwell.v1.QueueR\x06queues\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"H\n" +
@@ -2390,14 +2420,16 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x0eExclusiveOwner\x12\x1f\n" +
 	"\x1bEXCLUSIVE_OWNER_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXCLUSIVE_OWNER_ATTACHED\x10\x01\x12\x1c\n" +
-	"\x18EXCLUSIVE_OWNER_DETACHED\x10\x022\x8a\x03\n" +
+	"\x18EXCLUSIVE_OWNER_DETACHED\x10\x022\xb4\x04\n" +
 	"\x06Queues\x12M\n" +
 	"\fDeclareQueue\x12\x1d.dwell.v1.DeclareQueueRequest\x1a\x1e.dwell.v1.DeclareQueueResponse\x12J\n" +
 	"\vUpdateQueue\x12\x1c.dwell.v1.UpdateQueueRequest\x1a\x1d.dwell.v1.UpdateQueueResponse\x12J\n" +
 	"\vDeleteQueue\x12\x1c.dwell.v1.DeleteQueueRequest\x1a\x1d.dwell.v1.DeleteQueueResponse\x12G\n" +
 	"\n" +
 	"ListQueues\x12\x1b.dwell.v1.ListQueuesRequest\x1a\x1c.dwell.v1.ListQueuesResponse\x12P\n" +
-	"\rDescribeQueue\x12\x1e.dwell.v1.DescribeQueueRequest\x1a\x1f.dwell.v1.DescribeQueueResponseBy\n" +
+	"\rDescribeQueue\x12\x1e.dwell.v1.DescribeQueueRequest\x1a\x1f.dwell.v1.DescribeQueueResponse\x12P\n" +
+	"\rListConsumers\x12\x1e.dwell.v1.ListConsumersRequest\x1a\x1f.dwell.v1.ListConsumersResponse\x12V\n" +
+	"\x0fGetQueueSamples\x12 .dwell.v1.GetQueueSamplesRequest\x1a!.dwell.v1.GetQueueSamplesResponseBy\n" +
 	"\fcom.dwell.v1B\vQueuesProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
 
 var (
@@ -2415,32 +2447,38 @@ func file_dwell_v1_queues_proto_rawDescGZIP() []byte {
 var file_dwell_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_dwell_v1_queues_proto_goTypes = []any{
-	(DeadLetterStrategy)(0),       // 0: dwell.v1.DeadLetterStrategy
-	(QueueType)(0),                // 1: dwell.v1.QueueType
-	(AmqpOverflow)(0),             // 2: dwell.v1.AmqpOverflow
-	(Overflow)(0),                 // 3: dwell.v1.Overflow
-	(BackoffKind)(0),              // 4: dwell.v1.BackoffKind
-	(ExclusiveOwner)(0),           // 5: dwell.v1.ExclusiveOwner
-	(*QueueSettings)(nil),         // 6: dwell.v1.QueueSettings
-	(*FailedSettings)(nil),        // 7: dwell.v1.FailedSettings
-	(*RateLimit)(nil),             // 8: dwell.v1.RateLimit
-	(*HistorySettings)(nil),       // 9: dwell.v1.HistorySettings
-	(*AmqpSettings)(nil),          // 10: dwell.v1.AmqpSettings
-	(*DeadLetter)(nil),            // 11: dwell.v1.DeadLetter
-	(*Backoff)(nil),               // 12: dwell.v1.Backoff
-	(*QueueTotals)(nil),           // 13: dwell.v1.QueueTotals
-	(*Queue)(nil),                 // 14: dwell.v1.Queue
-	(*DeclareQueueRequest)(nil),   // 15: dwell.v1.DeclareQueueRequest
-	(*DeclareQueueResponse)(nil),  // 16: dwell.v1.DeclareQueueResponse
-	(*UpdateQueueRequest)(nil),    // 17: dwell.v1.UpdateQueueRequest
-	(*UpdateQueueResponse)(nil),   // 18: dwell.v1.UpdateQueueResponse
-	(*DeleteQueueRequest)(nil),    // 19: dwell.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),   // 20: dwell.v1.DeleteQueueResponse
-	(*ListQueuesRequest)(nil),     // 21: dwell.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),    // 22: dwell.v1.ListQueuesResponse
-	(*DescribeQueueRequest)(nil),  // 23: dwell.v1.DescribeQueueRequest
-	(*DescribeQueueResponse)(nil), // 24: dwell.v1.DescribeQueueResponse
-	(*QueueCounts)(nil),           // 25: dwell.v1.QueueCounts
+	(DeadLetterStrategy)(0),         // 0: dwell.v1.DeadLetterStrategy
+	(QueueType)(0),                  // 1: dwell.v1.QueueType
+	(AmqpOverflow)(0),               // 2: dwell.v1.AmqpOverflow
+	(Overflow)(0),                   // 3: dwell.v1.Overflow
+	(BackoffKind)(0),                // 4: dwell.v1.BackoffKind
+	(ExclusiveOwner)(0),             // 5: dwell.v1.ExclusiveOwner
+	(*QueueSettings)(nil),           // 6: dwell.v1.QueueSettings
+	(*FailedSettings)(nil),          // 7: dwell.v1.FailedSettings
+	(*RateLimit)(nil),               // 8: dwell.v1.RateLimit
+	(*HistorySettings)(nil),         // 9: dwell.v1.HistorySettings
+	(*AmqpSettings)(nil),            // 10: dwell.v1.AmqpSettings
+	(*DeadLetter)(nil),              // 11: dwell.v1.DeadLetter
+	(*Backoff)(nil),                 // 12: dwell.v1.Backoff
+	(*QueueTotals)(nil),             // 13: dwell.v1.QueueTotals
+	(*Queue)(nil),                   // 14: dwell.v1.Queue
+	(*DeclareQueueRequest)(nil),     // 15: dwell.v1.DeclareQueueRequest
+	(*DeclareQueueResponse)(nil),    // 16: dwell.v1.DeclareQueueResponse
+	(*UpdateQueueRequest)(nil),      // 17: dwell.v1.UpdateQueueRequest
+	(*UpdateQueueResponse)(nil),     // 18: dwell.v1.UpdateQueueResponse
+	(*DeleteQueueRequest)(nil),      // 19: dwell.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),     // 20: dwell.v1.DeleteQueueResponse
+	(*ListQueuesRequest)(nil),       // 21: dwell.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 22: dwell.v1.ListQueuesResponse
+	(*DescribeQueueRequest)(nil),    // 23: dwell.v1.DescribeQueueRequest
+	(*DescribeQueueResponse)(nil),   // 24: dwell.v1.DescribeQueueResponse
+	(*QueueCounts)(nil),             // 25: dwell.v1.QueueCounts
+	(*QueueHealth)(nil),             // 26: dwell.v1.QueueHealth
+	(*QueueRates)(nil),              // 27: dwell.v1.QueueRates
+	(*ListConsumersRequest)(nil),    // 28: dwell.v1.ListConsumersRequest
+	(*GetQueueSamplesRequest)(nil),  // 29: dwell.v1.GetQueueSamplesRequest
+	(*ListConsumersResponse)(nil),   // 30: dwell.v1.ListConsumersResponse
+	(*GetQueueSamplesResponse)(nil), // 31: dwell.v1.GetQueueSamplesResponse
 }
 var file_dwell_v1_queues_proto_depIdxs = []int32{
 	3,  // 0: dwell.v1.QueueSettings.overflow:type_name -> dwell.v1.Overflow
@@ -2461,25 +2499,31 @@ var file_dwell_v1_queues_proto_depIdxs = []int32{
 	5,  // 15: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
 	6,  // 16: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
 	6,  // 17: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
-	6,  // 18: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	6,  // 19: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	14, // 20: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
-	14, // 21: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
-	15, // 22: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
-	17, // 23: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
-	19, // 24: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
-	21, // 25: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
-	23, // 26: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
-	16, // 27: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
-	18, // 28: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
-	20, // 29: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
-	22, // 30: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
-	24, // 31: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
-	27, // [27:32] is the sub-list for method output_type
-	22, // [22:27] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	26, // 18: dwell.v1.Queue.health:type_name -> dwell.v1.QueueHealth
+	27, // 19: dwell.v1.Queue.rates:type_name -> dwell.v1.QueueRates
+	6,  // 20: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	6,  // 21: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	14, // 22: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
+	14, // 23: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
+	15, // 24: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
+	17, // 25: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
+	19, // 26: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
+	21, // 27: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
+	23, // 28: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
+	28, // 29: dwell.v1.Queues.ListConsumers:input_type -> dwell.v1.ListConsumersRequest
+	29, // 30: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
+	16, // 31: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
+	18, // 32: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
+	20, // 33: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
+	22, // 34: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
+	24, // 35: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
+	30, // 36: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
+	31, // 37: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
+	31, // [31:38] is the sub-list for method output_type
+	24, // [24:31] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_queues_proto_init() }
@@ -2488,6 +2532,7 @@ func file_dwell_v1_queues_proto_init() {
 		return
 	}
 	file_dwell_v1_messages_proto_init()
+	file_dwell_v1_queue_health_proto_init()
 	file_dwell_v1_queues_proto_msgTypes[0].OneofWrappers = []any{}
 	file_dwell_v1_queues_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}

@@ -21,11 +21,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Queues_DeclareQueue_FullMethodName  = "/dwell.v1.Queues/DeclareQueue"
-	Queues_UpdateQueue_FullMethodName   = "/dwell.v1.Queues/UpdateQueue"
-	Queues_DeleteQueue_FullMethodName   = "/dwell.v1.Queues/DeleteQueue"
-	Queues_ListQueues_FullMethodName    = "/dwell.v1.Queues/ListQueues"
-	Queues_DescribeQueue_FullMethodName = "/dwell.v1.Queues/DescribeQueue"
+	Queues_DeclareQueue_FullMethodName    = "/dwell.v1.Queues/DeclareQueue"
+	Queues_UpdateQueue_FullMethodName     = "/dwell.v1.Queues/UpdateQueue"
+	Queues_DeleteQueue_FullMethodName     = "/dwell.v1.Queues/DeleteQueue"
+	Queues_ListQueues_FullMethodName      = "/dwell.v1.Queues/ListQueues"
+	Queues_DescribeQueue_FullMethodName   = "/dwell.v1.Queues/DescribeQueue"
+	Queues_ListConsumers_FullMethodName   = "/dwell.v1.Queues/ListConsumers"
+	Queues_GetQueueSamples_FullMethodName = "/dwell.v1.Queues/GetQueueSamples"
 )
 
 // QueuesClient is the client API for Queues service.
@@ -65,12 +67,26 @@ type QueuesClient interface {
 	DeleteQueue(ctx context.Context, in *DeleteQueueRequest, opts ...grpc.CallOption) (*DeleteQueueResponse, error)
 	// Lists queues, ordered by name. Users other than administrators see only the queues on which they have a permission.
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
-	// Gets a queue's settings and message counts.
+	// Gets a queue's settings, message counts and health.
 	//
 	// Errors:
 	//
 	// - `NOT_FOUND`: The queue does not exist.
 	DescribeQueue(ctx context.Context, in *DescribeQueueRequest, opts ...grpc.CallOption) (*DescribeQueueResponse, error)
+	// Lists the streaming consumers of a queue. Clients that call `Messages.Receive` have no session and are not listed.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
+	// Gets a queue's depth, rates and lateness during the last hour. Samples are about 15 seconds apart, or more while
+	// the queue is unchanged or the node has hundreds of busy queues. Each replica keeps its own samples in memory, so
+	// they survive a failover, but start again when a node restarts.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	GetQueueSamples(ctx context.Context, in *GetQueueSamplesRequest, opts ...grpc.CallOption) (*GetQueueSamplesResponse, error)
 }
 
 type queuesClient struct {
@@ -131,6 +147,26 @@ func (c *queuesClient) DescribeQueue(ctx context.Context, in *DescribeQueueReque
 	return out, nil
 }
 
+func (c *queuesClient) ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListConsumersResponse)
+	err := c.cc.Invoke(ctx, Queues_ListConsumers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *queuesClient) GetQueueSamples(ctx context.Context, in *GetQueueSamplesRequest, opts ...grpc.CallOption) (*GetQueueSamplesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetQueueSamplesResponse)
+	err := c.cc.Invoke(ctx, Queues_GetQueueSamples_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // QueuesServer is the server API for Queues service.
 // All implementations must embed UnimplementedQueuesServer
 // for forward compatibility.
@@ -168,12 +204,26 @@ type QueuesServer interface {
 	DeleteQueue(context.Context, *DeleteQueueRequest) (*DeleteQueueResponse, error)
 	// Lists queues, ordered by name. Users other than administrators see only the queues on which they have a permission.
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)
-	// Gets a queue's settings and message counts.
+	// Gets a queue's settings, message counts and health.
 	//
 	// Errors:
 	//
 	// - `NOT_FOUND`: The queue does not exist.
 	DescribeQueue(context.Context, *DescribeQueueRequest) (*DescribeQueueResponse, error)
+	// Lists the streaming consumers of a queue. Clients that call `Messages.Receive` have no session and are not listed.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)
+	// Gets a queue's depth, rates and lateness during the last hour. Samples are about 15 seconds apart, or more while
+	// the queue is unchanged or the node has hundreds of busy queues. Each replica keeps its own samples in memory, so
+	// they survive a failover, but start again when a node restarts.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	GetQueueSamples(context.Context, *GetQueueSamplesRequest) (*GetQueueSamplesResponse, error)
 	mustEmbedUnimplementedQueuesServer()
 }
 
@@ -198,6 +248,12 @@ func (UnimplementedQueuesServer) ListQueues(context.Context, *ListQueuesRequest)
 }
 func (UnimplementedQueuesServer) DescribeQueue(context.Context, *DescribeQueueRequest) (*DescribeQueueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DescribeQueue not implemented")
+}
+func (UnimplementedQueuesServer) ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListConsumers not implemented")
+}
+func (UnimplementedQueuesServer) GetQueueSamples(context.Context, *GetQueueSamplesRequest) (*GetQueueSamplesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetQueueSamples not implemented")
 }
 func (UnimplementedQueuesServer) mustEmbedUnimplementedQueuesServer() {}
 func (UnimplementedQueuesServer) testEmbeddedByValue()                {}
@@ -310,6 +366,42 @@ func _Queues_DescribeQueue_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Queues_ListConsumers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListConsumersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).ListConsumers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_ListConsumers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).ListConsumers(ctx, req.(*ListConsumersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Queues_GetQueueSamples_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetQueueSamplesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).GetQueueSamples(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_GetQueueSamples_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).GetQueueSamples(ctx, req.(*GetQueueSamplesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Queues_ServiceDesc is the grpc.ServiceDesc for Queues service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -336,6 +428,14 @@ var Queues_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DescribeQueue",
 			Handler:    _Queues_DescribeQueue_Handler,
+		},
+		{
+			MethodName: "ListConsumers",
+			Handler:    _Queues_ListConsumers_Handler,
+		},
+		{
+			MethodName: "GetQueueSamples",
+			Handler:    _Queues_GetQueueSamples_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -902,7 +902,9 @@ type Schedule struct {
 	// The user who declared the schedule. Empty if authentication was disabled.
 	Owner string `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
 	// The number of firings that remain until `firings_max` is reached. Unset if there is no limit.
-	FiringsLeft   *uint32 `protobuf:"varint,12,opt,name=firings_left,json=firingsLeft,proto3,oneof" json:"firings_left,omitempty"`
+	FiringsLeft *uint32 `protobuf:"varint,12,opt,name=firings_left,json=firingsLeft,proto3,oneof" json:"firings_left,omitempty"`
+	// True if `definition.message` contains only its destination, because the user may not browse the schedule.
+	ContentHidden bool `protobuf:"varint,13,opt,name=content_hidden,json=contentHidden,proto3" json:"content_hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -998,6 +1000,13 @@ func (x *Schedule) GetFiringsLeft() uint32 {
 		return *x.FiringsLeft
 	}
 	return 0
+}
+
+func (x *Schedule) GetContentHidden() bool {
+	if x != nil {
+		return x.ContentHidden
+	}
+	return false
 }
 
 // Request message for `Schedules.DeclareSchedule`.
@@ -1575,7 +1584,7 @@ type DescribeScheduleResponse struct {
 	NextDueMs []int64 `protobuf:"varint,3,rep,packed,name=next_due_ms,json=nextDueMs,proto3" json:"next_due_ms,omitempty"`
 	// The upcoming due times with their UTC offsets.
 	NextDue []*DueTime `protobuf:"bytes,4,rep,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
-	// A hash of the definition, for `DeclareScheduleRequest.if_revision`.
+	// A hash of the definition, for `DeclareScheduleRequest.if_revision`. Unset if the content is hidden.
 	Revision      *uint64 `protobuf:"fixed64,5,opt,name=revision,proto3,oneof" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1958,7 +1967,7 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x17.dwell.v1.FiringOutcomeR\aoutcome\"L\n" +
 	"\aDueTime\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12,\n" +
-	"\x12utc_offset_seconds\x18\x02 \x01(\x11R\x10utcOffsetSeconds\"\xbe\x02\n" +
+	"\x12utc_offset_seconds\x18\x02 \x01(\x11R\x10utcOffsetSeconds\"\xe5\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
 	"\n" +
@@ -1971,7 +1980,8 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\bwarnings\x18\n" +
 	" \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12&\n" +
-	"\ffirings_left\x18\f \x01(\rH\x00R\vfiringsLeft\x88\x01\x01B\x0f\n" +
+	"\ffirings_left\x18\f \x01(\rH\x00R\vfiringsLeft\x88\x01\x01\x12%\n" +
+	"\x0econtent_hidden\x18\r \x01(\bR\rcontentHiddenB\x0f\n" +
 	"\r_firings_left\"\xe0\x01\n" +
 	"\x16DeclareScheduleRequest\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12<\n" +

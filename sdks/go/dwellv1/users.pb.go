@@ -853,6 +853,335 @@ func (x *ListUsersResponse) GetNextPageToken() string {
 	return ""
 }
 
+// Request message for `Users.ListSessions`.
+type ListSessionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If set, only this user's sessions are listed.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// The maximum number of results to return, up to 1,000. If 0, the default of 100 is used.
+	PageSize uint32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The `next_page_token` from the previous response, or empty for the first page.
+	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSessionsRequest) Reset() {
+	*x = ListSessionsRequest{}
+	mi := &file_dwell_v1_users_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSessionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSessionsRequest) ProtoMessage() {}
+
+func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_users_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSessionsRequest.ProtoReflect.Descriptor instead.
+func (*ListSessionsRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_users_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ListSessionsRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ListSessionsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListSessionsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// Response message for `Users.ListSessions`.
+type ListSessionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The sessions, ordered by ID.
+	Sessions []*ConsoleSession `protobuf:"bytes,1,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	// The token for the next page, or empty if this is the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSessionsResponse) Reset() {
+	*x = ListSessionsResponse{}
+	mi := &file_dwell_v1_users_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSessionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSessionsResponse) ProtoMessage() {}
+
+func (x *ListSessionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_users_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSessionsResponse.ProtoReflect.Descriptor instead.
+func (*ListSessionsResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_users_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ListSessionsResponse) GetSessions() []*ConsoleSession {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
+func (x *ListSessionsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// Request message for `Users.EndSessions`. Exactly one field must be set.
+type EndSessionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The user whose sessions all end.
+	User string `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// The ID of the session to end.
+	SessionId     string `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndSessionsRequest) Reset() {
+	*x = EndSessionsRequest{}
+	mi := &file_dwell_v1_users_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSessionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSessionsRequest) ProtoMessage() {}
+
+func (x *EndSessionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_users_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSessionsRequest.ProtoReflect.Descriptor instead.
+func (*EndSessionsRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_users_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *EndSessionsRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *EndSessionsRequest) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
+// Response message for `Users.EndSessions`.
+type EndSessionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of sessions that were open.
+	Ended uint32 `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
+	// The nodes that have not confirmed the change. They may honor the old access until they reach the leader again.
+	UnconfirmedNodeIds []uint64 `protobuf:"varint,2,rep,packed,name=unconfirmed_node_ids,json=unconfirmedNodeIds,proto3" json:"unconfirmed_node_ids,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *EndSessionsResponse) Reset() {
+	*x = EndSessionsResponse{}
+	mi := &file_dwell_v1_users_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSessionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSessionsResponse) ProtoMessage() {}
+
+func (x *EndSessionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_users_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSessionsResponse.ProtoReflect.Descriptor instead.
+func (*EndSessionsResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_users_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *EndSessionsResponse) GetEnded() uint32 {
+	if x != nil {
+		return x.Ended
+	}
+	return 0
+}
+
+func (x *EndSessionsResponse) GetUnconfirmedNodeIds() []uint64 {
+	if x != nil {
+		return x.UnconfirmedNodeIds
+	}
+	return nil
+}
+
+// A session of the web console. Times are in milliseconds since the Unix epoch.
+type ConsoleSession struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The session's ID. It is not a secret, and does not work as a cookie.
+	SessionId string `protobuf:"bytes,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	// The user name.
+	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	// How the user logged in: `password`, `token` or `oidc`.
+	Method string `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
+	// The IP address that the user logged in from.
+	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	// The time of the login.
+	CreatedAtMs int64 `protobuf:"varint,5,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
+	// The time of the last activity. It can lag by a thirtieth of the idle timeout.
+	UsedAtMs int64 `protobuf:"varint,6,opt,name=used_at_ms,json=usedAtMs,proto3" json:"used_at_ms,omitempty"`
+	// The time at which the session expires unless there is more activity.
+	ExpiresAtMs   int64 `protobuf:"varint,7,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsoleSession) Reset() {
+	*x = ConsoleSession{}
+	mi := &file_dwell_v1_users_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsoleSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsoleSession) ProtoMessage() {}
+
+func (x *ConsoleSession) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_users_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsoleSession.ProtoReflect.Descriptor instead.
+func (*ConsoleSession) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_users_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ConsoleSession) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
+func (x *ConsoleSession) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ConsoleSession) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *ConsoleSession) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ConsoleSession) GetCreatedAtMs() int64 {
+	if x != nil {
+		return x.CreatedAtMs
+	}
+	return 0
+}
+
+func (x *ConsoleSession) GetUsedAtMs() int64 {
+	if x != nil {
+		return x.UsedAtMs
+	}
+	return 0
+}
+
+func (x *ConsoleSession) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
 // A user account.
 type User struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -869,14 +1198,19 @@ type User struct {
 	// The allowed authentication methods. If unset, all methods are allowed.
 	AuthMethods *AuthMethods `protobuf:"bytes,6,opt,name=auth_methods,json=authMethods,proto3" json:"auth_methods,omitempty"`
 	// The user's permissions in other namespaces, keyed by namespace name.
-	Namespaces    map[string]*Permission `protobuf:"bytes,7,rep,name=namespaces,proto3" json:"namespaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Namespaces map[string]*Permission `protobuf:"bytes,7,rep,name=namespaces,proto3" json:"namespaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The identity provider that manages the user through single sign-on, or empty for a local user. Such a user can be
+	// removed, but any other change fails with `FAILED_PRECONDITION`.
+	OidcIssuer string `protobuf:"bytes,15,opt,name=oidc_issuer,json=oidcIssuer,proto3" json:"oidc_issuer,omitempty"`
+	// The ID of the user's account at `oidc_issuer`.
+	OidcSubject   string `protobuf:"bytes,16,opt,name=oidc_subject,json=oidcSubject,proto3" json:"oidc_subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_dwell_v1_users_proto_msgTypes[14]
+	mi := &file_dwell_v1_users_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +1222,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_users_proto_msgTypes[14]
+	mi := &file_dwell_v1_users_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +1235,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_users_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_users_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *User) GetName() string {
@@ -951,6 +1285,20 @@ func (x *User) GetNamespaces() map[string]*Permission {
 		return x.Namespaces
 	}
 	return nil
+}
+
+func (x *User) GetOidcIssuer() string {
+	if x != nil {
+		return x.OidcIssuer
+	}
+	return ""
+}
+
+func (x *User) GetOidcSubject() string {
+	if x != nil {
+		return x.OidcSubject
+	}
+	return ""
 }
 
 var File_dwell_v1_users_proto protoreflect.FileDescriptor
@@ -1012,7 +1360,32 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\"a\n" +
 	"\x11ListUsersResponse\x12$\n" +
 	"\x05users\x18\x01 \x03(\v2\x0e.dwell.v1.UserR\x05users\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x8c\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"e\n" +
+	"\x13ListSessionsRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
+	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x03 \x01(\tR\tpageToken\"t\n" +
+	"\x14ListSessionsResponse\x124\n" +
+	"\bsessions\x18\x01 \x03(\v2\x18.dwell.v1.ConsoleSessionR\bsessions\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"G\n" +
+	"\x12EndSessionsRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x02 \x01(\tR\tsessionId\"]\n" +
+	"\x13EndSessionsResponse\x12\x14\n" +
+	"\x05ended\x18\x01 \x01(\rR\x05ended\x120\n" +
+	"\x14unconfirmed_node_ids\x18\x02 \x03(\x04R\x12unconfirmedNodeIds\"\xdb\x01\n" +
+	"\x0eConsoleSession\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x16\n" +
+	"\x06method\x18\x03 \x01(\tR\x06method\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\"\n" +
+	"\rcreated_at_ms\x18\x05 \x01(\x03R\vcreatedAtMs\x12\x1c\n" +
+	"\n" +
+	"used_at_ms\x18\x06 \x01(\x03R\busedAtMs\x12\"\n" +
+	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\"\xd0\x03\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\radministrator\x18\x02 \x01(\bR\radministrator\x12!\n" +
@@ -1024,10 +1397,13 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"\fauth_methods\x18\x06 \x01(\v2\x15.dwell.v1.AuthMethodsR\vauthMethods\x12>\n" +
 	"\n" +
 	"namespaces\x18\a \x03(\v2\x1e.dwell.v1.User.NamespacesEntryR\n" +
-	"namespaces\x1aS\n" +
+	"namespaces\x12\x1f\n" +
+	"\voidc_issuer\x18\x0f \x01(\tR\n" +
+	"oidcIssuer\x12!\n" +
+	"\foidc_subject\x18\x10 \x01(\tR\voidcSubject\x1aS\n" +
 	"\x0fNamespacesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\v2\x14.dwell.v1.PermissionR\x05value:\x028\x012\xc9\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.dwell.v1.PermissionR\x05value:\x028\x012\xe4\x04\n" +
 	"\x05Users\x12>\n" +
 	"\aAddUser\x12\x18.dwell.v1.AddUserRequest\x1a\x19.dwell.v1.AddUserResponse\x12G\n" +
 	"\n" +
@@ -1035,7 +1411,9 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"\vSetPassword\x12\x1c.dwell.v1.SetPasswordRequest\x1a\x1d.dwell.v1.SetPasswordResponse\x12P\n" +
 	"\rSetPermission\x12\x1e.dwell.v1.SetPermissionRequest\x1a\x1f.dwell.v1.SetPermissionResponse\x12S\n" +
 	"\x0eSetAuthMethods\x12\x1f.dwell.v1.SetAuthMethodsRequest\x1a .dwell.v1.SetAuthMethodsResponse\x12D\n" +
-	"\tListUsers\x12\x1a.dwell.v1.ListUsersRequest\x1a\x1b.dwell.v1.ListUsersResponseBx\n" +
+	"\tListUsers\x12\x1a.dwell.v1.ListUsersRequest\x1a\x1b.dwell.v1.ListUsersResponse\x12M\n" +
+	"\fListSessions\x12\x1d.dwell.v1.ListSessionsRequest\x1a\x1e.dwell.v1.ListSessionsResponse\x12J\n" +
+	"\vEndSessions\x12\x1c.dwell.v1.EndSessionsRequest\x1a\x1d.dwell.v1.EndSessionsResponseBx\n" +
 	"\fcom.dwell.v1B\n" +
 	"UsersProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
 
@@ -1051,7 +1429,7 @@ func file_dwell_v1_users_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_users_proto_rawDescData
 }
 
-var file_dwell_v1_users_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_dwell_v1_users_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_dwell_v1_users_proto_goTypes = []any{
 	(*Permission)(nil),             // 0: dwell.v1.Permission
 	(*AuthMethods)(nil),            // 1: dwell.v1.AuthMethods
@@ -1067,36 +1445,46 @@ var file_dwell_v1_users_proto_goTypes = []any{
 	(*SetAuthMethodsResponse)(nil), // 11: dwell.v1.SetAuthMethodsResponse
 	(*ListUsersRequest)(nil),       // 12: dwell.v1.ListUsersRequest
 	(*ListUsersResponse)(nil),      // 13: dwell.v1.ListUsersResponse
-	(*User)(nil),                   // 14: dwell.v1.User
-	nil,                            // 15: dwell.v1.User.NamespacesEntry
+	(*ListSessionsRequest)(nil),    // 14: dwell.v1.ListSessionsRequest
+	(*ListSessionsResponse)(nil),   // 15: dwell.v1.ListSessionsResponse
+	(*EndSessionsRequest)(nil),     // 16: dwell.v1.EndSessionsRequest
+	(*EndSessionsResponse)(nil),    // 17: dwell.v1.EndSessionsResponse
+	(*ConsoleSession)(nil),         // 18: dwell.v1.ConsoleSession
+	(*User)(nil),                   // 19: dwell.v1.User
+	nil,                            // 20: dwell.v1.User.NamespacesEntry
 }
 var file_dwell_v1_users_proto_depIdxs = []int32{
 	0,  // 0: dwell.v1.AddUserRequest.permission:type_name -> dwell.v1.Permission
 	1,  // 1: dwell.v1.AddUserRequest.auth_methods:type_name -> dwell.v1.AuthMethods
 	0,  // 2: dwell.v1.SetPermissionRequest.permission:type_name -> dwell.v1.Permission
 	1,  // 3: dwell.v1.SetAuthMethodsRequest.auth_methods:type_name -> dwell.v1.AuthMethods
-	14, // 4: dwell.v1.ListUsersResponse.users:type_name -> dwell.v1.User
-	0,  // 5: dwell.v1.User.permission:type_name -> dwell.v1.Permission
-	1,  // 6: dwell.v1.User.auth_methods:type_name -> dwell.v1.AuthMethods
-	15, // 7: dwell.v1.User.namespaces:type_name -> dwell.v1.User.NamespacesEntry
-	0,  // 8: dwell.v1.User.NamespacesEntry.value:type_name -> dwell.v1.Permission
-	2,  // 9: dwell.v1.Users.AddUser:input_type -> dwell.v1.AddUserRequest
-	4,  // 10: dwell.v1.Users.RemoveUser:input_type -> dwell.v1.RemoveUserRequest
-	6,  // 11: dwell.v1.Users.SetPassword:input_type -> dwell.v1.SetPasswordRequest
-	8,  // 12: dwell.v1.Users.SetPermission:input_type -> dwell.v1.SetPermissionRequest
-	10, // 13: dwell.v1.Users.SetAuthMethods:input_type -> dwell.v1.SetAuthMethodsRequest
-	12, // 14: dwell.v1.Users.ListUsers:input_type -> dwell.v1.ListUsersRequest
-	3,  // 15: dwell.v1.Users.AddUser:output_type -> dwell.v1.AddUserResponse
-	5,  // 16: dwell.v1.Users.RemoveUser:output_type -> dwell.v1.RemoveUserResponse
-	7,  // 17: dwell.v1.Users.SetPassword:output_type -> dwell.v1.SetPasswordResponse
-	9,  // 18: dwell.v1.Users.SetPermission:output_type -> dwell.v1.SetPermissionResponse
-	11, // 19: dwell.v1.Users.SetAuthMethods:output_type -> dwell.v1.SetAuthMethodsResponse
-	13, // 20: dwell.v1.Users.ListUsers:output_type -> dwell.v1.ListUsersResponse
-	15, // [15:21] is the sub-list for method output_type
-	9,  // [9:15] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	19, // 4: dwell.v1.ListUsersResponse.users:type_name -> dwell.v1.User
+	18, // 5: dwell.v1.ListSessionsResponse.sessions:type_name -> dwell.v1.ConsoleSession
+	0,  // 6: dwell.v1.User.permission:type_name -> dwell.v1.Permission
+	1,  // 7: dwell.v1.User.auth_methods:type_name -> dwell.v1.AuthMethods
+	20, // 8: dwell.v1.User.namespaces:type_name -> dwell.v1.User.NamespacesEntry
+	0,  // 9: dwell.v1.User.NamespacesEntry.value:type_name -> dwell.v1.Permission
+	2,  // 10: dwell.v1.Users.AddUser:input_type -> dwell.v1.AddUserRequest
+	4,  // 11: dwell.v1.Users.RemoveUser:input_type -> dwell.v1.RemoveUserRequest
+	6,  // 12: dwell.v1.Users.SetPassword:input_type -> dwell.v1.SetPasswordRequest
+	8,  // 13: dwell.v1.Users.SetPermission:input_type -> dwell.v1.SetPermissionRequest
+	10, // 14: dwell.v1.Users.SetAuthMethods:input_type -> dwell.v1.SetAuthMethodsRequest
+	12, // 15: dwell.v1.Users.ListUsers:input_type -> dwell.v1.ListUsersRequest
+	14, // 16: dwell.v1.Users.ListSessions:input_type -> dwell.v1.ListSessionsRequest
+	16, // 17: dwell.v1.Users.EndSessions:input_type -> dwell.v1.EndSessionsRequest
+	3,  // 18: dwell.v1.Users.AddUser:output_type -> dwell.v1.AddUserResponse
+	5,  // 19: dwell.v1.Users.RemoveUser:output_type -> dwell.v1.RemoveUserResponse
+	7,  // 20: dwell.v1.Users.SetPassword:output_type -> dwell.v1.SetPasswordResponse
+	9,  // 21: dwell.v1.Users.SetPermission:output_type -> dwell.v1.SetPermissionResponse
+	11, // 22: dwell.v1.Users.SetAuthMethods:output_type -> dwell.v1.SetAuthMethodsResponse
+	13, // 23: dwell.v1.Users.ListUsers:output_type -> dwell.v1.ListUsersResponse
+	15, // 24: dwell.v1.Users.ListSessions:output_type -> dwell.v1.ListSessionsResponse
+	17, // 25: dwell.v1.Users.EndSessions:output_type -> dwell.v1.EndSessionsResponse
+	18, // [18:26] is the sub-list for method output_type
+	10, // [10:18] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_users_proto_init() }
@@ -1111,7 +1499,7 @@ func file_dwell_v1_users_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_users_proto_rawDesc), len(file_dwell_v1_users_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,8 @@ const (
 	Users_SetPermission_FullMethodName  = "/dwell.v1.Users/SetPermission"
 	Users_SetAuthMethods_FullMethodName = "/dwell.v1.Users/SetAuthMethods"
 	Users_ListUsers_FullMethodName      = "/dwell.v1.Users/ListUsers"
+	Users_ListSessions_FullMethodName   = "/dwell.v1.Users/ListSessions"
+	Users_EndSessions_FullMethodName    = "/dwell.v1.Users/EndSessions"
 )
 
 // UsersClient is the client API for Users service.
@@ -55,7 +57,7 @@ type UsersClient interface {
 	// - `NOT_FOUND`: The user does not exist.
 	// - `FAILED_PRECONDITION`: The user is the last administrator.
 	RemoveUser(ctx context.Context, in *RemoveUserRequest, opts ...grpc.CallOption) (*RemoveUserResponse, error)
-	// Changes a user's password and closes the user's streams.
+	// Changes a user's password, and ends the user's streams and console sessions.
 	//
 	// Errors:
 	//
@@ -79,6 +81,15 @@ type UsersClient interface {
 	// Lists users, ordered by name. Reads are linearizable unless the request has the metadata
 	// `dwell-consistency: stale`.
 	ListUsers(ctx context.Context, in *ListUsersRequest, opts ...grpc.CallOption) (*ListUsersResponse, error)
+	// Lists the open sessions of the web console, ordered by ID.
+	ListSessions(ctx context.Context, in *ListSessionsRequest, opts ...grpc.CallOption) (*ListSessionsResponse, error)
+	// Ends one session of the web console, or all sessions of a user. The user can log in again.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The user does not exist.
+	// - `INVALID_ARGUMENT`: Neither or both of `user` and `session_id` are set.
+	EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error)
 }
 
 type usersClient struct {
@@ -149,6 +160,26 @@ func (c *usersClient) ListUsers(ctx context.Context, in *ListUsersRequest, opts 
 	return out, nil
 }
 
+func (c *usersClient) ListSessions(ctx context.Context, in *ListSessionsRequest, opts ...grpc.CallOption) (*ListSessionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSessionsResponse)
+	err := c.cc.Invoke(ctx, Users_ListSessions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *usersClient) EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndSessionsResponse)
+	err := c.cc.Invoke(ctx, Users_EndSessions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // UsersServer is the server API for Users service.
 // All implementations must embed UnimplementedUsersServer
 // for forward compatibility.
@@ -175,7 +206,7 @@ type UsersServer interface {
 	// - `NOT_FOUND`: The user does not exist.
 	// - `FAILED_PRECONDITION`: The user is the last administrator.
 	RemoveUser(context.Context, *RemoveUserRequest) (*RemoveUserResponse, error)
-	// Changes a user's password and closes the user's streams.
+	// Changes a user's password, and ends the user's streams and console sessions.
 	//
 	// Errors:
 	//
@@ -199,6 +230,15 @@ type UsersServer interface {
 	// Lists users, ordered by name. Reads are linearizable unless the request has the metadata
 	// `dwell-consistency: stale`.
 	ListUsers(context.Context, *ListUsersRequest) (*ListUsersResponse, error)
+	// Lists the open sessions of the web console, ordered by ID.
+	ListSessions(context.Context, *ListSessionsRequest) (*ListSessionsResponse, error)
+	// Ends one session of the web console, or all sessions of a user. The user can log in again.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The user does not exist.
+	// - `INVALID_ARGUMENT`: Neither or both of `user` and `session_id` are set.
+	EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error)
 	mustEmbedUnimplementedUsersServer()
 }
 
@@ -226,6 +266,12 @@ func (UnimplementedUsersServer) SetAuthMethods(context.Context, *SetAuthMethodsR
 }
 func (UnimplementedUsersServer) ListUsers(context.Context, *ListUsersRequest) (*ListUsersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListUsers not implemented")
+}
+func (UnimplementedUsersServer) ListSessions(context.Context, *ListSessionsRequest) (*ListSessionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSessions not implemented")
+}
+func (UnimplementedUsersServer) EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndSessions not implemented")
 }
 func (UnimplementedUsersServer) mustEmbedUnimplementedUsersServer() {}
 func (UnimplementedUsersServer) testEmbeddedByValue()               {}
@@ -356,6 +402,42 @@ func _Users_ListUsers_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Users_ListSessions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSessionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(UsersServer).ListSessions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Users_ListSessions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(UsersServer).ListSessions(ctx, req.(*ListSessionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Users_EndSessions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndSessionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(UsersServer).EndSessions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Users_EndSessions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(UsersServer).EndSessions(ctx, req.(*EndSessionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Users_ServiceDesc is the grpc.ServiceDesc for Users service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -386,6 +468,14 @@ var Users_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListUsers",
 			Handler:    _Users_ListUsers_Handler,
+		},
+		{
+			MethodName: "ListSessions",
+			Handler:    _Users_ListSessions_Handler,
+		},
+		{
+			MethodName: "EndSessions",
+			Handler:    _Users_EndSessions_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
