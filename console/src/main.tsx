@@ -11,13 +11,13 @@ import { QueryClientProvider } from "@tanstack/preact-query";
 import { render } from "preact";
 import { LocationProvider } from "preact-iso/router";
 import { queryClient } from "./api/queries";
+import { isSigningOn } from "./api/singleSignOn";
 import { App } from "./shell/App";
+import { SignOnPage } from "./shell/SignOn";
 
 render(
   <QueryClientProvider client={queryClient}>
-    <LocationProvider>
-      <App />
-    </LocationProvider>
+    <LocationProvider>{isSigningOn ? <SignOnPage /> : <App />}</LocationProvider>
   </QueryClientProvider>,
   document.body,
 );

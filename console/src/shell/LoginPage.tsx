@@ -1,11 +1,13 @@
 import { useMutation } from "@tanstack/preact-query";
 import { useState } from "preact/hooks";
 import { clusterApi, type NoSession, read, session } from "../api/client";
+import { useResource } from "../api/queries";
 import type { Credentials } from "../api/schema";
 import { submitTo } from "../lib/forms";
 import { Field } from "../ui/controls";
 import { ErrorNotice, Notice } from "../ui/feedback";
 import { Page } from "../ui/layout";
+import { SignOnButton } from "./SignOn";
 
 async function logIn(body: Credentials) {
   session.value = await read(clusterApi.POST("/api/v1/session", { body }));
@@ -14,11 +16,15 @@ async function logIn(body: Credentials) {
 export function LoginPage({ reason }: { reason: NoSession }) {
   const [usesToken, setUsesToken] = useState(false);
   const { mutate, error, isPending } = useMutation({ mutationFn: logIn });
+  const consoleUrl = useResource(["sso"], () => read(clusterApi.GET("/api/v1/session/sso"))).data?.console_url;
   return (
     <main class="login">
       <form class="card stack" onSubmit={submitTo(mutate)}>
         <img src="/favicon.svg" alt="" width={40} height={40} />
-        <Page title="Log in" subtitle="Use your Dwell account on this cluster.">
+        <Page
+          title="Log in"
+          subtitle={consoleUrl ? "Use your organization’s account." : "Use your Dwell account on this cluster."}
+        >
           {reason === "expired" && <Notice tone="info">Your session has expired. Log in again to continue.</Notice>}
           {reason === "logout_unconfirmed" && (
             <Notice tone="warning">
@@ -26,6 +32,7 @@ export function LoginPage({ reason }: { reason: NoSession }) {
               an administrator to end it.
             </Notice>
           )}
+          {consoleUrl && <SignOnButton consoleUrl={consoleUrl} />}
           {usesToken ? (
             <Field label="Token" hint="A JSON Web Token from your identity provider.">
               <input name="token" type="password" autocomplete="off" required />
@@ -41,7 +48,7 @@ export function LoginPage({ reason }: { reason: NoSession }) {
             </>
           )}
           <ErrorNotice error={error} />
-          <button type="submit" class="primary" disabled={isPending}>
+          <button type="submit" class={consoleUrl ? undefined : "primary"} disabled={isPending}>
             Log in
           </button>
           <button type="button" onClick={() => setUsesToken(!usesToken)}>
