@@ -14,6 +14,8 @@ export interface ClusterOptions {
   nodes?: number;
   users?: boolean;
   demo?: boolean;
+  /** Returns environment variables for the nodes, given the address that the first console will have. */
+  settings?: (consoleUrl: string) => Record<string, string>;
 }
 
 /** A cluster that `dwell dev` runs in a temporary directory. */
@@ -33,11 +35,14 @@ export class Cluster {
     }
   }
 
-  private constructor({ nodes = 1, users, demo }: ClusterOptions) {
+  private constructor({ nodes = 1, users, demo, settings }: ClusterOptions) {
     // Ports below the ephemeral range stay free while a node restarts.
-    const args = ["dev", `--nodes=${nodes}`, `--data-dir=${this.directory}`, `--port=${randomInt(11_000, 32_000)}`];
+    const port = randomInt(11_000, 32_000);
+    const args = ["dev", `--nodes=${nodes}`, `--data-dir=${this.directory}`, `--port=${port}`];
     if (users) args.push("--users");
     if (demo) args.push("--demo");
+    const variables = Object.entries(settings?.(`http://127.0.0.1:${port + 4}`) ?? {});
+    args.push(...variables.map(([name, value]) => `--env=${name}=${value}`));
     this.supervisor = spawn(BINARY, args, { env: ENVIRONMENT });
     this.exited = once(this.supervisor, "close");
     for (const stream of [this.supervisor.stdout, this.supervisor.stderr]) {
@@ -57,14 +62,25 @@ export class Cluster {
   }
 
   addUser(name: string, password: string, permissions: string[]) {
+    this.run(["user", "add", name, ...permissions], password);
+  }
+
+  /** Returns what a node has logged. */
+  log(node: number): string {
+    return readFileSync(this.find(new RegExp(`^ *${node} .*/metrics +\\d+ +(.*\\S)`, "m")), "utf8");
+  }
+
+  /** Runs a CLI command as the administrator, and returns its output. */
+  run(args: string[], input = ""): string {
     const access = {
       DWELL_SERVER: this.find(/DWELL_SERVER=(\S+)/),
       DWELL_USER: "admin",
       DWELL_PASSWORD: this.adminPassword,
     };
-    execFileSync(BINARY, ["user", "add", name, ...permissions], {
+    return execFileSync(BINARY, args, {
       env: { ...ENVIRONMENT, ...access },
-      input: password,
+      input,
+      encoding: "utf8",
       stdio: "pipe",
     });
   }

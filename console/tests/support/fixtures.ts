@@ -8,6 +8,8 @@ export { expect };
 
 interface Fixtures {
   clusterOptions: ClusterOptions;
+  /** The origins that the browser may contact besides the nodes. */
+  otherOrigins: string[];
   cluster: Cluster;
   broker: Broker;
   ui: ConsoleUi;
@@ -16,6 +18,7 @@ interface Fixtures {
 /** A test with its own cluster. It fails on a CSP violation, an uncaught error or a request to another origin. */
 export const test = base.extend<Fixtures>({
   clusterOptions: [{}, { option: true }],
+  otherOrigins: [[], { option: true }],
   cluster: async ({ clusterOptions }, use) => {
     const cluster = await Cluster.start(clusterOptions);
     await use(cluster);
@@ -25,8 +28,8 @@ export const test = base.extend<Fixtures>({
   broker: ({ cluster, clusterOptions }, use) =>
     use(new Broker(cluster.url(), clusterOptions.users ? cluster.adminPassword : undefined)),
   ui: ({ page }, use) => use(new ConsoleUi(page)),
-  context: async ({ context, cluster, clusterOptions: { nodes = 1 } }, use) => {
-    const origins = Array.from({ length: nodes }, (_, index) => cluster.url(index + 1));
+  context: async ({ context, cluster, otherOrigins, clusterOptions: { nodes = 1 } }, use) => {
+    const origins = Array.from({ length: nodes }, (_, index) => cluster.url(index + 1)).concat(otherOrigins);
     const problems: string[] = [];
     context.on("weberror", (event) => problems.push(event.error().stack ?? event.error().message));
     context.on("request", (request) => {
