@@ -30,11 +30,12 @@ test("a schedule is previewed with DST changes, created, triggered and deleted",
 });
 
 test("a firing through an exchange links to its copies", async ({ page, broker, ui }) => {
+  await broker.call("PUT", "/exchanges/events", { kind: "fanout" });
   for (const queue of ["audit", "reports"]) {
     await broker.createQueue(queue);
-    await broker.call("POST", "/exchanges/amq.fanout/bindings", { queue });
+    await broker.call("POST", "/exchanges/events/bindings", { queue });
   }
-  await broker.createSchedule("sync", { every: "1s", firings_max: 2, message: { exchange: "amq.fanout" } });
+  await broker.createSchedule("sync", { every: "1s", firings_max: 2, message: { exchange: "events" } });
   await page.goto("/schedules/sync");
   await expect(ui.link("2 messages")).toHaveCount(2);
   await ui.link("2 messages").first().click();
