@@ -45,9 +45,8 @@ test("after a session expires, a user limited to one queue sees no other", async
     await expect(ui.button("Try again")).toBeHidden();
   }
   await ui.link("emails").click();
-  await ui.button("Publish message").click();
-  await ui.submit();
-  await expect(ui.dialog.getByRole("alert")).toContainText("permission");
+  await expect(ui.value("Scheduled")).toHaveText("2");
+  await expect(ui.button("Publish message")).toBeHidden();
 });
 
 test("only the user's input counts as activity", async ({ page, cluster, ui }) => {

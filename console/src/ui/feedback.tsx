@@ -1,5 +1,5 @@
 import type { UseQueryResult } from "@tanstack/preact-query";
-import { CircleAlert, CircleCheck, Inbox, Info, TriangleAlert } from "lucide-preact";
+import { CircleAlert, CircleCheck, Inbox, Info, Lock, type LucideIcon, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren, RenderableProps } from "preact";
 import { hasCode, isTransient } from "../api/errors";
 import { capitalize } from "../lib/format";
@@ -57,10 +57,10 @@ export function ErrorNotice({ error }: { error: Error | null }) {
   );
 }
 
-export function Empty({ title, children }: RenderableProps<{ title: string }>) {
+export function Empty({ title, icon: Icon = Inbox, children }: RenderableProps<{ title: string; icon?: LucideIcon }>) {
   return (
     <div class="empty">
-      <Inbox />
+      <Icon />
       <strong>{title}</strong>
       {children && <p>{children}</p>}
     </div>
@@ -77,6 +77,13 @@ export function Loaded<T>({ resource, children }: LoadedProps<T>) {
   const { data, error } = resource;
   if (data !== undefined && (!error || isTransient(error))) return <>{children(data)}</>;
   if (!error) return <div class="loading" role="progressbar" aria-label="Loading" />;
+  if (hasCode(error, "permission_denied")) {
+    return (
+      <Empty title="You do not have access" icon={Lock}>
+        <ServerText text={error.message} />
+      </Empty>
+    );
+  }
   return (
     <div class="empty">
       <ErrorNotice error={error} />

@@ -1,0 +1,60 @@
+import type { Page } from "@playwright/test";
+import { expect, test } from "./support/fixtures";
+
+test.use({ clusterOptions: { users: true } });
+
+const ACTIONS = /^(Create|Edit|Delete|Pause|Purge|Publish|Trigger|Run|Retry|Redrive|Reschedule|Recall)\b/;
+const PAGES = [
+  "/",
+  "/queues",
+  "/queues/emails",
+  "/messages?queue=emails",
+  "/dead-letters?queue=dead",
+  "/retrying",
+  "/schedules/digest",
+];
+
+const actions = (page: Page) => page.getByRole("button", { name: ACTIONS });
+const logIn = (page: Page) => page.request.post("/api/v1/session", { data: { user: "ada", password: "ada-password" } });
+
+test.beforeEach(async ({ broker }) => {
+  await broker.createQueue("dead");
+  await broker.createQueue("emails", [{ id: "secret", body: "secret", delay: "1h" }], {
+    dead_letter: { routing_key: "dead" },
+  });
+  await broker.deadLetter("emails", ["secret"]);
+  await broker.createSchedule("digest", { every: "1h", message: { queue: "emails", body: "secret" } });
+});
+
+test("a viewer sees no content, actions or errors", async ({ page, cluster, ui }) => {
+  cluster.addUser("ada", "ada-password", ["--view", ".*"]);
+  await logIn(page);
+  for (const path of PAGES) {
+    await page.goto(path, { waitUntil: "networkidle" });
+    await ui.expectText("ada");
+    expect(await page.content(), path).not.toContain("secret");
+    await expect(actions(page).or(ui.button("Try again")), path).toHaveCount(0);
+  }
+  await ui.expectText("You need the browse permission");
+});
+
+test("a viewer who may browse sees content, but no actions", async ({ page, cluster, ui }) => {
+  cluster.addUser("ada", "ada-password", ["--browse", ".*"]);
+  await logIn(page);
+  await page.goto("/messages?queue=emails");
+  const message = await ui.link("secret").getAttribute("href");
+  for (const path of [...PAGES, String(message)]) {
+    await page.goto(path, { waitUntil: "networkidle" });
+    await expect(actions(page).or(ui.button("Try again")), path).toHaveCount(0);
+  }
+  await ui.expectText("secret");
+});
+
+test("actions follow the permissions on each queue", async ({ page, cluster }) => {
+  cluster.addUser("ada", "ada-password", ["--configure", "emails", "--recall", "dead"]);
+  await logIn(page);
+  await page.goto("/queues/emails");
+  await expect(actions(page)).toHaveText(["Pause", "Edit", "Delete"]);
+  await page.goto("/queues/dead");
+  await expect(actions(page)).toHaveText(["Purge"]);
+});
