@@ -83,7 +83,7 @@ fn combine(grants: &[&GroupGrant]) -> Result<Permission, Invalid> {
         browse: any(|it| it.browse.as_deref()),
         read: any(|it| it.read.as_deref()),
         write: any(|it| it.write.as_deref()),
-        recall: Some(any(|it| it.recall.as_deref().or(it.write.as_deref()))),
+        recall: Some(any(|it| it.recall.as_deref())),
         configure: any(|it| it.configure.as_deref()),
     }))
 }
@@ -114,8 +114,8 @@ mod tests {
 
     fn member_of(groups: &[&str]) -> SyncExternalUser {
         let grants = json!([
-            {"group": "mail", "write": "mail", "view": "bounces"},
-            {"group": "pay", "write": "pay", "recall": "", "view": ".*"},
+            {"group": "mail", "write": "mail", "recall": "mail", "view": "bounces"},
+            {"group": "pay", "write": "pay", "view": ".*"},
             {"group": "pay", "namespace": "shop", "browse": "orders"},
             {"group": "root", "administrator": true},
         ]);
