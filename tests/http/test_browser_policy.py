@@ -2,6 +2,8 @@
 
 import pytest
 
+from support.node import Node
+
 
 @pytest.mark.parametrize("host", ["localhost", "LOCALHOST:80", "[::1]:1", "192.0.2.1", "Dwell.Example:8443"])
 def test_allowed_hosts(api, queue, host):
@@ -59,6 +61,14 @@ def test_security_headers(node, path):
 @pytest.mark.parametrize(("host", "status"), [("other.example", 403), ("dwell.example", 200), ("localhost:1", 200)])
 def test_a_local_metrics_port_checks_the_host(node, host, status):
     assert node.monitoring.request("GET", "/metrics", headers={"Host": host}).status_code == status
+
+
+def test_the_metrics_port_of_a_development_container_checks_the_host(tmp_path):
+    node = Node(tmp_path, api_allow_insecure=True)
+    node.settings["http_address"] = f"0.0.0.0:{node.port('http')}"
+    with node:
+        response = node.wait_until_ready().monitoring.request("GET", "/metrics", headers={"Host": "other.example"})
+        assert response.status_code == 403
 
 
 def test_tls_responses_require_https(node, secure_node):

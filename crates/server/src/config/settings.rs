@@ -99,8 +99,8 @@ settings! {
     /// does not. Enable this only in a development container whose port is published on the host's loopback address.
     api_allow_insecure: bool = false;
     /// The host names that the HTTP API accepts in the `Host` header, in addition to `localhost` and IP addresses. If
-    /// the list is empty, a node with TLS and `authentication` accepts any name. A loopback `http_address` accepts only
-    /// these names, `localhost` and IP addresses.
+    /// the list is empty, a node with TLS and `authentication` accepts any name. On loopback or with
+    /// `api_allow_insecure`, `http_address` accepts only these names, `localhost` and IP addresses.
     api_allowed_hosts: Vec<String> = Vec::new(), example = r#"["dwell.example.com"]"#;
     /// How long a console session that this node opens lasts without activity. The console's automatic refreshes are not
     /// activity.

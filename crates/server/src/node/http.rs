@@ -96,8 +96,9 @@ pub struct Node {
 
 /// Returns a router for `/metrics`, `/healthz`, `/readyz` and `/enrolment`.
 pub fn router(node: Node, config: &Config) -> Router {
-    // On a network, Prometheus may use any name for this node.
-    let allowed_hosts = config.http_address.ip().is_loopback().then(|| config.api_allowed_hosts.clone());
+    // On a network, Prometheus may use any name for this node. A development container is published on loopback.
+    let is_local = config.http_address.ip().is_loopback() || config.api_allow_insecure;
+    let allowed_hosts = is_local.then(|| config.api_allowed_hosts.clone());
     let scraper = Arc::new(Scraper::default());
     Router::new()
         .route("/", get(async || INDEX))
