@@ -91,3 +91,10 @@ def test_an_abandoned_purge_is_recorded_with_its_exact_count(node):
     [purge] = eventually(lambda: records(node, "RecallMatching", event="call"))
     assert purge["count"] == total - node.api.counts(queue).get("ready", 0)
     assert records(node, "RecallMatching", event="started")
+
+
+def test_opening_the_login_page_is_not_a_failed_login(node):
+    api, browser = node.client(), {"Sec-Fetch-Site": "same-origin"}
+    api.fails(401, "unauthenticated", "GET", "/session", headers=browser)
+    api.fails(401, "unauthenticated", "POST", "/session", {"user": "admin", "password": "a-typo"}, headers=browser)
+    assert [it["users"] for it in eventually(lambda: records(node, event="login_refused"))] == [["admin"]]

@@ -27,7 +27,7 @@ pub async fn require(
 ) -> Response {
     // A `Basic` challenge would make a browser show its own login dialog, and then send the password unprompted.
     let is_browser = request.headers().contains_key("sec-fetch-site");
-    let mut response = run(&app, client, request, next).await.into_response();
+    let mut response = run(&app, client, is_browser, request, next).await.into_response();
     if response.status() == StatusCode::UNAUTHORIZED {
         let challenge = if is_browser { r#"Bearer realm="dwell""# } else { r#"Basic realm="dwell", charset="UTF-8""# };
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
@@ -35,13 +35,18 @@ pub async fn require(
     response
 }
 
-async fn run(app: &App, mut client: Remote, mut request: Request, next: Next) -> Result<Response> {
+async fn run(app: &App, mut client: Remote, is_browser: bool, mut request: Request, next: Next) -> Result<Response> {
     let (credentials, is_read) = (request.headers().get(AUTHORIZATION).cloned(), request.method().is_safe());
     let (method, headers) = (request.method(), request.headers());
     let session = if credentials.is_none() { sessions::resume(app, method, headers).await? } else { None };
     if let Some(secret) = session {
         client.session_id = Some(secret.id());
         request.extensions_mut().insert(secret);
+    }
+    let is_anonymous = credentials.is_none() && client.session_id.is_none() && client.certificate.is_none();
+    if is_anonymous && is_browser && is_read && app.backend.sessions().is_some() {
+        // This is how the console learns that it must show the login page, so it does not count as a failed login.
+        return Err(Problem::new(ErrorCode::Unauthenticated, "there is no open session; log in"));
     }
     let account = app.backend.authenticate(client, credentials.clone()).await?;
     request.extensions_mut().insert(Caller::new(account.clone(), credentials));
