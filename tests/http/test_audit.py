@@ -98,3 +98,11 @@ def test_opening_the_login_page_is_not_a_failed_login(node):
     api.fails(401, "unauthenticated", "GET", "/session", headers=browser)
     api.fails(401, "unauthenticated", "POST", "/session", {"user": "admin", "password": "a-typo"}, headers=browser)
     assert [it["users"] for it in eventually(lambda: records(node, event="login_refused"))] == [["admin"]]
+
+
+def test_a_publish_is_recorded_only_if_it_changes_another_message(node):
+    queue = node.api.new_queue()
+    for hours, action in enumerate(["replace", "keep", "replace", "replace_due_time"], start=1):
+        published = node.api.post(f"/queues/{queue}/messages", {"id": "m", "delay": f"{hours}h", "on_conflict": action})
+    found = records(node, event="replaced", user="admin", queue=queue, count=1)
+    assert [it["sequences"] for it in found] == [[published["copies"][0]["sequence"]]] * 2

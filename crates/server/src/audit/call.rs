@@ -10,12 +10,14 @@ use prost::Name;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use super::class::{Class, Effect};
+use super::class::{Class, Effect, replacements};
 use super::fields;
 use super::log::{AuditLog, Limit, Subject};
 
 /// The number of queues that a record names. The counts of any others are added up under `…`.
 const QUEUES_MAX: usize = 256;
+/// The number of messages that the record of a publish names.
+const SEQUENCES_MAX: usize = 100;
 
 /// Who called which operation, and where.
 pub struct Origin {
@@ -95,6 +97,25 @@ impl CallAudit {
             call.write(&record, None, "");
         }
         *call.pending.lock() = Some(record);
+    }
+
+    /// Records the messages that a publish replaced or rescheduled through `on_conflict`, in one record per queue.
+    pub fn published(&self, results: &[v1::PublishResult]) {
+        let Some(call) = &self.0 else { return };
+        for (queue, sequences) in replacements(results) {
+            let Origin { user, from, namespace, method } = &call.origin;
+            let subject = Subject {
+                event: "replaced",
+                user: user.to_string(),
+                method: Some(*method),
+                outcome: None,
+                namespace: Some(namespace.to_string()),
+                queue: Some(queue.to_owned()),
+            };
+            let first = &sequences[..sequences.len().min(SEQUENCES_MAX)];
+            let details = json!({ "from": &**from, "count": sequences.len(), "sequences": first });
+            call.log.record(Some(Limit::Replacements), subject, details);
+        }
     }
 
     /// Records a request to become the exclusive owner of `queue`, which is deleted when its owner leaves.

@@ -1,6 +1,7 @@
 //! Decides which calls are recorded, and what they changed.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 
 use dwell_proto::v1;
 use dwell_proto::v1::MutationOutcome::{Done, Replaced, Revoked, Routed};
@@ -11,7 +12,7 @@ const READ_VERBS: [&str; 7] = ["Browse", "Describe", "Forecast", "Get", "List", 
 /// The treatment of an operation in the audit log. Denials are recorded in every class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// Publishing and consuming, which are not recorded.
+    /// Publishing and consuming, which are not recorded, except for [`replacements`].
     Traffic,
     /// Recorded only at the debug level.
     Read,
@@ -59,4 +60,20 @@ impl Effect {
                 || response.downcast_ref().is_some_and(|it: &v1::UnbindResponse| !it.existed);
         Effect { changed: !is_repeated, count: response.downcast_ref().map(|it: &v1::DeleteQueueResponse| it.messages) }
     }
+}
+
+/// Returns the sequence numbers of the messages that a publish rescheduled or put in the place of others, by queue.
+pub fn replacements(results: &[v1::PublishResult]) -> BTreeMap<&str, Vec<u64>> {
+    let mut by_queue = BTreeMap::<&str, Vec<u64>>::new();
+    for result in results {
+        let additional = result.additional.iter().map(|copy| (&copy.handle, &copy.conflict));
+        for copy in std::iter::once((&result.handle, &result.conflict)).chain(additional) {
+            if let (Some(handle), Some(conflict)) = copy
+                && matches!(conflict.outcome(), v1::ConflictOutcome::Replaced | v1::ConflictOutcome::Rescheduled)
+            {
+                by_queue.entry(handle.queue.as_str()).or_default().push(handle.sequence);
+            }
+        }
+    }
+    by_queue
 }

@@ -18,6 +18,7 @@ const SUMMARIES_MAX: usize = 4096;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
     Targeted,
+    Replacements,
     Reads,
     Logins,
     Denials,
@@ -29,7 +30,7 @@ impl Limit {
     fn records_max(self) -> u64 {
         match self {
             Limit::Targeted | Limit::Reads | Limit::Logins => 1000,
-            Limit::Denials | Limit::NoEffect => 100,
+            Limit::Replacements | Limit::Denials | Limit::NoEffect => 100,
         }
     }
 }

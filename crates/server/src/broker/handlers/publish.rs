@@ -13,6 +13,7 @@ use tonic::Status;
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::Principal;
 use crate::admission::watermarks::InFlight;
+use crate::audit::CallAudit;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
@@ -109,7 +110,7 @@ impl PublishHandler {
         let (command, routing_keys, in_flight) = self.publish_command(call, request, false).await?;
         self.throttle(in_flight.bytes).await;
         let reply = self.executor.commit(command).await?;
-        publish_results(&self.namespace, &routing_keys, reply, &self.published)
+        publish_results(&self.namespace, &routing_keys, reply, &self.published, call.caller.audit())
     }
 
     async fn transact_messages(
@@ -130,7 +131,8 @@ impl PublishHandler {
         // Delay the response instead of the transaction, whose leases could expire in the meantime.
         self.throttle(in_flight.bytes).await;
         drop(in_flight);
-        let results = reply.and_then(|reply| publish_results(&self.namespace, &routing_keys, reply, &self.published));
+        let results = reply
+            .and_then(|reply| publish_results(&self.namespace, &routing_keys, reply, &self.published, caller.audit()));
         let results = results.map_err(Status::from);
         if let Some(settling) = settling {
             // Report no lost leases. Transactions are atomic, so a lost lease would have failed the whole transaction.
@@ -206,12 +208,13 @@ fn routing_keys(messages: &[PublishMessage]) -> Vec<String> {
     messages.iter().map(|message| message.routing_key.clone()).collect()
 }
 
-/// Converts the reply to a publish or transaction into per-message results, and counts them in the metrics.
+/// Converts the reply to a publish or transaction into per-message results, and counts and audits them.
 fn publish_results(
     namespace: &Namespace,
     routing_keys: &[String],
     reply: Reply,
     metrics: &PublishMetrics,
+    audit: &CallAudit,
 ) -> Result<Vec<v1::PublishResult>, RequestError> {
     let Reply::Published { results, duplicate } = accepted(reply)? else {
         return Err(RequestError::UnexpectedReply);
@@ -221,7 +224,11 @@ fn publish_results(
         metrics.count(&result);
         result
     });
-    Ok(results.collect())
+    let results: Vec<_> = results.collect();
+    if !duplicate {
+        audit.published(&results);
+    }
+    Ok(results)
 }
 
 /// Converts a publish result to its API form. If `repeated` is true, the command is a retry, and `result` comes from

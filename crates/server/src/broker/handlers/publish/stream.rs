@@ -163,7 +163,8 @@ impl PublishHandler {
         let confirm = async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
             drop(in_flight);
-            let results = publish_results(&namespace, &routing_keys, reply.map_err(RequestError::from)?, &metrics);
+            let results =
+                publish_results(&namespace, &routing_keys, reply.map_err(RequestError::from)?, &metrics, &audit);
             let results = results.map_err(Status::from).inspect_err(|status| audit.fail(status));
             if let Some(publishing) = publishing {
                 publishing.answered(results.as_deref());
