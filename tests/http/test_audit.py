@@ -106,3 +106,13 @@ def test_a_publish_is_recorded_only_if_it_changes_another_message(node):
         published = node.api.post(f"/queues/{queue}/messages", {"id": "m", "delay": f"{hours}h", "on_conflict": action})
     found = records(node, event="replaced", user="admin", queue=queue, count=1)
     assert [it["sequences"] for it in found] == [[published["copies"][0]["sequence"]]] * 2
+
+
+def test_a_deleted_namespace_is_recorded_with_its_messages(node):
+    node.cli("namespace", "create", "shop")
+    node.cli("--namespace", "shop", "permission", "set", "admin", "--configure=.*", "--write=.*")
+    node.api.put("/queues/orders?namespace=shop")
+    node.api.post("/queues/orders/messages?namespace=shop", {})
+    eventually(lambda: node.api.get("/namespaces/shop")["usage"]["messages"])
+    node.cli("namespace", "delete", "shop", "--yes")
+    assert records(node, "DeleteNamespace", namespace="shop", count=1)

@@ -68,10 +68,19 @@ impl CallAudit {
         let Some(call) = self.0.as_ref().filter(|_| R::Message::NAME != v1::MutationProgress::NAME) else { return };
         let Some(mut record) = call.pending.lock().take() else { return };
         if call.class != Class::Read {
-            record.effect = Effect::of(response);
+            let reported = Effect::of(response);
+            record.effect = Effect { count: reported.count.or(record.effect.count), ..reported };
             record.result = response.as_message().map(fields::of).unwrap_or_default();
         }
         call.write(&record, Some(Code::Ok), "");
+    }
+
+    /// Notes that the call removed `count` messages, which its response does not tell.
+    pub fn removed(&self, count: u64) {
+        let Some(call) = &self.0 else { return };
+        if let Some(record) = &mut *call.pending.lock() {
+            record.effect.count = Some(count);
+        }
     }
 
     /// Notes that a batch of a bulk operation changed `count` messages in `queue`.
@@ -164,6 +173,8 @@ impl Call {
     /// Writes a record. A call that is still running has no `outcome`.
     fn write(&self, Record { arguments, result, effect, queues }: &Record, outcome: Option<Code>, error: &str) {
         let Origin { user, from, namespace, method } = &self.origin;
+        // An operation on a namespace belongs to that namespace, whichever one the client has selected.
+        let namespace = arguments["name"].as_str().filter(|_| method.ends_with("Namespace")).unwrap_or(namespace);
         let paths = ["/queue", "/target/queue", "/selection/queue", "/binding/queue"];
         let queue = paths.into_iter().find_map(|path| arguments.pointer(path)?.as_str());
         // Otherwise, a client could invent names to get a summary for each call.

@@ -125,11 +125,17 @@ impl NamespacesHandler {
     #[tracing::instrument(skip_all)]
     pub async fn delete_namespace(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::DeleteNamespaceRequest,
     ) -> Result<v1::DeleteNamespaceResponse, RequestError> {
         validate::namespace_name("name", &request.name)?;
-        Ok(v1::DeleteNamespaceResponse { deleted: self.deleter.delete(&request.name).await? })
+        let group_id = self.cluster_view.catalog().get(&request.name).map(|record| record.group_id);
+        let messages = group_id.and_then(|id| self.cluster_view.leads().get(&id).map(|(_, lead)| lead.messages));
+        let deleted = self.deleter.delete(&request.name).await?;
+        if deleted && let Some(messages) = messages {
+            call.caller.audit().removed(messages);
+        }
+        Ok(v1::DeleteNamespaceResponse { deleted })
     }
 
     #[tracing::instrument(skip_all)]
