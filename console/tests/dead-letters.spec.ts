@@ -16,7 +16,7 @@ test("dead letters are redriven by group, and retained ones from their own queue
 
   await ui.row("timeout").getByRole("button", { name: "Retry" }).click();
   await ui.submit();
-  await ui.expectText("Finished: 2 messages redriven");
+  await ui.expectText("Finished: 2 messages retried");
   await ui.button("Close").click();
   await expect(ui.row("timeout")).toBeHidden();
   expect(await broker.counts("hooks")).toMatchObject({ ready: 2 });
@@ -24,7 +24,7 @@ test("dead letters are redriven by group, and retained ones from their own queue
   await ui.link("stuck (1)").click();
   await ui.button("Retry all").click();
   await ui.submit();
-  await ui.expectText("Finished: 1 message redriven");
+  await ui.expectText("Finished: 1 message retried");
   expect(await broker.counts("stuck")).toMatchObject({ ready: 1, retained: 0 });
 });
 

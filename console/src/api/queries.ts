@@ -36,7 +36,11 @@ interface ResourceOptions {
 }
 
 /** Loads the data that `key` identifies. Polls never overlap, and pause while the tab is hidden. */
-export function useResource<T>(key: unknown[], load: () => Promise<T>, options: ResourceOptions = {}) {
+export function useResource<T>(
+  key: unknown[],
+  load: (context: { signal: AbortSignal }) => Promise<T>,
+  options: ResourceOptions = {},
+) {
   const { pollMs, keepPrevious, backOff = true, enabled } = options;
   const durationMs = useRef(0);
   return useQuery<T>({
@@ -45,9 +49,9 @@ export function useResource<T>(key: unknown[], load: () => Promise<T>, options: 
     // Each poll must render even if the data is unchanged, because ages are derived from it.
     structuralSharing: false,
     placeholderData: keepPrevious ? keepPreviousData : undefined,
-    async queryFn() {
+    async queryFn(context) {
       const start = performance.now();
-      const data = await load();
+      const data = await load(context);
       if (backOff) durationMs.current = performance.now() - start;
       return data;
     },

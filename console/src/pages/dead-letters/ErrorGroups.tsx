@@ -18,7 +18,9 @@ export const NO_ERROR = "No error reported";
 
 /** Loads error groups. They are not polled, because the server reads every selected message. */
 export function useErrorGroups(query: QueryOf<"list_error_groups">) {
-  return useResource(["error-groups", query], () => read(api.GET("/api/v1/errors", { params: { query } })));
+  return useResource(["error-groups", query], ({ signal }) =>
+    read(api.GET("/api/v1/errors", { params: { query }, signal })),
+  );
 }
 
 const COLUMNS: Column<ErrorGroup>[] = [
@@ -41,7 +43,11 @@ const COLUMNS: Column<ErrorGroup>[] = [
 ];
 
 export function GroupTable({ groups, empty }: { groups: ErrorGroup[]; empty?: ComponentChildren }) {
-  return <Table rows={groups} columns={COLUMNS} rowKey={({ id }) => id} empty={empty} />;
+  return (
+    <div class="error-groups">
+      <Table rows={groups} columns={COLUMNS} rowKey={({ id }) => id} empty={empty} />
+    </div>
+  );
 }
 
 /** Says what a list of groups leaves out. */
@@ -94,7 +100,7 @@ interface RetryProps {
 
 export function RetryButton({ label, queue, filter, summary }: RetryProps) {
   const dialog = (
-    <BulkDialog title="Retry messages" operation={{ queue, kind: "redrive", body: { filter } }}>
+    <BulkDialog title="Retry messages" verb="retry" operation={{ queue, kind: "redrive", body: { filter } }}>
       <p>Each message returns to the queue that gave up on it, and its attempts are reset.</p>
       {summary}
     </BulkDialog>

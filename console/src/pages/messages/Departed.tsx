@@ -1,6 +1,7 @@
 import { nullIf } from "../../api/errors";
 import { useResource } from "../../api/queries";
 import { getHistory, listQueues } from "../../api/resources";
+import { messageHref } from "../../lib/navigation";
 import { Loaded } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { HistoryList } from "./HistoryList";
@@ -26,7 +27,12 @@ export function Departed({ queue, id }: { queue?: string; id: string }) {
       {({ found, isComplete }) => (
         <>
           {found.map(({ name, history }) => (
-            <Card key={name} title={name} subtitle={`The history of the ID ${id} in this queue.`}>
+            <Card
+              key={name}
+              title={name}
+              subtitle={`The history of the ID ${id} in this queue.`}
+              actions={<a href={messageHref(name, history.events.at(-1)?.sequence ?? 0)}>Show all attempts</a>}
+            >
               <HistoryList history={history} />
             </Card>
           ))}
