@@ -20,6 +20,7 @@ test("a page loads each resource once, and polls only while it is visible", asyn
     "cluster",
     "namespaces",
     "queues/emails",
+    "queues/emails/bindings",
     "queues/emails/consumers",
     "queues/emails/samples",
     "session",

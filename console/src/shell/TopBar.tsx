@@ -34,7 +34,7 @@ export function TopBar({ user, section }: { user?: string | null; section: strin
       <div class="row">
         {health && !(health === "healthy" && isStale.value) && (
           <a href={href("/cluster")} title="Cluster health">
-            <HealthBadge health={health} />
+            <span class="muted">Cluster</span> <HealthBadge health={health} />
           </a>
         )}
         <Select

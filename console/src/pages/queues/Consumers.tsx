@@ -18,7 +18,7 @@ const COLUMNS: Column<QueueConsumer>[] = [
   { title: "User", cell: ({ user }) => user },
 ];
 
-export function Consumers({ queue: { name, counts } }: { queue: Queue }) {
+export function Consumers({ queue: { name, counts, consumers: total } }: { queue: Queue }) {
   const params = { path: { queue: name }, query: { page_size: PAGE_SIZE, page_token: useParams().params.page } };
   const load = () => read(api.GET("/api/v1/queues/{queue}/consumers", { params }));
   const resource = useResource(["consumers", params], load, { pollMs: POLL_MS });
@@ -28,7 +28,7 @@ export function Consumers({ queue: { name, counts } }: { queue: Queue }) {
     </p>
   );
   return (
-    <Card title="Consumers">
+    <Card title="Consumers" actions={total > 0 && <span class="muted">{formatCount(total)} in total</span>}>
       <Loaded resource={resource}>
         {({ consumers }) => <Table rows={consumers} columns={COLUMNS} rowKey={(it) => it.consumer_id} empty={empty} />}
       </Loaded>

@@ -5,7 +5,7 @@ import { Permitted } from "../../ui/Permitted";
 import { notableCause, statusTone } from "./summary";
 
 /** The server's explanation of a queue's status, with links to the messages that it concerns. */
-export function Diagnosis({ queue: { name, health, counts } }: { queue: Queue }) {
+export function Diagnosis({ queue: { name, health, counts, totals } }: { queue: Queue }) {
   const { status, cause, blocking_sequence } = health;
   if (status === "healthy" || (status === "waiting" && !notableCause(health))) return null;
   const messages = (state: string) => href("/messages", { queue: name, state });
@@ -18,6 +18,12 @@ export function Diagnosis({ queue: { name, health, counts } }: { queue: Queue })
           {blocking_sequence && <a href={messageHref(name, blocking_sequence)}>Open the blocking message</a>}
           {hasBusyLeases && <a href={messages("leased")}>Show the running messages</a>}
           {counts.failed > 0 && <a href={messages("failed")}>Show the failed messages</a>}
+          {status === "failing" && counts.scheduled > 0 && (
+            <a href={href("/retrying", { queue: name })}>Show the retries</a>
+          )}
+          {status === "failing" && totals.dead_lettered > 0 && (
+            <a href={href("/dead-letters")}>Find the dead letters</a>
+          )}
           {cause === "dead_letters" && <a href={href("/dead-letters", { queue: name })}>Show the dead letters</a>}
         </div>
       </Permitted>

@@ -60,7 +60,6 @@ function Depth({ queue }: { queue: Queue }) {
         />
       ))}
       <Stat label="Lateness" value={lateness(queue) ?? NONE} hint="oldest ready message" />
-      <Stat label="Consumers" value={queue.consumers} />
     </Stats>
   );
 }

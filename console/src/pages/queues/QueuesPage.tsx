@@ -51,11 +51,7 @@ export function QueuesPage() {
       <Empty title="No queues yet">Create one here, or declare it from a client.</Empty>
     );
   return (
-    <Page
-      title="Queues"
-      subtitle="Late and failing queues come first. Lateness is how long the oldest ready message has been waiting."
-      actions={actions}
-    >
+    <Page title="Queues" subtitle="Lateness is how long the oldest ready message has been waiting." actions={actions}>
       <div class="card queue-table">
         <Loaded resource={resource}>
           {({ queues }) => <Table rows={queues} columns={COLUMNS} rowKey={({ name }) => name} empty={empty} />}
