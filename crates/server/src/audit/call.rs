@@ -123,7 +123,7 @@ impl CallAudit {
             };
             let first = &sequences[..sequences.len().min(SEQUENCES_MAX)];
             let details = json!({ "from": &**from, "count": sequences.len(), "sequences": first });
-            call.log.record(Some(Limit::Replacements), subject, details);
+            call.log.record(Limit::Replacements, subject, details);
         }
     }
 
@@ -155,18 +155,18 @@ impl Call {
         }
     }
 
-    /// Returns the rate limit for a record. A change that took effect, or may have, has none.
-    fn limit(&self, effect: Effect, outcome: Option<Code>) -> Option<Limit> {
+    /// Returns the rate limit for a record. The limits keep a user from quickly filling the disk with the log.
+    fn limit(&self, effect: Effect, outcome: Option<Code>) -> Limit {
         use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
         let may_have_changed =
             effect.changed || matches!(outcome, Some(Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown));
         match self.class {
-            _ if outcome.is_none() => None,
-            Class::Change if may_have_changed => None,
-            Class::Targeted if may_have_changed => Some(Limit::Targeted),
-            _ if outcome == Some(Code::PermissionDenied) => Some(Limit::Denials),
-            Class::Read => Some(Limit::Reads),
-            _ => Some(Limit::NoEffect),
+            _ if outcome.is_none() => Limit::Changes(self.origin.method),
+            Class::Change if may_have_changed => Limit::Changes(self.origin.method),
+            Class::Targeted if may_have_changed => Limit::Targeted,
+            _ if outcome == Some(Code::PermissionDenied) => Limit::Denials,
+            Class::Read => Limit::Reads,
+            _ => Limit::NoEffect,
         }
     }
 
@@ -261,6 +261,18 @@ mod tests {
             call(&log, v1::PublishRequest::default()).fail(&reason.status("no"));
         }
         assert_eq!(outline(written()), json!([["denied", "PermissionDenied", null]]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_purge_beyond_the_limit_is_summarized_with_its_user_queue_and_count() {
+        let (log, written) = AuditLog::in_memory();
+        for _ in 0..10_002 {
+            purge(&log, &[3], true);
+        }
+        assert_eq!(written().len(), 10_000);
+        log.flush();
+        let summaries: Value = written().iter().map(|it| json!([it["user"], it["queue"], it["count"]])).collect();
+        assert_eq!(summaries, json!([["eve", "q", 6]]));
     }
 
     #[tokio::test(start_paused = true)]

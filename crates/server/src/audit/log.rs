@@ -17,6 +17,8 @@ const SUMMARIES_MAX: usize = 4096;
 /// A rate limit. Each user has one of each kind, so that a flood of one kind does not displace another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
+    /// The changes made with one method.
+    Changes(&'static str),
     Targeted,
     Replacements,
     Reads,
@@ -29,6 +31,7 @@ impl Limit {
     /// Returns the number of records per interval.
     fn records_max(self) -> u64 {
         match self {
+            Limit::Changes(_) => 10_000,
             Limit::Targeted | Limit::Reads | Limit::Logins => 1000,
             Limit::Replacements | Limit::Denials | Limit::NoEffect => 100,
         }
@@ -80,9 +83,9 @@ impl AuditLog {
 
     /// Writes a record with the fields of `subject` and `details`. Beyond `limit`, the record and its `count` are added
     /// to a summary instead.
-    pub(super) fn record(&self, limit: Option<Limit>, subject: Subject, details: Value) {
+    pub(super) fn record(&self, limit: Limit, subject: Subject, details: Value) {
         let mut interval = self.interval.lock();
-        if limit.is_none_or(|limit| interval.admit(&subject.user, limit)) {
+        if interval.admit(&subject.user, limit) {
             drop(interval);
             self.records.with_label_values(&["full"]).inc();
             return self.write(&subject, details);

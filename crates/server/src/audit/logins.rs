@@ -64,7 +64,7 @@ impl LoginAudit {
         recorded_at.insert(client, Instant::now());
         drop(recorded_at);
         let subject = Subject { event: "login", user: user.to_owned(), ..Subject::default() };
-        self.log.record(Some(Limit::Logins), subject, json!({ "from": from, "credentials": credentials }));
+        self.log.record(Limit::Logins, subject, json!({ "from": from, "credentials": credentials }));
     }
 
     /// Records a session event. `user` is empty if it is unknown.
@@ -85,7 +85,7 @@ impl LoginAudit {
         };
         details["from"] = json!(from);
         details["session"] = json!(true);
-        self.log.record(Some(limit), Subject { event, user: user.to_owned(), ..Subject::default() }, details);
+        self.log.record(limit, Subject { event, user: user.to_owned(), ..Subject::default() }, details);
     }
 }
 
