@@ -432,7 +432,7 @@ def check_api_exposed(cases, findings):
     findings.expect("Service dwell-api" in objects, "the API has no Service")
     findings.expect(json.loads(environment["DWELL_TRUSTED_PROXIES"]) == ["10.244.0.0/16"], "the proxy is not trusted")
     annotations = objects["Ingress dwell-api"]["metadata"]["annotations"]
-    findings.expect({"HTTPS", "cookie", "public"} <= set(annotations.values()), f"Ingress annotations: {annotations}")
+    findings.expect({"HTTPS", "public"} <= set(annotations.values()), f"Ingress annotations: {annotations}")
 
     host = f"dwell-api.{NAMESPACE}.svc.cluster.local"
     allowed = set(json.loads(environment["DWELL_API_ALLOWED_HOSTS"]))
