@@ -37,8 +37,10 @@ const CATCH_UP_WAITS_MAX: u32 = 1000;
 pub enum SearchPurpose {
     /// Counts them, and shows up to this many.
     List(usize),
-    /// Changes them.
+    /// Changes them. A match that the change moves to another queue is not found again.
     Mutate,
+    /// Removes them. A match that moves to another queue before it is removed is found again.
+    Remove,
 }
 
 /// The next action that a [`Search`] needs.
@@ -83,7 +85,7 @@ pub struct Search {
     last_sequence: u64,
     /// The keys that have yet to be read.
     ranges: VecDeque<Range<Bytes>>,
-    /// The key and version of each candidate. The version is 0 if the message would lose its identity by moving.
+    /// The key and version of each candidate.
     candidates: VecDeque<(RecordKey, u64)>,
     /// The versions of the matches of the first pass.
     versions: BTreeSet<u64>,
@@ -189,8 +191,7 @@ impl Search {
             self.examined += 1;
             let record = message_records::decode_shared(value)?;
             if self.content.matches_content(&record.content) && (!self.is_catching_up || self.was_missed(&record)) {
-                let has_id = !record.content.message_id.is_empty();
-                self.candidates.push_back((at, if has_id { record.version_or(at.sequence) } else { record.version }));
+                self.candidates.push_back((at, record.version_or(at.sequence)));
             }
         }
         Ok(())
@@ -198,10 +199,13 @@ impl Search {
 
     /// Returns whether a new record belongs to a message that had left its earlier queue before the search got there.
     fn was_missed(&self, record: &MessageRecord) -> bool {
-        // A mutation does not route held messages, so it cannot have changed a routed message before.
-        let is_known =
-            self.versions.len() < VERSIONS_MAX || (self.purpose == SearchPurpose::Mutate && !record.is_tracked);
-        is_known && (1..=self.last_sequence).contains(&record.version) && !self.versions.contains(&record.version)
+        let is_pending = match self.purpose {
+            SearchPurpose::Remove => true,
+            // A mutation does not route held messages, so it cannot have changed a routed message before.
+            SearchPurpose::Mutate if !record.is_tracked => true,
+            _ => self.versions.len() < VERSIONS_MAX && !self.versions.contains(&record.version),
+        };
+        is_pending && (1..=self.last_sequence).contains(&record.version)
     }
 
     /// Plans the pass over the records that were added since the start.
@@ -227,14 +231,8 @@ impl Search {
             let Some(queue) = machine.state.queues.live(at.queue) else { continue };
             let Some(found) = messages::locate(store, queue, at.sequence)? else { continue };
             bytes_read += found.ticket.read_bytes();
-            let version = match (found.ticket.routes_due, self.purpose) {
-                // If the message is routed before it is changed, the catch-up pass must find it again.
-                (true, SearchPurpose::Mutate) => 0,
-                (true, _) if version == 0 => at.sequence,
-                _ => version,
-            };
             let copies = self.matching_copies(machine, store, queue, found, &mut bytes_read)?;
-            if !copies.is_empty() && version != 0 && !self.is_catching_up && self.versions.len() < VERSIONS_MAX {
+            if !copies.is_empty() && !self.is_catching_up && self.versions.len() < VERSIONS_MAX {
                 self.versions.insert(version);
             }
             matches.extend(copies);

@@ -78,8 +78,8 @@ pub struct MessageRecord {
     /// The conflict action that the message was published with.
     #[prost(enumeration = "ConflictAction", optional, tag = "27")]
     pub conflict_action: Option<i32>,
-    /// The sequence number that a message with an ID received when it was published. It is 0 until the message moves to
-    /// another queue. A delayed exchange also sets it for a message without an ID.
+    /// The sequence number that the message received when it was published. It is 0 until the message moves to
+    /// another queue.
     #[prost(uint64, tag = "28")]
     pub version: u64,
     /// The ID of the only queue in which `conflict_action` applies, or 0 until the message is dead-lettered or redriven.
@@ -494,9 +494,7 @@ impl MessageRecord {
 
     /// Records the version of a message that is about to get a new sequence number.
     pub(crate) fn preserve_version(&mut self, sequence: u64) {
-        if !self.content.message_id.is_empty() {
-            self.version = self.version_or(sequence);
-        }
+        self.version = self.version_or(sequence);
     }
 
     /// Returns the number of failed attempts in earlier queues.

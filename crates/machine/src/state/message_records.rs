@@ -24,8 +24,10 @@ pub const SORTED_BYTES_MAX: u64 = 4 << 10;
 /// Returns the [`Ticket::key_due_ms`] of a new message.
 #[inline]
 pub fn key_due_ms(message: &MessageRecord, now_ms: u64) -> u64 {
-    let is_sorted =
-        message.due_at_ms > now_ms && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
+    // A search finds the messages that have moved since its start by their sequence numbers.
+    let is_sorted = message.due_at_ms > now_ms
+        && message.moved_from.is_none()
+        && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
     if is_sorted { message.due_at_ms } else { 0 }
 }
 

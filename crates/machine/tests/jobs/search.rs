@@ -16,10 +16,19 @@ fn search(
     filter: Filter,
     mut between: impl FnMut(&mut Node, usize),
 ) -> Vec<SearchMatch> {
-    let mut search = Search::start(&node.machine, queue, filter, SearchPurpose::List(10), |_, _| true).unwrap();
+    let search = Search::start(&node.machine, queue, filter, SearchPurpose::List(10), |_, _| true).unwrap();
+    run(node, search, |node, step, _| between(node, step))
+}
+
+/// Like [`search`], but also gives `between` the matches so far.
+fn run(
+    node: &mut Node,
+    mut search: Search,
+    mut between: impl FnMut(&mut Node, usize, &[SearchMatch]),
+) -> Vec<SearchMatch> {
     let mut matches = Vec::new();
     for step in 0..10_000 {
-        between(node, step);
+        between(node, step, &matches);
         match search.next_step() {
             SearchStep::Read(range) => {
                 let rows = node.store.scan(Table::Messages, &range.start, &range.end, 1).unwrap();
@@ -99,4 +108,46 @@ fn a_bulk_operation_on_sequence_numbers_checks_the_filter_and_includes_held_mess
         ids(&search(&mut node, None, Filter::default(), |_, _| ())),
         ["jobs/a-leased", "jobs/a-other", "jobs/b"]
     );
+}
+
+/// Returns a node whose queue is behind a delayed exchange, and sends its dead letters to `other`.
+fn dead_lettering() -> Node {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("other".into()) });
+    node.update("dead_letter", QueueSettings { dead_letter, ..Default::default() });
+    node
+}
+
+#[test]
+fn messages_without_an_id_that_move_at_any_step_are_found_once() {
+    for move_at in 0..10 {
+        let mut node = dead_lettering();
+        node.publish([job("rejected"), PublishMessage { delay_ms: HOUR_MS, ..job("redriven") }]);
+        node.receive(1);
+        let found = search(&mut node, None, Filter::default(), |node, step| {
+            if step == move_at {
+                node.nack(0, Nack { reject: true, ..Nack::default() });
+                let redrive = RedriveMatching { queue: QUEUE.into(), to: "other".into(), ..Default::default() };
+                node.apply(Command::RedriveMatching(redrive));
+            }
+        });
+        assert_eq!(found.len(), 2, "step {move_at}");
+    }
+}
+
+#[test]
+fn only_a_removal_finds_the_dead_letter_of_an_earlier_match() {
+    for (purpose, expected) in [(SearchPurpose::Mutate, vec![QUEUE]), (SearchPurpose::Remove, vec![QUEUE, "other"])] {
+        for message in [named("a"), later(named("a"), HOUR_MS)] {
+            let mut node = dead_lettering();
+            node.publish([message]);
+            let search = Search::start(&node.machine, None, prefix("a"), purpose, |_, _| true).unwrap();
+            let found = run(&mut node, search, |node, _, matches| {
+                if !matches.is_empty() {
+                    node.mutate("a", Mutation::ExpireNow(ExpireNow {}), false);
+                }
+            });
+            assert_eq!(found.iter().map(|it| it.queue.as_str()).collect::<Vec<_>>(), expected);
+        }
+    }
 }

@@ -85,7 +85,6 @@ pub fn send_early(
 fn routed(message: MessageRecord, sequence: u64, ticket: &Ticket, due: Due) -> Draft {
     let mut draft = Draft::moved(message, ticket, due);
     draft.row.is_tracked = !draft.row.deaths.is_empty();
-    // Even without an ID, the version tells a bulk mutation that the message is older than its sequence number.
-    draft.row.version = draft.row.version_or(sequence);
+    draft.row.preserve_version(sequence);
     draft
 }

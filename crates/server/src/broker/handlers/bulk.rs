@@ -190,7 +190,9 @@ struct Run {
 impl Run {
     async fn in_all_queues(&mut self) -> Result<(), Stop> {
         let (group, pacer, filter) = (self.mutator.executor.group(), &self.mutator.pacer, self.filter.clone());
-        let mut searcher = Searcher::start(group, pacer, &self.call, None, filter, SearchPurpose::Mutate).await?;
+        let removes = matches!(self.action, Action::Mutate(Mutation::Recall(_))) && !self.dry_run;
+        let purpose = if removes { SearchPurpose::Remove } else { SearchPurpose::Mutate };
+        let mut searcher = Searcher::start(group, pacer, &self.call, None, filter, purpose).await?;
         self.progress.queues_denied = searcher.denied.count;
         while !self.progress.done {
             let (advanced, matches) = searcher.next_batch().await?;

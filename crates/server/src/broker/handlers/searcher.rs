@@ -51,7 +51,8 @@ impl Searcher {
     ) -> Result<Searcher, RequestError> {
         let slot = pacer.admit(call.principal.clone())?;
         // The steps see this state or a later one, so they need not wait for a quorum while other searches wait for them.
-        let consistency = if purpose == SearchPurpose::Mutate { Consistency::Linearizable } else { call.consistency() };
+        let consistency =
+            if matches!(purpose, SearchPurpose::List(_)) { call.consistency() } else { Consistency::Linearizable };
         group.read(consistency, |_| ()).await?;
         let (turn, caller) = (pacer.turn().await, call.caller.clone());
         let started = group.read(Consistency::Stale, move |machine| {
@@ -101,7 +102,7 @@ impl Searcher {
 fn requirement(purpose: SearchPurpose, queue: &str) -> Requirement<'_> {
     match purpose {
         SearchPurpose::List(_) => Requirement::Browse(queue),
-        SearchPurpose::Mutate => Requirement::Recall(queue),
+        SearchPurpose::Mutate | SearchPurpose::Remove => Requirement::Recall(queue),
     }
 }
 
