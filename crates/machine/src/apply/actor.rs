@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::record::{HistoryEvent, HistoryEventKind};
+use crate::record::{HistoryEvent, Ticket};
+use crate::state::Queue;
 
 /// The user who sent the current command, and the messages that the command has selected.
 ///
@@ -25,9 +26,14 @@ impl Actor {
         }
     }
 
-    /// Returns an event for a message, which names the user if the command selected that message.
-    pub fn event(&self, sequence: u64, kind: HistoryEventKind) -> HistoryEvent {
-        let user = if self.selected.contains(&sequence) { self.user.clone() } else { String::new() };
-        HistoryEvent { user, ..kind.into() }
+    /// Adds an event to a message's history. If the command selected the message, the event names the user, and is
+    /// recorded even if the message has no ID.
+    #[inline]
+    pub fn record(&self, queue: &mut Queue, sequence: u64, ticket: &Ticket, event: impl FnOnce() -> HistoryEvent) {
+        if self.selected.contains(&sequence) {
+            queue.push_event(sequence, ticket, HistoryEvent { user: self.user.clone(), ..event() });
+        } else {
+            queue.record_event(sequence, ticket, event);
+        }
     }
 }

@@ -292,7 +292,7 @@ pub struct HistorySettings {
     /// The size above which the oldest events are deleted, or 0 for the default.
     #[prost(uint64, tag = "3")]
     pub bytes_max: u64,
-    /// Whether to record every event of messages that have no ID, instead of only failures that have a reason.
+    /// Whether to record every event of messages that have no ID, even before their first failed attempt.
     #[prost(bool, tag = "4")]
     pub all_messages: bool,
 }

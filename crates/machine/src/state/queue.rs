@@ -487,7 +487,8 @@ impl Queue {
         }
     }
 
-    fn push_event(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
+    /// Adds an event to the history of any message, unless the history is disabled.
+    pub fn push_event(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
         if !self.history_settings().disabled {
             self.history.push(HistoryEvent { sequence, message_id_hash: ticket.message_id, ..event });
         }

@@ -71,6 +71,19 @@ fn history_names_the_user_who_changed_a_message() {
 }
 
 #[test]
+fn history_names_the_user_who_changed_a_message_without_an_id() {
+    let mut node = Node::plain();
+    node.publish([job("x")]);
+    for (user, mutation) in [("ada", postpone(100)), ("bob", Mutation::Recall(Recall {}))] {
+        let command = MutateMatching { queue: QUEUE.into(), mutation: Some(mutation), ..Default::default() };
+        node.apply(Command::MutateMatching(command).scoped_to_user(user));
+    }
+    let found = events(&node, Sequence(1));
+    let users: Vec<_> = found.iter().map(|it| (it.kind(), it.user.as_str())).collect();
+    assert_eq!(users, [(Rescheduled, "ada"), (HistoryEventKind::Recalled, "bob")]);
+}
+
+#[test]
 fn history_lists_each_attempt_and_the_ending() {
     let mut node = Node::new(QueueSettings { work_timeout_ms: 1000, ..Default::default() });
     node.attach(1, 1);

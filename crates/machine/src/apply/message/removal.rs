@@ -124,7 +124,7 @@ pub fn end(
         }
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
         _ => {
-            queue.record_event(sequence, ticket, || step.actor.event(sequence, removal.event()));
+            step.actor.record(queue, sequence, ticket, || removal.event().into());
             if removal == Removal::Acknowledged && !ticket.is_tracked && !ticket.routes_due {
                 return message_records::erase_acknowledged(step.store, step.ids, queue, sequence, ticket);
             }
@@ -143,8 +143,8 @@ pub fn record_departure(step: &mut Step<'_, impl Store>, departure: &Departure, 
         (true, _) => Removal::Routed.event(),
         (false, _) => Removal::Died(row.reason()).event(),
     };
-    let event = || HistoryEvent { disposition: disposition.into(), ..step.actor.event(*sequence, kind) };
-    step.queues.modify(*queue_id).record_event(*sequence, &row.ticket, event);
+    let event = || HistoryEvent { disposition: disposition.into(), ..kind.into() };
+    step.actor.record(step.queues.modify(*queue_id), *sequence, &row.ticket, event);
 }
 
 /// Deletes the stored data of a message that has left its queue for good.

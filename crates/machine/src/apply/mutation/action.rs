@@ -5,7 +5,9 @@ use crate::apply::message::removal::Removal;
 use crate::apply::message::{conflict, lease, removal, reschedule, version};
 use crate::apply::step::Step;
 use crate::command::{Due, Mutation};
-use crate::record::{ConflictOutcome, DeathReason, DedupeKind, HistoryEventKind, MutationOutcome, Ticket};
+use crate::record::{
+    ConflictOutcome, DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MutationOutcome, Ticket,
+};
 use crate::reply::RevokeReason;
 use crate::state::versions::Arrival;
 use crate::state::{FilterScan, Load, Located, MessageState, shared_bodies, versions};
@@ -50,8 +52,8 @@ fn withdraw_and_mutate(
     }
     let is_recall = matches!(mutation, Mutation::Recall(_));
     if is_revocation && !is_recall {
-        let event = step.actor.event(sequence, HistoryEventKind::Revoked);
-        step.queues.modify(queue_id).record_attempt(sequence, &found.ticket, event);
+        let event = || HistoryEvent { attempt: found.ticket.attempt(), ..HistoryEventKind::Revoked.into() };
+        step.actor.record(step.queues.modify(queue_id), sequence, &found.ticket, event);
     }
     let lease_lost = is_revocation || found.ticket.lease_lost;
     let ticket = Ticket { lease_lost, ..found.ticket };
