@@ -214,9 +214,10 @@ impl<S: StoreRead> Probe<'_, S> {
         }
         let message = self.message(queue, sequence, ticket)?;
         let deaths = message.as_ref().map_or(&[][..], |message| &message.deaths);
-        // A message is work if it has returned for a retry, or has expired out of a delay queue into a work queue.
-        let is_dead_letter = deaths.iter().all(|death| death.queue != queue.name)
-            && deaths.first().is_some_and(|latest| latest.reason() != DeathReason::Expired || !was_consumed);
+        let mut recent = deaths.iter().take_while(|death| !death.redriven);
+        // A message is work if it was redriven, has returned for a retry, or has expired from a delay queue into this one.
+        let is_dead_letter = recent.clone().all(|death| death.queue != queue.name)
+            && recent.next().is_some_and(|latest| latest.reason() != DeathReason::Expired || !was_consumed);
         Ok(match queue.leases.count() {
             _ if is_dead_letter => Obstacle::DeadLetter,
             0 => Obstacle::NoConsumers,
