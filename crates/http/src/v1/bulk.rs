@@ -34,6 +34,7 @@ pub fn routes() -> OpenApiRouter<AppState> {
 #[serde(deny_unknown_fields)]
 pub struct Filter {
     /// By default, a redrive selects ready messages, a reschedule all but retained and failed ones, and a recall all.
+    /// A redrive by `id`, or across queues, also selects retained and failed messages.
     #[serde(default)]
     pub states: Vec<MessageState>,
     /// The exact message ID.

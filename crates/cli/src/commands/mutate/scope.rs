@@ -67,7 +67,8 @@ pub struct FilterArguments {
     pub all: bool,
     /// Select messages in this state (repeatable)
     ///
-    /// Without this option, only `dwell recall` includes retained and failed messages.
+    /// Without this option, retained and failed messages are included only by `dwell recall`, with --error-group, and by
+    /// `dwell redrive` with --message-id or --all-queues.
     #[arg(long = "state", value_parser = one_of::<MessageState>(), conflicts_with_all = ["sequences", "message_id"])]
     pub states: Vec<MessageState>,
     #[command(flatten)]

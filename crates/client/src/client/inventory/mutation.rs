@@ -165,7 +165,8 @@ impl Client {
 impl Client {
     /// Moves each selected message back to the queue that last dead-lettered it, or to the queue `to` if given.
     ///
-    /// Only ready messages are selected unless the filter specifies states. Messages keep their content, priority,
+    /// Unless the filter specifies states, ready messages are selected. A selection by message ID, or in all queues,
+    /// also includes failed and retained ones. Messages keep their content, priority,
     /// group and history, and their attempt count is reset. Messages that cannot be moved stay in place and are counted
     /// by reason in [`MutationProgress`](crate::MutationProgress).
     ///

@@ -158,7 +158,11 @@ pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(Sel
             return invalid("to_queue", "must differ from the source queue");
         }
     }
-    selected.filter.ready |= !selected.filter.names_a_state();
+    if !selected.filter.names_a_state() {
+        // Such a caller looks for particular jobs, and need not know how their queues keep failures.
+        let is_lookup = selected.scope == Scope::AllQueues || !selected.filter.message_id.is_empty();
+        (selected.filter.ready, selected.filter.failed, selected.filter.retained) = (true, is_lookup, is_lookup);
+    }
     Ok((selected, to))
 }
 
@@ -428,6 +432,19 @@ mod tests {
         assert!(
             with(v1::Selection::default(), "").unwrap_err().starts_with("`selection.filter` must have a condition")
         );
+    }
+
+    #[test]
+    fn a_redrive_by_id_or_in_all_queues_includes_failed_messages() {
+        for (queue, id, expected) in [("q", "", false), ("q", "a1", true), ("", "", true)] {
+            let filter =
+                Some(v1::Filter { message_id: id.into(), message_id_prefix: "a".into(), ..Default::default() });
+            let selection =
+                v1::Selection { queue: queue.into(), all_queues: queue.is_empty(), filter, ..Default::default() };
+            let request = v1::RedriveMatchingRequest { selection: Some(selection), ..Default::default() };
+            let filter = redrive(request, NOW_MS).unwrap().0.filter;
+            assert_eq!((filter.ready, filter.failed, filter.retained), (true, expected, expected));
+        }
     }
 
     #[test]
