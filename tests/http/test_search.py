@@ -14,6 +14,8 @@ def test_a_search_counts_all_matches_and_cuts_bodies_between_characters(api, que
 
 def test_an_empty_selection_changes_nothing(api, queue):
     api.publish(queue)
+    for field in ["id", "id_prefix"]:
+        api.fails(400, "invalid_argument", "POST", "/bulk/recall", {"filter": {field: "", "states": ["ready"]}})
     for body in [{}, {"all": True}, {"filter": {"id_prefix": ""}}, {"handles": [], "filter": {"states": ["ready"]}}]:
         api.fails(400, "invalid_argument", "POST", "/bulk/recall", body)
     assert api.counts(queue) == {"ready": 1}

@@ -67,7 +67,7 @@ function Results({ isEdited }: { isEdited: boolean }) {
     if (queue) return <QueueMessages queue={queue} state={state} hint={hint} />;
     if (!state) return <QueueChooser />;
   }
-  const search: Search = { state, id_prefix: id, header: header ? [header] : [], error_group };
+  const search: Search = { state, id_prefix: id || undefined, header: header ? [header] : [], error_group };
   return (
     <>
       {error_group && (

@@ -113,6 +113,12 @@ impl Selection {
         if handles.as_ref().is_some_and(|it| it.0.is_empty()) {
             return Err(Problem::invalid_field("handles", "must not be empty"));
         }
+        // Nor must an empty ID, which the broker would take for no condition.
+        for (field, text) in filter.iter().flat_map(|it| [("filter.id", &it.id), ("filter.id_prefix", &it.id_prefix)]) {
+            if text.as_ref().is_some_and(String::is_empty) {
+                return Err(Problem::invalid_field(field, "must not be empty"));
+            }
+        }
         let all_queues = queue.is_empty() && handles.is_none();
         let handle = |Handle { queue, sequence }| v1::Handle { namespace: String::new(), queue, sequence };
         let handles = handles.into_iter().flat_map(|it| it.0).map(handle).collect();
