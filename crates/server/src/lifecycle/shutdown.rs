@@ -58,7 +58,7 @@ impl Shutdown {
     }
 
     /// Waits for a shutdown signal and then starts a graceful shutdown. Returns when the shutdown has run for
-    /// `max_wait` or a second signal arrives. The process should then exit, even if calls are still in flight.
+    /// `max_wait` or a signal is repeated. The process should then exit, even if calls are still in flight.
     pub async fn on_signal(&self, mut signals: Signals, groups: impl Fn() -> Vec<Group>, max_wait: Duration) {
         signals.received().await;
         tracing::info!("shutting down: transferring leadership and draining calls");
@@ -78,7 +78,7 @@ impl Shutdown {
         });
         tokio::select! {
             _ = prepared => tracing::warn!(?max_wait, "shutdown timed out; exiting with calls still in flight"),
-            () = signals.received() => tracing::warn!("received a second shutdown signal; exiting immediately"),
+            () = signals.repeated() => tracing::warn!("received a second shutdown signal; exiting immediately"),
         }
     }
 }
@@ -99,18 +99,53 @@ async fn hand_over(group: &Group) {
 pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
+    terminations: u8,
+    interruptions: u8,
 }
 
 impl Signals {
     /// Installs the signal handlers, so that SIGTERM and SIGINT no longer terminate the process directly.
     pub fn listen() -> std::io::Result<Signals> {
-        Ok(Signals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Signals::listen_for(SignalKind::terminate(), SignalKind::interrupt())
+    }
+
+    fn listen_for(terminate: SignalKind, interrupt: SignalKind) -> std::io::Result<Signals> {
+        Ok(Signals { terminate: signal(terminate)?, interrupt: signal(interrupt)?, terminations: 0, interruptions: 0 })
     }
 
     async fn received(&mut self) {
         tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => self.terminations += 1,
+            _ = self.interrupt.recv() => self.interruptions += 1,
         }
+    }
+
+    /// Waits until the same signal has arrived twice. One of each is a single request: Ctrl-C sends SIGINT to both the
+    /// node and a supervisor such as `dwell dev`, which then sends SIGTERM.
+    async fn repeated(&mut self) {
+        while self.terminations < 2 && self.interruptions < 2 {
+            self.received().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use rustix::process::{self, getpid, kill_process};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_repeated_signal_cuts_draining_short() {
+        // Handlers stay installed, so the real signals would no longer stop the test process.
+        let mut signals = Signals::listen_for(SignalKind::user_defined1(), SignalKind::user_defined2()).unwrap();
+        for sent in [process::Signal::USR2, process::Signal::USR1] {
+            kill_process(getpid(), sent).unwrap();
+            signals.received().await;
+        }
+        assert!(signals.repeated().now_or_never().is_none());
+        kill_process(getpid(), process::Signal::USR2).unwrap();
+        signals.repeated().await;
     }
 }
