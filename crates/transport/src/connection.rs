@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-use crate::{ConnectionSlot, NodeCertificate, VerifiedPassword, WriteGate};
+use crate::{ConnectionSlot, NodeCertificate, PeerCertificate, VerifiedPassword, WriteGate};
 
 /// The length of the HTTP/2 client connection preface, in bytes (RFC 9113, section 3.4).
 pub(crate) const PREFACE_BYTES: usize = 24;
@@ -51,12 +51,22 @@ pub struct Remote {
     pub certificate: Option<CertificateName>,
     /// The peer's client certificate, if it is from the nodes' CA and the listener recognizes nodes.
     pub node_certificate: Option<NodeCertificate>,
+    /// The peer's certificate, if the listener distinguishes [known hosts](crate::Tls::with_known_hosts).
+    pub peer_certificate: Option<PeerCertificate>,
     /// The password that the peer has proved on this connection.
     pub verified_password: VerifiedPassword,
     /// The ID of the console session whose cookie the peer sent with this request. Only the HTTP API sets it.
     pub session_id: Option<String>,
     /// A handle for delaying or failing writes to the peer.
     pub write_gate: WriteGate,
+}
+
+impl Remote {
+    /// Returns true if the peer's certificate matches none of the listener's
+    /// [known hosts](crate::Tls::with_known_hosts). The result follows changes to the cluster's membership.
+    pub fn is_unknown_peer(&self) -> bool {
+        self.peer_certificate.as_ref().is_some_and(|certificate| !certificate.is_trusted())
+    }
 }
 
 /// The identity in a certificate.

@@ -24,7 +24,7 @@ pub use connection::{CertificateName, Connection, Incoming, Remote, Transport};
 pub use connection_limiter::{ConnectionLimiter, ConnectionSlot, OnRefusal, source_network};
 pub use keepalive::{KeepAlive, LIBRARY_PING_TIMEOUT, Link, watched, watched_strictly};
 pub use log_throttle::LogThrottle;
-pub use node_certificate::{KnownHosts, NodeCertificate};
+pub use node_certificate::{KnownHosts, NodeCertificate, PeerCertificate};
 pub use resolver::{discovered_address, set_discovered_addresses};
 pub use tcp::Tcp;
 pub use tls::{ClientAuth, HandshakeFailures, Tls, TlsError, TlsFiles, host_of, is_tls_mismatch};

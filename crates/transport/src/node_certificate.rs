@@ -35,8 +35,29 @@ impl Debug for NodeCertificate {
     }
 }
 
+/// The certificate of a connection to the peer port. See [`crate::Remote::is_unknown_peer`].
+#[derive(Clone)]
+pub struct PeerCertificate {
+    pub(crate) certificate: Arc<CertificateDer<'static>>,
+    pub(crate) hosts: KnownHosts,
+}
+
+impl PeerCertificate {
+    /// Returns true if the certificate is valid for a known host, or if this node is joining and knows none.
+    pub(crate) fn is_trusted(&self) -> bool {
+        let hosts = (self.hosts)();
+        hosts.is_empty() || matches_any_host(&self.certificate, &hosts)
+    }
+}
+
+impl Debug for PeerCertificate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("PeerCertificate").finish_non_exhaustive()
+    }
+}
+
 /// Returns true if the certificate is valid for at least one of `hosts`.
-pub(crate) fn matches_any_host(certificate: &CertificateDer<'_>, hosts: &[String]) -> bool {
+fn matches_any_host(certificate: &CertificateDer<'_>, hosts: &[String]) -> bool {
     let Ok(certificate) = ParsedCertificate::try_from(certificate) else { return false };
     hosts
         .iter()

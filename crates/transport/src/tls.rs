@@ -74,8 +74,10 @@ impl Tls {
         Tls { acceptor: Acceptor { handshake_failures: Some(callback), ..self.acceptor }, ..self }
     }
 
-    /// Accepts only certificates issued for one of `known_hosts`, because the CA may also issue certificates to
-    /// unrelated hosts. While the list is empty, any certificate from the CA is accepted.
+    /// Trusts only certificates issued for one of `known_hosts`, or for any host while the list is empty.
+    ///
+    /// Other hosts can connect for 10 seconds at a time, so that a removed node can learn of its removal. The server
+    /// must therefore check [`crate::Remote::is_unknown_peer`] for every call.
     pub fn with_known_hosts(self, known_hosts: KnownHosts) -> Tls {
         Tls { acceptor: Acceptor { known_hosts: Some(known_hosts), ..self.acceptor }, ..self }
     }

@@ -26,6 +26,7 @@ mod namespace_commands;
 mod namespace_recovery;
 mod node_authentication;
 mod operating_system;
+mod peer_trust;
 mod placement;
 mod recall_races;
 mod replica_lifecycle;

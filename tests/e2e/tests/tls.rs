@@ -127,7 +127,7 @@ async fn untrusted_certificates_are_refused_and_clients_cannot_act_as_peers() {
     let mut byte = [0];
     let mut peer = Tls::open(files).unwrap().connect(peer_address.clone()).await.unwrap();
     assert_eq!(peer.read(&mut byte).await.unwrap(), 1, "the server should send its HTTP/2 preface");
-    let of_a_client = ours.sign_for("ada", &["ada.example".to_owned()], &[&ours], 2090, &directory.path().join("ada"));
+    let of_a_client = ours.sign_for("ada", &[], &[&ours], 2090, &directory.path().join("ada"));
     for (whose, files) in [("another authority's", stranger), ("a client's", of_a_client.unwrap())] {
         let answered = async {
             let mut connection = Tls::open(files).unwrap().connect(peer_address.clone()).await?;

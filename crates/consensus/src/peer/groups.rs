@@ -232,6 +232,16 @@ impl PeerGroups {
         }
     }
 
+    /// Returns the system group, unless `route` is for another node or cluster. Unlike [`Self::route`], this records
+    /// nothing about the sender.
+    pub(super) fn system_group(&self, route: &Route) -> Option<Arc<PeerGroup>> {
+        let is_same_cluster = route.cluster_id == 0 || self.identity.id() == Some(route.cluster_id);
+        if route.to_node_id != self.node || !is_same_cluster {
+            return None;
+        }
+        self.groups.read().get(&DEFAULT_GROUP).cloned()
+    }
+
     fn refusal(&self, error: &IdentityError) -> Status {
         let message = error.to_string();
         // Report transient errors as `UNAVAILABLE`, without logging them.
@@ -268,6 +278,16 @@ impl PeerGroup {
         let is_member = |node_id: NodeId| metrics.membership_config.get_node(&node_id).is_some();
         // If this node is behind the other one, it may not have learned yet that the other one was added.
         metrics.last_applied >= Some(membership) && is_member(self.node) && !is_member(node_id)
+    }
+
+    /// Returns the members' peer addresses if this node has a newer membership entry than `known`, and none otherwise.
+    pub(super) fn members_newer_than(&self, known: Option<LogId>) -> Vec<String> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.membership_config.log_id().as_ref() <= known.as_ref() {
+            return Vec::new();
+        }
+        metrics.membership_config.nodes().map(|(_, address)| address.peer.clone()).collect()
     }
 
     /// Returns `true` if the log contains any entries after the initial membership entry, or if the check fails.

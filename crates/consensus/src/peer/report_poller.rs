@@ -67,6 +67,7 @@ impl Poller {
         let Ok(link) = network.links().link(&address.peer) else { return };
 
         let (mut known_version, mut has_failed) = (None, false);
+        let mut answered_membership = None;
         loop {
             let membership =
                 raft.server_metrics().borrow_watched().membership_config.log_id().as_ref().map(log_id_to_wire);
@@ -76,11 +77,17 @@ impl Poller {
                     let response = response.into_inner();
                     (known_version, has_failed) = (Some(response.version), false);
                     reports.record_removal(*node_id, response.caller_is_removed);
+                    reports.record_newer_members(*node_id, response.newer_members);
+                    answered_membership = membership;
                     reports.record(*node_id, address, response.report);
                 }
                 // Retry immediately after the first failure, which may be just a broken connection.
                 Ok(Err(_)) if !has_failed => has_failed = true,
                 _ => {
+                    // The member's last answer holds only for the membership that it was compared with.
+                    if answered_membership != membership {
+                        reports.record_newer_members(*node_id, Vec::new());
+                    }
                     known_version = None;
                     reports.forget(*node_id);
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -92,7 +99,8 @@ impl Poller {
     async fn probe(&self, interval: Duration) {
         loop {
             tokio::time::sleep(interval).await;
-            if self.reports.subscribe().borrow().contains_key(&self.node_id) {
+            let is_removed = self.reports.removed_by().borrow().contains(&self.node_id);
+            if !is_removed && self.reports.subscribe().borrow().contains_key(&self.node_id) {
                 // Try twice, because a single lost packet delays a connection by a second.
                 let accepts = self.accepts_connection().await || self.accepts_connection().await;
                 self.reports.record_probe(self.node_id, accepts);
@@ -110,6 +118,7 @@ impl Poller {
 impl Drop for Poller {
     fn drop(&mut self) {
         self.reports.record_removal(self.node_id, false);
+        self.reports.record_newer_members(self.node_id, Vec::new());
         self.reports.forget(self.node_id);
     }
 }

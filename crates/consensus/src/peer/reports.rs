@@ -34,6 +34,8 @@ struct Inner {
     refusing: Mutex<BTreeSet<NodeId>>,
     /// The peers whose last response said that this node was removed from the cluster.
     removed_by: watch::Sender<BTreeSet<NodeId>>,
+    /// The members' peer addresses, according to each peer whose membership is newer than this node's.
+    newer_members: Mutex<BTreeMap<NodeId, Vec<String>>>,
     leaders: Mutex<BTreeMap<GroupId, watch::Sender<Leadership>>>,
 }
 
@@ -55,6 +57,7 @@ impl Reports {
             answered: Mutex::default(),
             refusing: Mutex::default(),
             removed_by: Default::default(),
+            newer_members: Mutex::default(),
             leaders: Mutex::default(),
         }))
     }
@@ -142,6 +145,21 @@ impl Reports {
     /// Subscribes to the peers that say that this node was removed from the cluster.
     pub(crate) fn removed_by(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.removed_by.subscribe()
+    }
+
+    /// Records the peer addresses in a node's membership. They are empty unless it is newer than this node's.
+    pub(crate) fn record_newer_members(&self, node_id: NodeId, addresses: Vec<String>) {
+        let mut newer = self.0.newer_members.lock();
+        if addresses.is_empty() {
+            newer.remove(&node_id);
+        } else {
+            newer.insert(node_id, addresses);
+        }
+    }
+
+    /// Returns the peer addresses in the memberships that other members have, and this node has yet to receive.
+    pub fn newer_members(&self) -> Vec<String> {
+        self.0.newer_members.lock().values().flatten().cloned().collect()
     }
 
     /// Records whether a responsive node accepts new connections.

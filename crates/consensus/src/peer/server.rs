@@ -1,14 +1,19 @@
 //! The gRPC server for the peer port.
 
+use std::convert::Infallible;
+
 use dwell_proto::peer::raft_server::RaftServer;
-use dwell_transport::{FRAME_BYTES_MAX, Incoming, KeepAlive};
+use dwell_transport::{FRAME_BYTES_MAX, Incoming, KeepAlive, Remote};
 use futures::TryStreamExt as _;
+use futures::future::Either;
+use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::transport::Server;
+use tower::ServiceExt as _;
 
 use super::groups::PeerGroups;
 use super::links::{MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
-use super::service::PeerService;
+use super::service::{PeerService, unknown_peer};
 
 /// The HTTP/2 flow control window shared by all requests on a connection.
 ///
@@ -23,6 +28,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 /// many clients. Each cancelled request uses a few hundred bytes until it is accepted.
 pub const CANCELLED_CALLS_MAX: usize = 4096;
 
+/// The only method that a host outside the cluster may call.
+const REPORT_PATH: &str = "/dwell.peer.v1.Raft/Report";
+/// The maximum size of a request from a host outside the cluster, in bytes.
+const UNKNOWN_PEER_BYTES_MAX: usize = 1024;
+
 /// Runs the gRPC server for the peer protocol. `routes` handles client requests forwarded by peers. Returns after
 /// `shutdown` has resolved and all in-flight requests have completed.
 ///
@@ -34,16 +44,34 @@ pub async fn serve(
     routes: Routes,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    let service = RaftServer::new(PeerService { groups }).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let incoming = incoming.map_ok(KeepAlive::server);
     Server::builder()
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
-        .add_routes(routes.add_service(service))
+        .add_routes(authorized_routes(groups, routes))
         .serve_with_incoming_shutdown(incoming, shutdown)
         .await
+}
+
+/// Returns all routes of the peer port, behind a check of the caller's certificate.
+fn authorized_routes(groups: PeerGroups, forwarded: Routes) -> Routes {
+    let service = RaftServer::new(PeerService { groups });
+    let for_unknown = Routes::new(service.clone().max_decoding_message_size(UNKNOWN_PEER_BYTES_MAX)).prepare();
+    let for_members = forwarded.add_service(service.max_decoding_message_size(MESSAGE_BYTES_MAX)).prepare();
+    let authorize = move |request: axum::extract::Request| {
+        let routes = if request.extensions().get::<Remote>().is_none_or(Remote::is_unknown_peer) {
+            (request.uri().path() == REPORT_PATH).then(|| for_unknown.clone())
+        } else {
+            Some(for_members.clone())
+        };
+        match routes {
+            Some(routes) => Either::Left(routes.oneshot(request)),
+            None => Either::Right(std::future::ready(Ok::<_, Infallible>(unknown_peer().into_http::<Body>()))),
+        }
+    };
+    axum::Router::new().fallback_service(tower::service_fn(authorize)).into()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dwell_machine::Batch;
 use dwell_proto::peer as wire;
 use dwell_proto::peer::raft_server::Raft as RaftService;
+use dwell_transport::Remote;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -18,10 +19,35 @@ use super::{log_position, replication, snapshot_transfer};
 use crate::identity::Purpose;
 use crate::raft::timers::TimerMode;
 
+/// The version of the empty report that a removed node gets.
+const REMOVAL_VERSION: u64 = 0;
+
 /// The service that handles peer requests for all Raft groups on this node.
 #[derive(Clone)]
 pub(super) struct PeerService {
     pub groups: PeerGroups,
+}
+
+impl PeerService {
+    /// Answers the poll of a host outside the cluster. Its request is not trusted, so it must have no effect.
+    async fn report_removal(&self, request: wire::ReportRequest) -> Result<wire::ReportResponse, Status> {
+        let route = request.route.ok_or_else(unknown_peer)?;
+        let membership = optional_log_id(request.membership, "membership")?.ok_or_else(unknown_peer)?;
+        let group = self.groups.system_group(&route).ok_or_else(unknown_peer)?;
+        if request.known_version == Some(REMOVAL_VERSION) {
+            tokio::time::sleep(poll_duration(&group)).await;
+        }
+        if !group.has_removed(route.from_node_id, membership) {
+            return Err(unknown_peer());
+        }
+        let report = Some(wire::Report::default());
+        Ok(wire::ReportResponse {
+            version: REMOVAL_VERSION,
+            report,
+            caller_is_removed: true,
+            newer_members: Vec::new(),
+        })
+    }
 }
 
 #[tonic::async_trait]
@@ -123,18 +149,32 @@ impl RaftService for PeerService {
     }
 
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
+        if request.extensions().get::<Remote>().is_none_or(Remote::is_unknown_peer) {
+            return self.report_removal(request.into_inner()).await.map(Response::new);
+        }
         let wire::ReportRequest { route, known_version, membership } = request.into_inner();
         let membership = optional_log_id(membership, "membership")?;
         let group = self.groups.route(route.as_ref(), Purpose::Other)?;
-        let max_wait = Duration::from_millis(group.raft.config().heartbeat_interval * 2);
-        let (version, report) = match self.groups.reports.wait_for_change(known_version, max_wait).await {
+        let (version, report) = match self.groups.reports.wait_for_change(known_version, poll_duration(&group)).await {
             Some((version, report)) => (version, Some(wire::Report::clone(&report))),
             None => (known_version.unwrap_or_default(), None),
         };
         let caller = route.unwrap_or_default().from_node_id;
         let caller_is_removed = membership.is_some_and(|membership| group.has_removed(caller, membership));
-        Ok(Response::new(wire::ReportResponse { version, report, caller_is_removed }))
+        let newer_members = group.members_newer_than(membership);
+        Ok(Response::new(wire::ReportResponse { version, report, caller_is_removed, newer_members }))
     }
+}
+
+/// Returns the error for a call from a host outside the cluster. It is retryable, because this node may be behind, and
+/// because the client of a forwarded call must try another node.
+pub(super) fn unknown_peer() -> Status {
+    Status::unavailable("the calling node's certificate is not valid for the host of any known cluster member")
+}
+
+/// Returns how long a poll waits for a new report.
+fn poll_duration(group: &PeerGroup) -> Duration {
+    Duration::from_millis(group.raft.config().heartbeat_interval * 2)
 }
 
 /// Rejects an election request if the local replica is recovering. Such a replica must not take part in elections,

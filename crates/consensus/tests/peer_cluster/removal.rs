@@ -3,13 +3,13 @@
 use dwell_consensus::types::{DEFAULT_GROUP, NodeId};
 use dwell_machine::COMMAND_FORMAT;
 use dwell_proto::peer::raft_client::RaftClient;
-use dwell_proto::peer::{LogId, ReportRequest, Route};
+use dwell_proto::peer::{LogId, ReportRequest, ReportResponse, Route};
 use openraft::ChangeMembers;
 
 use super::cluster::{TestCluster, undisturbed_options};
 
-/// Asks node 1 whether `caller`, whose newest membership entry is `membership`, was removed.
-async fn is_removed(cluster: &TestCluster, caller: NodeId, membership: LogId) -> bool {
+/// Polls node 1 as `caller`, whose newest membership entry is `membership`.
+async fn poll(cluster: &TestCluster, caller: NodeId, membership: LogId) -> ReportResponse {
     let mut client = RaftClient::connect(format!("http://{}", cluster.listen_address(1))).await.unwrap();
     let route = Route {
         group_id: DEFAULT_GROUP,
@@ -19,7 +19,11 @@ async fn is_removed(cluster: &TestCluster, caller: NodeId, membership: LogId) ->
         ..Route::default()
     };
     let request = ReportRequest { route: Some(route), known_version: None, membership: Some(membership) };
-    client.report(request).await.unwrap().into_inner().caller_is_removed
+    client.report(request).await.unwrap().into_inner()
+}
+
+async fn is_removed(cluster: &TestCluster, caller: NodeId, membership: LogId) -> bool {
+    poll(cluster, caller, membership).await.caller_is_removed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,4 +40,7 @@ async fn a_node_that_was_never_recorded_as_holding_data_is_told_of_its_removal()
 
     let added_again = LogId { term: removal.leader_id.term, node_id: 1, index: removal.index + 1 };
     assert!(!is_removed(&cluster, 3, added_again).await, "a node that is behind the caller cannot tell");
+
+    assert_eq!(poll(&cluster, 2, initial).await.newer_members, [cluster.listen_address(1), cluster.listen_address(2)]);
+    assert!(poll(&cluster, 2, added_again).await.newer_members.is_empty(), "an older membership must grant no trust");
 }

@@ -154,6 +154,9 @@ settings! {
     peer_tls_key_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.key""#;
     /// The PEM file with the CA certificates used to verify other nodes.
     peer_tls_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/ca.crt""#;
+    /// The hosts whose certificates this node accepts on the peer port, in addition to the members'. Needed only while
+    /// it has missed a membership change and can reach no member that it knows. See docs/operations/tls.md.
+    peer_tls_extra_hosts: Vec<String> = Vec::new(), example = r#"["dwell-4.example"]"#;
     /// Whether to authenticate clients and enforce their permissions. Must be the same on every node. See
     /// docs/operations/users.md.
     authentication: bool = false;

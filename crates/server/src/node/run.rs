@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::Group;
 use dwell_metrics::RegistryExt as _;
-use dwell_transport::{Checksummed, KnownHosts, Tls};
+use dwell_transport::{Checksummed, Tls};
 use futures::future::{BoxFuture, join_all};
 use prometheus::Registry;
 use tokio::net::TcpListener;
@@ -60,9 +60,7 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
     let limits = ConnectionLimits::open(&config, &registry)?;
     let tls = TlsPorts::open(&config, &registry)?;
     let hosts = ClusterHosts::new(&config);
-    let known = hosts.clone();
-    let known: KnownHosts = Arc::new(move || known.all());
-    let mut peer_transport = tls.peers.transport(limits.peers, |tls| tls.with_known_hosts(known.clone()));
+    let mut peer_transport = tls.peers.transport(limits.peers, |tls| tls.with_known_hosts(hosts.for_peer_port()));
     let help = "Peer connections without TLS that were closed because data was corrupted in transit.";
     let checksum_failures = registry.counter("dwell_peer_checksum_failures_total", help)?;
     // Add checksums only to plaintext connections, because TLS has its own integrity protection.
@@ -70,7 +68,7 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
         peer_transport = Arc::new(Checksummed::new(peer_transport, move || checksum_failures.inc()));
     }
     let environment = Environment {
-        client_transport: tls.clients.transport(limits.clients, |tls| tls.with_node_hosts(known)),
+        client_transport: tls.clients.transport(limits.clients, |tls| tls.with_node_hosts(hosts.for_client_port())),
         amqp_transport: tls.clients.transport(limits.amqp, |tls| tls),
         api_transport: Some(tls.clients.transport(limits.api, Tls::with_http1)),
         peer_transport,
@@ -80,7 +78,7 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
     };
     let node = Box::pin(Node::start_inner(config, environment, registry.clone(), None)).await?;
     let group = node.group().clone();
-    hosts.follow(&group);
+    hosts.follow(&group, &node.resources.catalog_sync);
     let stopping = node.resources.stopping.clone();
     let (traces, replicas) = (node.resources.traces.clone(), node.host.replicas.clone());
     let access = node.resources.access.clone();

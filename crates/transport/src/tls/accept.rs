@@ -1,13 +1,12 @@
 //! Accepts TLS connections, running handshakes concurrently.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_pools::Shares;
 use futures::StreamExt;
-use futures::future::OptionFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -16,9 +15,9 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::client_auth::Issuers;
 use super::files::{Material, common_name, expiry, has_alternative_names};
-use super::trust::{until_removed, until_untrusted};
+use super::trust::{until_not_member, until_untrusted};
 use crate::connection::PREFACE_BYTES;
-use crate::node_certificate::{KnownHosts, NodeCertificate, matches_any_host};
+use crate::node_certificate::{KnownHosts, NodeCertificate, PeerCertificate};
 use crate::{Connection, ConnectionLimiter, ConnectionSlot, Incoming, LogThrottle, Remote, source_network, tcp};
 
 /// The time allowed for a new connection to send its first byte.
@@ -59,16 +58,25 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Fails if the listener is restricted to known hosts and the certificate is not valid for any of them.
-    fn check_host(&self, certificate: Option<&CertificateDer<'_>>) -> io::Result<()> {
-        let Some(hosts) = self.known_hosts.as_ref().map(|hosts| hosts()) else { return Ok(()) };
-        // A joining node knows no hosts yet, but can still reject a certificate that names only a user.
-        let is_accepted =
-            |leaf| if hosts.is_empty() { has_alternative_names(leaf) } else { matches_any_host(leaf, &hosts) };
-        if certificate.is_some_and(is_accepted) {
-            return Ok(());
+    /// Returns the certificate to match against the known hosts, if the listener has any. Fails if it names no host.
+    fn peer_certificate(&self, leaf: Option<&CertificateDer<'static>>) -> io::Result<Option<PeerCertificate>> {
+        let Some(hosts) = self.known_hosts.clone() else { return Ok(None) };
+        match leaf {
+            Some(leaf) if has_alternative_names(leaf) => {
+                Ok(Some(PeerCertificate { certificate: Arc::new(leaf.clone()), hosts }))
+            }
+            _ => Err(io::Error::new(io::ErrorKind::PermissionDenied, "the peer's certificate names no host")),
         }
-        Err(io::Error::new(io::ErrorKind::PermissionDenied, "the peer's certificate does not match any known host"))
+    }
+
+    /// Counts and logs a handshake that did not authenticate the peer.
+    fn report_failure(&self, peer: SocketAddr, problem: &str) {
+        if let Some(callback) = &self.handshake_failures {
+            callback();
+        }
+        if let Some(times) = self.log_throttle.should_log() {
+            tracing::warn!(%peer, problem, times, "TLS handshake failed (logged at most once per minute)");
+        }
     }
 
     /// Returns the identities that a client certificate proves. Fails if the listener must not accept the certificate.
@@ -122,21 +130,16 @@ async fn handshake(
     };
     let outcome = tokio::time::timeout(HANDSHAKE_TIMEOUT, limited).await;
     let problem = match outcome {
-        Ok(Ok(connection)) => return Some(connection.with_slot(slot).require_preface()),
+        Ok(Ok(connection)) => {
+            if connection.remote().is_unknown_peer() {
+                tls.report_failure(peer, "the peer's certificate does not match any known host");
+            }
+            return Some(connection.with_slot(slot).require_preface());
+        }
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("the TLS handshake timed out after {HANDSHAKE_TIMEOUT:?}"),
     };
-    if let Some(callback) = &tls.handshake_failures {
-        callback();
-    }
-    if let Some(times) = tls.log_throttle.should_log() {
-        tracing::warn!(
-            %peer,
-            problem,
-            times,
-            "TLS handshake failed; connection rejected (logged at most once per minute)"
-        );
-    }
+    tls.report_failure(peer, &problem);
     None
 }
 
@@ -159,17 +162,16 @@ async fn negotiate(mut stream: TcpStream, tls: &Acceptor) -> io::Result<Connecti
     let stream = TlsAcceptor::from(server).accept(stream).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let chain: Vec<_> = chain.iter().map(|certificate| certificate.clone().into_owned()).collect();
-    tls.check_host(chain.first())?;
+    let peer_certificate = tls.peer_certificate(chain.first())?;
     let connection = Connection::new(stream);
     let Some(leaf) = chain.first() else { return Ok(connection.with(Remote { address, ..Remote::default() })) };
     let issuers = material.verifiers.issuers(&chain);
-    let remote = Remote { address, ..tls.identify(leaf, issuers, material.verifiers.is_required)? };
-    let hosts = tls.known_hosts.clone().or_else(|| Some(remote.node_certificate.as_ref()?.hosts.clone()));
-    let removed = OptionFuture::from(hosts.map(|hosts| until_removed(leaf.clone(), hosts)));
+    let remote = Remote { address, peer_certificate, ..tls.identify(leaf, issuers, material.verifiers.is_required)? };
+    let not_member = until_not_member(&remote);
     Ok(connection.with(remote).until(async move {
         tokio::select! {
             () = until_untrusted(chain, issuers, current) => {}
-            Some(()) = removed => {}
+            () = not_member => {}
         }
     }))
 }

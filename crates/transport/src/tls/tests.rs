@@ -95,25 +95,32 @@ async fn a_certificate_must_match_the_dialed_host_or_the_server_name_override() 
 }
 
 #[tokio::test]
-async fn a_listener_can_require_a_known_host() {
+async fn trust_in_a_connected_peer_follows_the_known_hosts() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let known = Arc::new(parking_lot::Mutex::new(vec!["node-1".to_owned(), "node-2".to_owned()]));
+    let open = |host: &str| Tls::open(authority.sign(host, &directory.path().join(host))).unwrap();
+    let known = Arc::new(parking_lot::Mutex::new(vec!["node-1".to_owned()]));
     let hosts = known.clone();
-    let server = Tls::open(authority.sign("127.0.0.1", &directory.path().join("a"))).unwrap();
-    let address = echo(&server.with_known_hosts(Arc::new(move || hosts.lock().clone()))).await;
-    let node = Tls::open(authority.sign("node-2", &directory.path().join("b"))).unwrap();
-    let client = Tls::open(authority.sign("ada", &directory.path().join("c"))).unwrap();
-    assert_eq!(ask(&node, &address).await.unwrap(), b'x');
-    assert!(ask(&client, &address).await.is_err());
+    let server = open("127.0.0.1").with_known_hosts(Arc::new(move || hosts.lock().clone()));
+    let port = dwell_local_cluster::free_ports(1).unwrap()[0];
+    let mut incoming = server.listen((std::net::Ipv4Addr::LOCALHOST, port).into()).await.unwrap();
+    let connecting = open("node-2").connect(format!("127.0.0.1:{port}"));
+    let (_client, accepted) = tokio::join!(connecting, futures::StreamExt::next(&mut incoming));
+    let accepted = accepted.unwrap().unwrap();
+    assert!(accepted.remote().is_unknown_peer());
+    known.lock().push("node-2".to_owned());
+    assert!(!accepted.remote().is_unknown_peer());
+    known.lock().pop();
+    assert!(accepted.remote().is_unknown_peer());
     known.lock().clear();
-    assert_eq!(ask(&client, &address).await.unwrap(), b'x', "an empty host list should accept any host");
+    assert!(!accepted.remote().is_unknown_peer(), "an empty host list should accept any host");
+
     let user = Tls::open(authority.issue(&CertificateParams::default(), &directory.path().join("d"))).unwrap();
-    assert!(ask(&user, &address).await.is_err(), "a certificate for no host cannot be a peer's");
+    assert!(ask(&user, &echo(&server).await).await.is_err(), "a certificate for no host cannot be a peer's");
 }
 
 #[tokio::test]
-async fn only_the_connections_of_a_removed_host_are_closed() {
+async fn only_the_connections_of_known_hosts_stay_open() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let open = |host: &str| Tls::open(authority.sign(host, &directory.path().join(host))).unwrap();
@@ -126,8 +133,8 @@ async fn only_the_connections_of_a_removed_host_are_closed() {
             && connection.read_exact(&mut [0; 64]).await.is_ok()
     };
     let mut connections = Vec::new();
-    // The first host connects while the node is joining, and is not in the membership that the node has replayed.
-    for host in ["leader", "kept", "removed"] {
+    // The first host connects while the node is joining, and turns out not to be a member.
+    for host in ["stranger", "kept", "removed"] {
         let mut connection = open(host).connect(address.clone()).await.unwrap();
         assert!(is_open(&mut connection).await);
         connections.push(connection);
@@ -138,7 +145,7 @@ async fn only_the_connections_of_a_removed_host_are_closed() {
     tokio::time::pause();
     tokio::time::sleep(trust::MEMBERSHIP_INTERVAL * 3).await;
     tokio::time::resume();
-    for (connection, expected) in connections.iter_mut().zip([true, true, false]) {
+    for (connection, expected) in connections.iter_mut().zip([false, true, false]) {
         assert_eq!(is_open(connection).await, expected);
     }
 }

@@ -8,7 +8,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::client_auth::Issuers;
 use super::files::{Material, expiry};
-use crate::node_certificate::{KnownHosts, matches_any_host};
+use crate::{NodeCertificate, Remote};
 
 /// The maximum interval between certificate checks. Periodic checks are needed because the system clock may change, and
 /// because an intermediate certificate may expire before the leaf certificate.
@@ -16,21 +16,28 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The extra time to wait after a certificate's expiry timestamp. The timestamp is inclusive, so the certificate stays
 /// valid until the end of that second.
 const LAST_SECOND: Duration = Duration::from_secs(1);
-/// The interval between membership checks, and the time that a removed node gets to learn of its removal.
+/// The interval between membership checks. A connection is closed when it fails two in a row.
 pub(super) const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Waits until a certificate that has matched one of `hosts` matches none. One that has never matched is left alone,
-/// because a joining node replays old memberships, which may not include the leader that sends them.
-pub(super) fn until_removed(leaf: CertificateDer<'static>, hosts: KnownHosts) -> impl Future<Output = ()> {
-    let is_member = move || matches_any_host(&leaf, &hosts());
-    let (mut was_member, mut is_leaving) = (is_member(), false);
+/// Waits until a connection to the peer port, or a node's connection to the client port, does not belong to a member.
+/// Each call is authorized when it starts, so this serves to end the streams that are already open.
+pub(super) fn until_not_member(remote: &Remote) -> impl Future<Output = ()> + use<> {
+    let (peer, node) = (remote.peer_certificate.clone(), remote.node_certificate.clone());
+    // On the client port, a certificate that has never been a member's may be a user's.
+    let mut must_be_member = peer.is_some() || node.as_ref().is_some_and(NodeCertificate::matches_known_host);
     async move {
+        let mut is_leaving = false;
         loop {
             tokio::time::sleep(MEMBERSHIP_INTERVAL).await;
-            match is_member() {
-                true => (was_member, is_leaving) = (true, false),
+            let is_member = match (&peer, &node) {
+                (Some(peer), _) => peer.is_trusted(),
+                (None, Some(node)) => node.matches_known_host(),
+                (None, None) => std::future::pending().await,
+            };
+            match is_member {
+                true => (must_be_member, is_leaving) = (true, false),
                 false if is_leaving => return,
-                false => is_leaving = was_member,
+                false => is_leaving = must_be_member,
             }
         }
     }
