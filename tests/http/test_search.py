@@ -28,7 +28,7 @@ def test_forbidden_queues_are_skipped_and_only_visible_ones_are_reported(tmp_pat
         for name in ["mine", "visible", "secret"]:
             api.put(f"/queues/{name}", {})
             handles.append({"queue": name, "sequence": api.publish(name, id="a")})
-        user = node.client(node.add_user(configure="visible", write="mine", read="mine"))
+        user = node.client(node.add_user(configure="visible", read="mine", recall="mine"))
         found = user.post("/search", {})
         assert (found["matched"], found["total"], found["denied_names"]) == (1, 1, ["visible"])
         user.fails(403, "permission_denied", "POST", "/bulk/recall", {"handles": handles})
