@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::arguments::filter::ConditionArguments;
 use crate::arguments::{GlobalArguments, ReadArguments, one_of};
 use crate::errors::incomplete::Incomplete;
-use crate::output::render::{handle_text, value_name};
+use crate::output::render::{failures_text, handle_text, value_name};
 use crate::output::{self, OutputFormat, plural};
 use crate::time::format_time_ms;
 
@@ -69,18 +69,18 @@ pub async fn run(global: &GlobalArguments, arguments: SearchArguments) -> anyhow
 }
 
 fn print(result: &SearchProgress) -> anyhow::Result<()> {
-    let mut table = output::table(&["handle", "state", "due at", "message id", "body"]);
+    let mut table = output::table(&["handle", "state", "due at", "message id", "body", "failures"]);
     table.add_rows(result.messages.iter().map(row));
     let listed = result.messages.len() as u64;
     if listed > 0 {
         output::print_table(&table)?;
     }
-    let cut = if listed < result.matched { format!("; the first {listed} are listed") } else { String::new() };
+    let cut = if listed < result.matched { format!("; {listed} listed") } else { String::new() };
     let (found, queues) = (plural(result.matched, "message"), plural(result.queues_searched, "queue"));
     output::line(format!("{found} found, {queues} searched{cut}"))
 }
 
-fn row(stored: &StoredMessage) -> [String; 5] {
+fn row(stored: &StoredMessage) -> [String; 6] {
     let message = stored.message.clone().unwrap_or_default();
     let start: String = String::from_utf8_lossy(&message.body).chars().take(BODY_CHARS).collect();
     let body = if start.contains(char::REPLACEMENT_CHARACTER) {
@@ -94,5 +94,6 @@ fn row(stored: &StoredMessage) -> [String; 5] {
         format_time_ms(stored.due_at_ms),
         output::body_text(message.message_id.as_bytes()),
         body,
+        failures_text(stored),
     ]
 }
