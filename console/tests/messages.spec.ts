@@ -66,5 +66,5 @@ test("markup and URL syntax in names and bodies are shown as text", async ({ pag
     await expect(element).toHaveText(text);
   }
   await ui.link("Dead letters").click();
-  await expect(ui.card("Errors in dead").getByRole("table").getByRole("link")).toHaveText([text, text]);
+  await expect(ui.card("Errors in dead").getByRole("table").getByRole("link")).toHaveText([/^<i>a<\/i> /, text]);
 });

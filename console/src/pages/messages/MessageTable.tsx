@@ -21,7 +21,7 @@ function preview({ body, body_start, body_bytes, encoding, headers }: Message) {
       {text ? (
         <code class="truncate">{text}</code>
       ) : (
-        <span class="muted">{body_bytes ? `Binary, ${formatBytes(body_bytes)}` : "Empty"}</span>
+        <span class="muted">{body_bytes ? `Binary, ${formatBytes(body_bytes)}` : "No body"}</span>
       )}
       {pairs.length > 0 && <span class="truncate muted small">{pairs.join(" · ")}</span>}
     </>
