@@ -60,3 +60,12 @@ test("queues are paged, searched and separated by namespace", async ({ page, bro
   await expect(page).toHaveURL("/queues/staged?namespace=staging");
   await expect(ui.value("Ready")).toHaveText("0");
 });
+
+test("a queue's consumers and bindings are paged separately", async ({ page, broker, ui }) => {
+  await broker.createQueue("emails");
+  await page.route("**/consumers?*", (route) => route.fulfill({ json: { consumers: [], next_page_token: "next" } }));
+  await page.goto("/queues/emails");
+  await ui.link("Next page").click();
+  await expect(ui.card("Consumers")).toContainText("First page");
+  await expect(ui.card("Bindings")).toContainText(/routes to this queue\.$/);
+});

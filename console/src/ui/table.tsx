@@ -54,19 +54,19 @@ function formatCell(value: ComponentChildren) {
   return typeof value === "number" ? formatCount(value) : value;
 }
 
-/** Links that change the `page` parameter of the URL. */
-export function Pager({ next }: { next?: string | null }) {
+/** Links that change a parameter of the URL. Two lists on one page need different parameters. */
+export function Pager({ next, param = "page" }: { next?: string | null; param?: string }) {
   const { params, hrefWith } = useParams();
-  if (!params.page && !next) return null;
+  if (!params[param] && !next) return null;
   return (
     <nav class="row pager" aria-label="Pages">
-      {params.page && (
-        <a class="button" href={hrefWith({})}>
+      {params[param] && (
+        <a class="button" href={hrefWith({ [param]: undefined })}>
           First page
         </a>
       )}
       {next && (
-        <a class="button" href={hrefWith({ page: next })}>
+        <a class="button" href={hrefWith({ [param]: next })}>
           Next page
         </a>
       )}

@@ -3,7 +3,7 @@ import { SLOW_POLL_MS, useResource } from "../../api/queries";
 import { PAGE_SIZE } from "../../api/resources";
 import type { QueueBinding } from "../../api/schema";
 import { useParams } from "../../lib/navigation";
-import { Empty, Loaded } from "../../ui/feedback";
+import { Loaded } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { type Column, Pager, Table } from "../../ui/table";
 
@@ -20,17 +20,17 @@ const COLUMNS: Column<QueueBinding>[] = [
 ];
 
 export function Bindings({ queue }: { queue: string }) {
-  const params = { path: { queue }, query: { page_size: PAGE_SIZE, page_token: useParams().params.page } };
+  const params = { path: { queue }, query: { page_size: PAGE_SIZE, page_token: useParams().params.bindings } };
   const load = () => read(api.GET("/api/v1/queues/{queue}/bindings", { params }));
   const resource = useResource(["bindings", params], load, { pollMs: SLOW_POLL_MS });
-  const empty = <Empty title="No bindings">No exchange that you can see routes to this queue.</Empty>;
+  const empty = <p class="muted">No exchange that you can see routes to this queue.</p>;
   return (
     <Card title="Bindings">
       <Loaded resource={resource}>
         {({ bindings, next_page_token }) => (
           <>
             <Table rows={bindings} columns={COLUMNS} rowKey={(_, index) => index} empty={empty} />
-            <Pager next={next_page_token} />
+            <Pager param="bindings" next={next_page_token} />
           </>
         )}
       </Loaded>

@@ -19,7 +19,7 @@ const COLUMNS: Column<QueueConsumer>[] = [
 ];
 
 export function Consumers({ queue: { name, counts, consumers: total } }: { queue: Queue }) {
-  const params = { path: { queue: name }, query: { page_size: PAGE_SIZE, page_token: useParams().params.page } };
+  const params = { path: { queue: name }, query: { page_size: PAGE_SIZE, page_token: useParams().params.consumers } };
   const load = () => read(api.GET("/api/v1/queues/{queue}/consumers", { params }));
   const resource = useResource(["consumers", params], load, { pollMs: POLL_MS });
   const empty = (
@@ -32,7 +32,7 @@ export function Consumers({ queue: { name, counts, consumers: total } }: { queue
       <Loaded resource={resource}>
         {({ consumers }) => <Table rows={consumers} columns={COLUMNS} rowKey={(it) => it.consumer_id} empty={empty} />}
       </Loaded>
-      <Pager next={resource.data?.next_page_token} />
+      <Pager param="consumers" next={resource.data?.next_page_token} />
     </Card>
   );
 }
