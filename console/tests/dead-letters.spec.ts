@@ -37,3 +37,25 @@ test("failed messages are retried from their own queue", async ({ page, broker, 
   await ui.expectText("Finished: 1 message retried");
   expect(await broker.counts("jobs")).toMatchObject({ ready: 1, failed: 0 });
 });
+
+test("a failing queue leads to its own dead letters, whose list shows errors and retries them", async ({
+  page,
+  broker,
+  ui,
+}) => {
+  for (const queue of ["emails", "hooks"]) {
+    await broker.createQueue(`${queue}-dead`);
+    await broker.createQueue(queue, [], { dead_letter: { routing_key: `${queue}-dead` } });
+    await broker.deadLetter(queue, ["timeout"]);
+  }
+  await page.goto("/queues/hooks");
+  await ui.link("Find the dead letters").click();
+  await expect(ui.card("Errors in hooks-dead")).toBeVisible();
+
+  await page.goto("/messages?queue=hooks-dead");
+  await expect(ui.row("Dead letter")).toContainText("timeout");
+  await ui.button("Retry all").click();
+  await ui.submit();
+  await ui.expectText("Finished: 1 message retried");
+  expect(await broker.counts("hooks")).toMatchObject({ ready: 1 });
+});

@@ -86,7 +86,7 @@ function GroupActions({ group: { id, queue, pattern, latest } }: { group: ErrorG
       ) : (
         <DialogButton label="Run now" icon={Play} dialog={run} />
       )}{" "}
-      <DialogButton label="Recall" icon={Trash2} dialog={recall} />
+      <DialogButton label="Recall" icon={Trash2} variant="danger" dialog={recall} />
     </Permitted>
   );
 }
@@ -100,8 +100,7 @@ interface RetryProps {
 
 export function RetryButton({ label, queue, filter, summary }: RetryProps) {
   const dialog = (
-    <BulkDialog title="Retry messages" verb="retry" operation={{ queue, kind: "redrive", body: { filter } }}>
-      <p>Each message returns to the queue that gave up on it, and its attempts are reset.</p>
+    <BulkDialog title="Retry messages" operation={{ queue, kind: "redrive", body: { filter } }}>
       {summary}
     </BulkDialog>
   );

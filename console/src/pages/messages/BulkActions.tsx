@@ -20,7 +20,7 @@ export function isRetryable({ state, last_failure }: Message) {
 interface BulkActionsProps {
   queue?: string;
   search: Search;
-  /** Whether the matches may include dead letters. */
+  /** Whether the matches may include messages that a queue has given up on. */
   canRetry?: boolean;
 }
 
@@ -37,9 +37,7 @@ export function BulkActions({ queue, search, canRetry }: BulkActionsProps) {
     "Due before": search.due_before && formatTime(search.due_before),
   };
   const states = RETRYABLE.filter((state) => state === (search.state ?? state));
-  let retry: BulkOperation | undefined;
-  if (search.state === "failed") retry = { queue, kind: "reschedule", body: { filter, delay: "0s" } };
-  else if (canRetry && states.length) retry = { queue, kind: "redrive", body: { filter: { ...filter, states } } };
+  const retry: BulkOperation = { queue, kind: "redrive", body: { filter: { ...filter, states } } };
   return (
     <Permitted to="recall" on={queue}>
       <Actions
@@ -47,7 +45,7 @@ export function BulkActions({ queue, search, canRetry }: BulkActionsProps) {
         queue={queue}
         body={{ filter }}
         scope={scope}
-        retry={retry}
+        retry={canRetry && states.length ? retry : undefined}
         canRun={search.state === "scheduled"}
       />
     </Permitted>
@@ -100,9 +98,8 @@ function Actions({ noun, queue, body, scope, retry, canRun }: ActionsProps) {
     </Dialog>
   );
   const retryDialog = retry && (
-    <BulkDialog title="Retry messages" verb="retry" operation={retry}>
+    <BulkDialog title="Retry messages" operation={retry}>
       <Properties values={scope} />
-      <p class="muted small">Failed messages and dead letters start over in the queue in which they failed.</p>
     </BulkDialog>
   );
   const recallDialog = (

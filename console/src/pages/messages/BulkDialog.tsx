@@ -8,18 +8,17 @@ import { Dialog } from "../../ui/dialog";
 import { ErrorNotice, Loaded, Notice } from "../../ui/feedback";
 import { Properties } from "../../ui/layout";
 
-const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", redrive: "redriven", retry: "retried" };
+const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", retry: "retried" };
 
 interface BulkDialogProps {
   title: string;
   operation: BulkOperation;
-  /** The name of the action, if it differs from the kind of the operation. */
-  verb?: keyof typeof PARTICIPLES;
 }
 
 /** Counts the messages that an operation affects, asks for confirmation, and shows its progress and outcome. */
-export function BulkDialog({ title, operation, verb = operation.kind, children }: RenderableProps<BulkDialogProps>) {
+export function BulkDialog({ title, operation, children }: RenderableProps<BulkDialogProps>) {
   const { kind, queue } = operation;
+  const verb = kind === "redrive" ? "retry" : kind;
   const [revoke, setRevoke] = useState(false);
   const [progress, setProgress] = useState<Progress>();
   const [counted, setCounted] = useState<Progress>();
@@ -38,6 +37,7 @@ export function BulkDialog({ title, operation, verb = operation.kind, children }
   const confirmation = (
     <>
       {children}
+      {kind === "redrive" && <p>Each message returns to the queue that gave up on it, with its attempts reset.</p>}
       <Loaded resource={dryRun}>
         {(count) => (
           <>

@@ -78,7 +78,7 @@ export function MessageActions({ message }: { message: Message }) {
   const retryDialog = (
     <ActionDialog title="Retry message" verb="Retry" run={retry}>
       <p>
-        The message is delivered from <code>{origin}</code> again, with all its attempts.
+        The message returns to <code>{origin}</code>, with its attempts reset.
       </p>
     </ActionDialog>
   );

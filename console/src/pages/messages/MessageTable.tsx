@@ -34,7 +34,19 @@ const NAME: Column<Message> = {
   cell: (message) => <a href={messageHref(message.queue, message.sequence)}>{nameOf(message)}</a>,
 };
 const QUEUE: Column<Message> = { title: "Queue", cell: ({ queue }) => <a href={queueHref(queue)}>{queue}</a> };
-const STATE: Column<Message> = { title: "State", cell: (message) => <StateBadge message={message} /> };
+const STATE: Column<Message> = {
+  title: "State",
+  cell: (message) => (
+    <>
+      <StateBadge message={message} />
+      {message.last_failure?.error && (
+        <span class="truncate failure muted small" title={message.last_failure.error}>
+          {message.last_failure.error}
+        </span>
+      )}
+    </>
+  ),
+};
 const DUE: Column<Message> = { title: "Due", cell: ({ due_at }) => <RelativeTime at={due_at} /> };
 const CONTENT: Column<Message> = { title: "Body and headers", cell: preview };
 

@@ -22,17 +22,21 @@ interface QueueMessagesProps {
 /** A queue's messages in one state, in delivery order. The default is the first state that has messages. */
 export function QueueMessages({ queue, state, hint }: QueueMessagesProps) {
   const { update } = useParams();
-  const resource = useResource(["queue-counts", queue], async () => (await getQueue(queue)).counts);
-  const counts = resource.data;
+  const resource = useResource(["queue-counts", queue], () => getQueue(queue));
+  const { counts, health } = resource.data ?? {};
   useEffect(() => {
     // The choice goes into the URL, so that the tab stays when an action empties it.
     if (!state && counts) update({ state: STATES.find((it) => counts[it]) ?? "scheduled" }, { replace: true });
   }, [state, counts, update]);
   if (!state) return <Loaded resource={resource}>{() => null}</Loaded>;
+  const canRetry = state !== "ready" || health?.cause === "dead_letters";
   return (
     <>
       <StateTabs current={state} counts={counts} />
-      <Card title={`${humanize(state)} messages`} actions={hint || <BulkActions queue={queue} search={{ state }} />}>
+      <Card
+        title={`${humanize(state)} messages`}
+        actions={hint || <BulkActions queue={queue} search={{ state }} canRetry={canRetry} />}
+      >
         <MessageList queue={queue} search={{ state }} />
       </Card>
     </>

@@ -5,10 +5,11 @@ import { Permitted } from "../../ui/Permitted";
 import { notableCause, statusTone } from "./summary";
 
 /** The server's explanation of a queue's status, with links to the messages that it concerns. */
-export function Diagnosis({ queue: { name, health, counts, totals } }: { queue: Queue }) {
+export function Diagnosis({ queue: { name, health, counts, totals, settings } }: { queue: Queue }) {
   const { status, cause, blocking_sequence } = health;
   if (status === "healthy" || (status === "waiting" && !notableCause(health))) return null;
   const messages = (state: string) => href("/messages", { queue: name, state });
+  const deadLetterQueue = (!settings.dead_letter?.exchange && settings.dead_letter?.routing_key) || undefined;
   const hasBusyLeases = counts.leased > 0 && (cause === "concurrency_limit" || cause === "slow_handlers");
   return (
     <Notice tone={statusTone(health) ?? "info"}>
@@ -16,13 +17,13 @@ export function Diagnosis({ queue: { name, health, counts, totals } }: { queue: 
       <Permitted to="browse" on={name}>
         <div class="row">
           {blocking_sequence && <a href={messageHref(name, blocking_sequence)}>Open the blocking message</a>}
-          {hasBusyLeases && <a href={messages("leased")}>Show the running messages</a>}
+          {hasBusyLeases && <a href={messages("leased")}>Show the leased messages</a>}
           {counts.failed > 0 && <a href={messages("failed")}>Show the failed messages</a>}
-          {status === "failing" && counts.scheduled > 0 && (
+          {status === "failing" && counts.scheduled + counts.ready > 0 && (
             <a href={href("/retrying", { queue: name })}>Show the retries</a>
           )}
           {status === "failing" && totals.dead_lettered > 0 && (
-            <a href={href("/dead-letters")}>Find the dead letters</a>
+            <a href={href("/dead-letters", { queue: deadLetterQueue })}>Find the dead letters</a>
           )}
           {cause === "dead_letters" && <a href={href("/dead-letters", { queue: name })}>Show the dead letters</a>}
         </div>
