@@ -31,15 +31,7 @@ export function HistoryList({ history: { events, enabled, truncated, complete, s
     : "This queue records no history.";
   return (
     <>
-      {events.length === 0 ? (
-        <Empty title="No recorded events">{hint}</Empty>
-      ) : (
-        <ol class="events">
-          {events.map((event, index) => (
-            <EventItem key={index} event={event} />
-          ))}
-        </ol>
-      )}
+      {events.length === 0 ? <Empty title="No recorded events">{hint}</Empty> : <Events events={events} />}
       {truncated && <footer class="muted small">Only the newest events are shown.</footer>}
       {!complete && since && <footer class="muted small">The history starts at {formatTime(since)}.</footer>}
     </>
@@ -67,19 +59,23 @@ export function JobHistoryList({ history: { stages, truncated } }: { history: Jo
               {gap ? GAPS[gap] : "No events. By default, a message without an ID has none until it fails."}
             </p>
           )}
-          {events.length > 0 && (
-            <ol class="events">
-              {events.map((event, index) => (
-                <EventItem key={index} event={event} />
-              ))}
-            </ol>
-          )}
+          {events.length > 0 && <Events events={events} />}
         </div>
       ))}
       {truncated && (
         <footer class="muted small">The history is too long. Open another of its queues to see more.</footer>
       )}
     </>
+  );
+}
+
+function Events({ events }: { events: HistoryEvent[] }) {
+  return (
+    <ol class="events">
+      {events.map((event, index) => (
+        <EventItem key={index} event={event} />
+      ))}
+    </ol>
   );
 }
 

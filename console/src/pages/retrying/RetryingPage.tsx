@@ -1,17 +1,13 @@
 import { useResource } from "../../api/queries";
 import { listMessages, PAGE_SIZE } from "../../api/resources";
 import type { ErrorGroup, Message } from "../../api/schema";
-import { formatCount } from "../../lib/format";
 import { messageHref, useParams } from "../../lib/navigation";
-import { RefreshButton, Tabs } from "../../ui/controls";
-import { Empty, Loaded, Notice } from "../../ui/feedback";
+import { Empty, Loaded } from "../../ui/feedback";
 import { Card, Page } from "../../ui/layout";
-import { QueuePicker } from "../../ui/QueuePicker";
 import { type Column, Pager, Table } from "../../ui/table";
 import { RelativeTime } from "../../ui/time";
 import { GroupTable, NO_ERROR, Omissions, useErrorGroups } from "../dead-letters/ErrorGroups";
-
-const TABS_MAX = 20;
+import { QueueControls, QueueTabs } from "../dead-letters/QueueTabs";
 
 const COLUMNS: Column<Message>[] = [
   {
@@ -29,21 +25,9 @@ const COLUMNS: Column<Message>[] = [
 ];
 
 export function RetryingPage() {
-  const { params, update } = useParams();
   const resource = useErrorGroups({ retrying: true });
-  const actions = (
-    <>
-      <QueuePicker
-        aria-label="Queue"
-        placeholder="Inspect any queue"
-        queue={params.queue}
-        onPick={(queue) => update({ queue })}
-      />
-      <RefreshButton />
-    </>
-  );
   return (
-    <Page title="Retrying" subtitle="Jobs that have failed and wait for another attempt." actions={actions}>
+    <Page title="Retrying" subtitle="Jobs that have failed and wait for another attempt." actions={<QueueControls />}>
       {resource.data && <Omissions result={resource.data} />}
       <Loaded resource={resource}>{({ groups }) => <Queues groups={groups} />}</Loaded>
     </Page>
@@ -51,10 +35,10 @@ export function RetryingPage() {
 }
 
 function Queues({ groups }: { groups: ErrorGroup[] }) {
-  const { params, hrefWith } = useParams();
+  const { params } = useParams();
   const totals = new Map<string, number>();
   for (const { queue, messages } of groups) totals.set(queue, (totals.get(queue) ?? 0) + messages);
-  const largest = [...totals].sort(([, a], [, b]) => b - a).slice(0, TABS_MAX);
+  const largest = [...totals].sort(([, a], [, b]) => b - a);
   const selected = params.queue ?? largest[0]?.[0];
   if (!selected) {
     return (
@@ -63,17 +47,9 @@ function Queues({ groups }: { groups: ErrorGroup[] }) {
       </div>
     );
   }
-  const tabs = largest.map(([queue, count]) => ({
-    label: `${queue} (${formatCount(count)})`,
-    href: hrefWith({ queue }),
-    current: queue === selected,
-  }));
   return (
     <>
-      {tabs.length > 0 && <Tabs label="Queues with retries" tabs={tabs} />}
-      {totals.size > TABS_MAX && (
-        <Notice tone="info">More queues have retries. Enter a queue name to inspect it.</Notice>
-      )}
+      <QueueTabs noun="retries" counts={largest} selected={selected} />
       {totals.has(selected) && (
         <Card title={`Errors in ${selected}`} subtitle="Numbers and IDs are shown as *.">
           <GroupTable groups={groups.filter(({ queue }) => queue === selected)} />
