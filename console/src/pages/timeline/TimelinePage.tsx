@@ -37,22 +37,24 @@ export function TimelinePage() {
     </>
   );
   return (
-    <Page title="Timeline" actions={actions}>
+    <>
       <Attention />
-      <Loaded resource={resource}>
-        {(timeline) => (
-          <>
-            <Summary timeline={timeline} />
-            <Chart timeline={timeline} view={view} />
-            {bar && fitsBars(timeline, bar) && <BarMessages bar={bar} view={view} />}
-            <div class="columns">
-              <TopQueues queues={timeline.queues} />
-              <NextFirings queue={query.queue} />
-            </div>
-          </>
-        )}
-      </Loaded>
-    </Page>
+      <Page title="Timeline" actions={actions}>
+        <Loaded resource={resource}>
+          {(timeline) => (
+            <>
+              <Summary timeline={timeline} />
+              <Chart timeline={timeline} view={view} />
+              {bar && fitsBars(timeline, bar) && <BarMessages bar={bar} view={view} />}
+              <div class="columns">
+                <TopQueues queues={timeline.queues} />
+                <NextFirings queue={query.queue} />
+              </div>
+            </>
+          )}
+        </Loaded>
+      </Page>
+    </>
   );
 }
 
