@@ -53,7 +53,7 @@ test("errors that differ only in numbers are retried as one group", async ({ pag
   const errors = Array.from({ length: 150 }, (_, order) => `payment for order ${order} declined`);
   await broker.deadLetter("payments", [...errors, "card expired"]);
   await page.goto("/dead-letters");
-  await expect(ui.row("declined")).toContainText("150");
+  await expect(ui.row("declined")).toContainText(/Latest: payment for order 149 declined.*150/);
   await ui.row("declined").getByRole("button", { name: "Retry" }).click();
   await ui.submit();
   await ui.expectText("Finished: 150 messages");

@@ -23,13 +23,8 @@ export function useErrorGroups(query: QueryOf<"list_error_groups">) {
   );
 }
 
-const COLUMNS: Column<ErrorGroup>[] = [
-  {
-    title: "Error",
-    layout: "text",
-    cell: ({ id, queue, pattern }) => <a href={href("/messages", { queue, error_group: id })}>{pattern ?? NO_ERROR}</a>,
-  },
-  { title: "Messages", layout: "end", cell: ({ messages }) => messages },
+/** Why and where a queue gave up on the messages. Retries have neither. */
+const ORIGIN: Column<ErrorGroup>[] = [
   {
     title: "Outcome",
     cell: ({ latest: { reason } }) => (
@@ -37,15 +32,32 @@ const COLUMNS: Column<ErrorGroup>[] = [
     ),
   },
   { title: "Failed in", cell: ({ latest: { queue } }) => <a href={queueHref(queue)}>{queue}</a> },
+];
+
+const COLUMNS: Column<ErrorGroup>[] = [
+  {
+    title: "Error",
+    layout: "text",
+    cell: ({ id, queue, pattern, latest }) => (
+      <>
+        <a href={href("/messages", { queue, error_group: id })}>{pattern ?? NO_ERROR}</a>
+        {latest.error && latest.error !== pattern && <p class="example muted small">Latest: {latest.error}</p>}
+      </>
+    ),
+  },
+  { title: "Messages", layout: "end", cell: ({ messages }) => messages },
+  ...ORIGIN,
   { title: "First", cell: ({ first_at }) => <RelativeTime at={first_at} /> },
   { title: "Latest", cell: ({ latest }) => <RelativeTime at={latest.at} /> },
   { title: "Actions", layout: "end", cell: (group) => <GroupActions group={group} /> },
 ];
 
 export function GroupTable({ groups, empty }: { groups: ErrorGroup[]; empty?: ComponentChildren }) {
+  const hasOrigin = groups.some(({ latest }) => latest.reason);
+  const columns = COLUMNS.filter((column) => hasOrigin || !ORIGIN.includes(column));
   return (
     <div class="error-groups">
-      <Table rows={groups} columns={COLUMNS} rowKey={({ id }) => id} empty={empty} />
+      <Table rows={groups} columns={columns} rowKey={({ id }) => id} empty={empty} />
     </div>
   );
 }

@@ -48,7 +48,8 @@ export function BulkDialog({ title, operation, children }: RenderableProps<BulkD
                   in <code>{queue}</code>{" "}
                 </>
               )}
-              will be {PARTICIPLES[verb]}.{kind === "recall" && " Recalled messages cannot be restored."}
+              will be {PARTICIPLES[verb]}.
+              {kind === "recall" && " Recalled messages are deleted, and cannot be restored."}
             </Notice>
             <Properties values={exceptions(count)} />
             <p class="muted small">The number can change while queues are in use.</p>

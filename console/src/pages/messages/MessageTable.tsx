@@ -13,9 +13,14 @@ import { StateBadge } from "./StateBadge";
 const keyOf = ({ queue, sequence }: Message) => `${queue}/${sequence}`;
 const nameOf = ({ id, sequence }: Message) => id ?? `#${sequence}`;
 
+/** These headers repeat what the State column says. */
+const DEATH_HEADER = /^x-(first-|last-)?death/;
+
 function preview({ body, body_start, body_bytes, encoding, headers }: Message) {
   const text = encoding === "text" ? body : body_start;
-  const pairs = Object.entries(headers).map(([name, value]) => `${name}=${value}`);
+  const pairs = Object.entries(headers)
+    .filter(([name]) => !DEATH_HEADER.test(name))
+    .map(([name, value]) => `${name}=${value}`);
   return (
     <>
       {text ? (
