@@ -23,6 +23,7 @@ test("every page passes axe in both themes, and fits a phone", async ({ page, br
     link("emails"),
     button("Publish message"),
     button("Purge"),
+    link("Retrying"),
     link("Dead letters"),
     link("Schedules"),
     link("digest"),

@@ -10,6 +10,8 @@ export interface Column<Row> {
   cell: (row: Row) => ComponentChildren;
   /** `text` wraps long values, and `end` aligns to the right. */
   layout?: "text" | "end";
+  /** Whether a phone omits the column. */
+  secondary?: boolean;
 }
 
 interface TableProps<Row> {
@@ -26,8 +28,8 @@ export function Table<Row>({ rows, columns, rowKey, empty }: TableProps<Row>) {
       <table>
         <thead>
           <tr>
-            {columns.map(({ title, header, layout }) => (
-              <th key={title} scope="col" class={layout}>
+            {columns.map(({ title, header, layout, secondary }) => (
+              <th key={title} scope="col" class={layout} data-secondary={secondary}>
                 {header ?? title}
               </th>
             ))}
@@ -36,8 +38,8 @@ export function Table<Row>({ rows, columns, rowKey, empty }: TableProps<Row>) {
         <tbody>
           {rows.map((row, index) => (
             <tr key={rowKey(row, index)}>
-              {columns.map(({ title, layout, cell }) => (
-                <td key={title} class={layout}>
+              {columns.map(({ title, layout, secondary, cell }) => (
+                <td key={title} class={layout} data-secondary={secondary}>
                   {formatCell(cell(row))}
                 </td>
               ))}

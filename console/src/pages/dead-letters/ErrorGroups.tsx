@@ -27,11 +27,12 @@ export function useErrorGroups(query: QueryOf<"list_error_groups">) {
 const ORIGIN: Column<ErrorGroup>[] = [
   {
     title: "Outcome",
+    secondary: true,
     cell: ({ latest: { reason } }) => (
       <Badge tone={reason ? "danger" : "warning"}>{humanize(reason ?? "retrying")}</Badge>
     ),
   },
-  { title: "Failed in", cell: ({ latest: { queue } }) => <a href={queueHref(queue)}>{queue}</a> },
+  { title: "Failed in", secondary: true, cell: ({ latest: { queue } }) => <a href={queueHref(queue)}>{queue}</a> },
 ];
 
 const COLUMNS: Column<ErrorGroup>[] = [
@@ -47,8 +48,8 @@ const COLUMNS: Column<ErrorGroup>[] = [
   },
   { title: "Messages", layout: "end", cell: ({ messages }) => messages },
   ...ORIGIN,
-  { title: "First", cell: ({ first_at }) => <RelativeTime at={first_at} /> },
-  { title: "Latest", cell: ({ latest }) => <RelativeTime at={latest.at} /> },
+  { title: "First", secondary: true, cell: ({ first_at }) => <RelativeTime at={first_at} /> },
+  { title: "Latest", secondary: true, cell: ({ latest }) => <RelativeTime at={latest.at} /> },
   { title: "Actions", layout: "end", cell: (group) => <GroupActions group={group} /> },
 ];
 

@@ -59,17 +59,17 @@ export function MessagePage({ queue, sequence }: { queue: string; sequence: stri
             {message && <FailureNotice message={message} />}
             <Attempts history={history} message={message} />
             <div class="columns">
+              {message && (
+                <div class="stack">
+                  <Details message={message} />
+                  <Content message={message} />
+                </div>
+              )}
               <div class="stack">
-                {message && <Details message={message} />}
                 <Card title="History">
                   <JobHistoryList history={history} />
                 </Card>
               </div>
-              {message && (
-                <div class="stack">
-                  <Content message={message} />
-                </div>
-              )}
             </div>
           </>
         )}

@@ -24,7 +24,7 @@ export function MessagesPage() {
     else update({ ...values, state: undefined });
   }
   return (
-    <Page title="Messages" subtitle="Browsing does not lease messages or affect delivery." actions={<RefreshButton />}>
+    <Page title="Messages" subtitle="Browsing does not affect delivery." actions={<RefreshButton />}>
       <form
         class="card search-form"
         onSubmit={submitTo(search)}

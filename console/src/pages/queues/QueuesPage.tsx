@@ -19,12 +19,12 @@ const COLUMNS: Column<Queue>[] = [
   { title: "Status", cell: (queue) => <QueueStatus queue={queue} /> },
   { title: "Ready", layout: "end", cell: ({ counts }) => counts.ready },
   { title: "Lateness", layout: "end", cell: lateness },
-  { title: "Scheduled", layout: "end", cell: ({ counts }) => counts.scheduled },
-  { title: "Leased", layout: "end", cell: ({ counts }) => counts.leased },
-  { title: "Failed", layout: "end", cell: ({ counts }) => counts.failed },
-  { title: "Published", layout: "end", cell: ({ rates }) => rates && formatRate(rates.published) },
-  { title: "Acked", layout: "end", cell: ({ rates }) => rates && formatRate(rates.acknowledged) },
-  { title: "Consumers", layout: "end", cell: ({ consumers }) => consumers },
+  { title: "Scheduled", secondary: true, layout: "end", cell: ({ counts }) => counts.scheduled },
+  { title: "Leased", secondary: true, layout: "end", cell: ({ counts }) => counts.leased },
+  { title: "Failed", secondary: true, layout: "end", cell: ({ counts }) => counts.failed },
+  { title: "Published", secondary: true, layout: "end", cell: ({ rates }) => rates && formatRate(rates.published) },
+  { title: "Acked", secondary: true, layout: "end", cell: ({ rates }) => rates && formatRate(rates.acknowledged) },
+  { title: "Consumers", secondary: true, layout: "end", cell: ({ consumers }) => consumers },
 ];
 
 export function QueuesPage() {

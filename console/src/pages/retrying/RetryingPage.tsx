@@ -20,8 +20,8 @@ const COLUMNS: Column<Message>[] = [
   },
   { title: "Last error", layout: "text", cell: ({ last_failure }) => last_failure?.error ?? NO_ERROR },
   { title: "Next attempt", cell: ({ due_at }) => <RelativeTime at={due_at} upcoming /> },
-  { title: "Failed attempts", layout: "end", cell: ({ last_failure }) => last_failure?.attempts },
-  { title: "Worker", cell: ({ last_failure }) => last_failure?.worker },
+  { title: "Failed attempts", secondary: true, layout: "end", cell: ({ last_failure }) => last_failure?.attempts },
+  { title: "Worker", secondary: true, cell: ({ last_failure }) => last_failure?.worker },
 ];
 
 export function RetryingPage() {

@@ -47,9 +47,9 @@ function Details({ schedule }: { schedule: ScheduleDetails }) {
           <Card title="Upcoming firings" subtitle={schedule.paused && "The schedule does not fire while it is paused."}>
             <Upcoming times={times} zone={definition.time_zone} />
           </Card>
-          <Firings schedule={schedule} />
         </div>
       </div>
+      <Firings schedule={schedule} />
       <FiredMessages schedule={schedule.name} />
     </>
   );

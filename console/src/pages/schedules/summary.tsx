@@ -26,9 +26,14 @@ export function describeDestination({ message }: ScheduleDefinition) {
 export const SCHEDULE_COLUMNS = {
   name: { title: "Schedule", layout: "text", cell: ({ name }) => <a href={scheduleHref(name)}>{name}</a> },
   status: { title: "Status", cell: scheduleStatus },
-  recurrence: { title: "Recurrence", cell: ({ definition }) => describeRecurrence(definition) },
-  zone: { title: "Time zone", cell: ({ definition }) => definition.time_zone },
-  destination: { title: "Destination", layout: "text", cell: ({ definition }) => describeDestination(definition) },
-  fired: { title: "Fired", layout: "end", cell: ({ fired }) => fired },
+  recurrence: { title: "Recurrence", secondary: true, cell: ({ definition }) => describeRecurrence(definition) },
+  zone: { title: "Time zone", secondary: true, cell: ({ definition }) => definition.time_zone },
+  destination: {
+    title: "Destination",
+    secondary: true,
+    layout: "text",
+    cell: ({ definition }) => describeDestination(definition),
+  },
+  fired: { title: "Fired", secondary: true, layout: "end", cell: ({ fired }) => fired },
   next: { title: "Next", layout: "end", cell: ({ next_due_at: at }) => at && <RelativeTime at={at} upcoming /> },
 } satisfies Record<string, Column<Schedule>>;

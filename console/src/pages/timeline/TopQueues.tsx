@@ -11,7 +11,11 @@ export function TopQueues({ queues }: { queues: TimelineQueue[] }) {
   const largest = queues[0]?.messages ?? 1;
   const columns: Column<TimelineQueue>[] = [
     { title: "Queue", layout: "text", cell: ({ name }) => <a href={hrefWith({ queue: name })}>{name}</a> },
-    { title: "Relative size", cell: ({ messages }) => <progress aria-hidden value={messages} max={largest} /> },
+    {
+      title: "Relative size",
+      secondary: true,
+      cell: ({ messages }) => <progress aria-hidden value={messages} max={largest} />,
+    },
     { title: "Due in this range", layout: "end", cell: ({ messages }) => messages },
   ];
   const empty = <Empty title="No queue has messages due in this range" />;
