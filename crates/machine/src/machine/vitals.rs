@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::core::Machine;
 use super::views::ids_by_prefix;
 use crate::command::{Filter, RateLimit};
-use crate::record::{Counts, DeathReason, GroupRecord, MessageRecord, Ticket, Totals};
+use crate::record::{Counts, GroupRecord, MessageRecord, Ticket, Totals};
 use crate::state::{HOLDING_QUEUE_MARKER, Queue, Suspects, message_records, scan_due};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, key};
 
@@ -208,16 +208,10 @@ impl<S: StoreRead> Probe<'_, S> {
     }
 
     fn without_consumers(&mut self, queue: &Queue, sequence: u64, ticket: &Ticket) -> StoreResult<Obstacle> {
-        let (settings, was_consumed) = (queue.settings(), queue.totals.acknowledged > 0);
-        if settings.amqp.is_some() && settings.dead_letter.is_some() && ticket.expires_at_ms != 0 && !was_consumed {
+        if queue.settings().amqp.is_some() && queue.awaits_expiry(ticket) {
             return Ok(Obstacle::AwaitingExpiry);
         }
-        let message = self.message(queue, sequence, ticket)?;
-        let deaths = message.as_ref().map_or(&[][..], |message| &message.deaths);
-        let mut recent = deaths.iter().take_while(|death| !death.redriven);
-        // A message is work if it was redriven, has returned for a retry, or has expired from a delay queue into this one.
-        let is_dead_letter = recent.clone().all(|death| death.queue != queue.name)
-            && recent.next().is_some_and(|latest| latest.reason() != DeathReason::Expired || !was_consumed);
+        let is_dead_letter = self.message(queue, sequence, ticket)?.is_some_and(|it| it.is_dead_letter_in(&queue.name));
         Ok(match queue.leases.count() {
             _ if is_dead_letter => Obstacle::DeadLetter,
             0 => Obstacle::NoConsumers,

@@ -14,6 +14,9 @@ pub struct MovedFrom {
     /// The number of failed attempts in that queue and all earlier ones.
     #[prost(uint32, tag = "3")]
     pub attempts: u32,
+    /// Whether the message has only expired from delay queues since it was published or redriven.
+    #[prost(bool, tag = "4")]
+    pub was_only_delayed: bool,
 }
 
 /// A row of [`crate::Table::LastFailures`].

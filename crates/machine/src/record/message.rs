@@ -504,9 +504,19 @@ impl MessageRecord {
     }
 
     /// Records the queue and sequence number that a dead-lettered or redriven message leaves.
-    pub(crate) fn leave(&mut self, queue: u64, sequence: u64, ticket: &Ticket) {
+    pub(crate) fn leave(&mut self, queue: u64, sequence: u64, ticket: &Ticket, was_only_delayed: bool) {
         let attempts = self.earlier_attempts().saturating_add(ticket.delivery_count);
-        self.moved_from = Some(Box::new(MovedFrom { queue, sequence, attempts }));
+        self.moved_from = Some(Box::new(MovedFrom { queue, sequence, attempts, was_only_delayed }));
+    }
+
+    /// Returns whether the message is a dead letter in `queue`, which holds it. It is work instead if it was redriven,
+    /// has only passed through delay queues, or has come back for a retry.
+    pub(crate) fn is_dead_letter_in(&self, queue: &str) -> bool {
+        let mut recent = self.deaths.iter().take_while(|death| !death.redriven);
+        let Some(latest) = recent.next() else { return false };
+        let has_returned = latest.queue == queue
+            || latest.reason() == DeathReason::Expired && recent.any(|death| death.queue == queue);
+        !has_returned && self.moved_from.as_ref().is_none_or(|from| !from.was_only_delayed)
     }
 
     /// Returns the conflict handling that applies to the stored message in a queue.

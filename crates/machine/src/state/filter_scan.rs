@@ -418,7 +418,10 @@ impl<'a> FilterScan<'a> {
         if found.state.is_parked() && !found.ticket.routes_due {
             return Ok(Some((to.unwrap_or(queue_id), message)));
         }
-        match to.map(Ok).or_else(|| message.deaths.first().map(|death| queues.resolve(&death.queue))) {
+        // A caller who redrives a whole queue says that it holds dead letters. Listed messages can be from any queue.
+        let may_return = self.filter.sequences.is_empty() || message.is_dead_letter_in(&queues[queue_id].name);
+        let origin = message.deaths.first().filter(|_| may_return);
+        match to.map(Ok).or_else(|| origin.map(|death| queues.resolve(&death.queue))) {
             Some(Ok(target)) if target != queue_id => return Ok(Some((target, message))),
             Some(Err(_)) => self.progress.not_redriven.queue_missing += 1,
             _ => self.progress.not_redriven.without_origin += 1,

@@ -80,11 +80,14 @@ pub fn read(
     let row_key = key::message(queue.id, position.sequence);
     let retry: Option<LastFailureRecord> =
         if ticket.has_failed { store.get_record(Table::LastFailures, &row_key)? } else { None };
-    if let Some(row) = retry.filter(|row| row.is_reported || verdict.is_none()) {
+    let is_dead_letter = message.is_dead_letter_in(&queue.name);
+    if let Some(row) = retry.filter(|row| row.is_reported || verdict.is_none() || !is_dead_letter) {
         return Ok(Some(failure(&queue.name, None, row)));
     }
-    let of_death = |it: &Death| failure(&it.queue, Some(it.reason()), summarize(it.last_at_ms, &it.error, &it.worker));
-    Ok(verdict.or(deaths.next()).map(of_death))
+    let of_death = |it: &Death| {
+        failure(&it.queue, is_dead_letter.then_some(it.reason()), summarize(it.last_at_ms, &it.error, &it.worker))
+    };
+    Ok(verdict.or_else(|| deaths.next().filter(|_| is_dead_letter)).map(of_death))
 }
 
 /// Returns whether a message meets a filter's conditions on its last failure.

@@ -487,6 +487,16 @@ impl Queue {
         }
     }
 
+    /// Returns whether the queue has a consumer, or has ever had a message acknowledged.
+    pub fn is_consumed(&self) -> bool {
+        self.totals.acknowledged > 0 || self.roster.subscriber_count() > 0
+    }
+
+    /// Returns whether a message can be expected to leave only by expiring to the dead-letter target.
+    pub fn awaits_expiry(&self, ticket: &Ticket) -> bool {
+        self.settings().dead_letter.is_some() && ticket.expires_at_ms != 0 && !self.is_consumed()
+    }
+
     /// Adds an event to the history of any message, unless the history is disabled.
     pub fn push_event(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
         if !self.history_settings().disabled {

@@ -102,3 +102,41 @@ fn a_scan_counts_what_it_leaves_out() {
     assert!(denied.step(&node.machine, &node.store, |_| true, |queue| queue != QUEUE).unwrap());
     assert_eq!((denied.queues_skipped, denied.examined), (1, 0));
 }
+
+/// Declares the queue `wait`, whose messages expire into the main queue after 100 ms.
+fn declare_wait(node: &mut Node, amqp: Option<AmqpSettings>) {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(QUEUE.into()) });
+    let settings = QueueSettings { amqp, dead_letter, message_ttl_ms: 100, ..Default::default() };
+    node.apply(Command::DeclareQueue(DeclareQueue { queue: "wait".into(), settings, ..Default::default() }));
+}
+
+/// Returns whether the error groups, the vitals and a redrive take the main queue's message for a dead letter.
+fn dead_letter_verdicts(node: &mut Node) -> [bool; 3] {
+    assert_eq!(node.view().counts.ready, 1);
+    let is_grouped = scan(node, false).into_groups().iter().any(|group| group.latest.reason.is_some());
+    let obstacle = node.machine.vitals(&node.store, QUEUE).unwrap().unwrap().obstacle;
+    let filter = Filter { sequences: vec![1, 2, 3], ..Filter::default() };
+    let reply =
+        node.apply(Command::RedriveMatching(RedriveMatching { queue: QUEUE.into(), filter, ..Default::default() }));
+    [is_grouped, obstacle == Some(Obstacle::DeadLetter), matches!(reply, Reply::MutatedMatching { mutated: 1, .. })]
+}
+
+#[test]
+fn an_expired_message_is_a_dead_letter_unless_it_comes_from_a_delay_queue() {
+    for (amqp, is_dead_letter) in [(Some(AmqpSettings::default()), false), (None, true)] {
+        let mut node = Node::plain();
+        declare_wait(&mut node, amqp);
+        node.publish([PublishMessage { routing_key: "wait".into(), ..job("a") }]);
+        node.run_until(1000);
+        assert_eq!(dead_letter_verdicts(&mut node), [is_dead_letter; 3]);
+    }
+}
+
+#[test]
+fn a_message_that_has_returned_for_a_retry_is_not_a_dead_letter() {
+    let mut node = dead_lettering_to(Some("wait"));
+    declare_wait(&mut node, None);
+    fail_one(&mut node, "boom", true);
+    node.run_until(1000);
+    assert_eq!(dead_letter_verdicts(&mut node), [false; 3]);
+}

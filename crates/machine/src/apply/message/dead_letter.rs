@@ -34,6 +34,9 @@ pub fn send(
         && row.reason() == DeathReason::Overflow
         && message.due_at_ms > step.clock.now_ms();
     let due = if is_early { Due::At(message.due_at_ms) } else { Due::Unset };
+    let has_waited = row.reason() == DeathReason::Expired
+        && queue.awaits_expiry(&row.ticket)
+        && !message.is_dead_letter_in(&queue.name);
     let had_additional_keys = message.content.is_amqp() && !message.additional_keys.is_empty();
     let death = Death { had_additional_keys, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
     let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
@@ -53,6 +56,8 @@ pub fn send(
         return Ok(fan_out::blocked(step, &message));
     }
 
+    // Only AMQP clients need delay queues. Any other queue may just lack its workers, unless it feeds a work queue.
+    let was_only_delayed = has_waited && (is_amqp || targets.queues.iter().any(|id| step.queues[*id].is_consumed()));
     let routing_key = if exchange.is_empty() && message.additional_keys.is_empty() { String::new() } else { key };
     let published_at_ms = step.clock.now_ms();
     let letter = MessageRecord {
@@ -66,7 +71,7 @@ pub fn send(
     };
     let mut draft = Draft::moved(letter, &row.ticket, due);
     draft.row.preserve_version(departure.sequence);
-    draft.row.leave(*queue_id, departure.sequence, &row.ticket);
+    draft.row.leave(*queue_id, departure.sequence, &row.ticket, was_only_delayed);
     draft.row.confine_action(*queue_id);
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();

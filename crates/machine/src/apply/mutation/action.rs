@@ -108,7 +108,7 @@ pub fn redrive(
             (row.exchange, row.routing_key) = (death.exchange.clone(), death.routing_key.clone());
         }
     }
-    row.leave(scan.queue_id, found.position.sequence, &found.ticket);
+    row.leave(scan.queue_id, found.position.sequence, &found.ticket, false);
     let dedupe_id = std::mem::take(&mut row.dedupe_id);
     let mut draft = Draft::moved(row, &found.ticket, Due::At(found.position.due_at_ms));
     let is_unique = found.ticket.dedupe() == DedupeKind::Unique;
