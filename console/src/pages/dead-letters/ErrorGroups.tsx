@@ -64,7 +64,7 @@ export function GroupTable({ groups, empty }: { groups: ErrorGroup[]; empty?: Co
 }
 
 /** Says what a list of groups leaves out. */
-export function Omissions({ result: { ungrouped, queues_skipped } }: { result: ErrorGroups }) {
+export function Omissions({ result: { ungrouped, queues_skipped, may_be_incomplete } }: { result: ErrorGroups }) {
   return (
     <>
       {ungrouped > 0 && (
@@ -72,6 +72,7 @@ export function Omissions({ result: { ungrouped, queues_skipped } }: { result: E
           There are too many different errors. This leaves out {plural(ungrouped, "message")}.
         </Notice>
       )}
+      {may_be_incomplete && <Notice tone="info">Messages are moving, so these counts may be too low.</Notice>}
       {queues_skipped > 0 && (
         <Notice tone="info">This leaves out {plural(queues_skipped, "queue")} that you may not browse.</Notice>
       )}

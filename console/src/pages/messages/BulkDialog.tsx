@@ -125,6 +125,7 @@ function exceptions(progress: Progress) {
     "Skipped: destination is full": progress.queue_full || null,
     "Skipped: no longer in the queue": progress.not_found || null,
     "Queues skipped: no permission": progress.queues_denied || null,
+    "Possibly missed": progress.may_be_incomplete ? "Messages that moved between queues meanwhile" : null,
     "Dropped: a newer message has the ID": progress.superseded || null,
   };
 }

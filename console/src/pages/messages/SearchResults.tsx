@@ -43,6 +43,9 @@ export function SearchResults({ queue, search, hint }: SearchResultsProps) {
         </Notice>
       )}
       {result && result.queues_denied > 0 && <Denied result={result} />}
+      {result?.may_be_incomplete && (
+        <Notice tone="warning">Messages moved between queues during the search, so some may be missing.</Notice>
+      )}
       <Card
         title={`${plural(matched, "message")} found${done ? "" : " so far"}`}
         subtitle={result && coverage(result)}

@@ -32,6 +32,9 @@ pub async fn run(global: &GlobalArguments, arguments: ErrorsArguments) -> anyhow
         let rest = output::plural(found.ungrouped, "message");
         output::notice(global.output, &format!("there are too many groups; left out {rest} with other errors"));
     }
+    if found.may_be_incomplete {
+        output::notice(global.output, "the counts may be too low, because messages moved while they were counted");
+    }
     if found.queues_skipped > 0 {
         let queues = output::plural(found.queues_skipped, "queue");
         output::notice(global.output, &format!("skipped {queues} that you may not browse"));

@@ -65,6 +65,9 @@ pub async fn run(global: &GlobalArguments, arguments: SearchArguments) -> anyhow
         let (queues, names) = (plural(result.queues_denied, "queue"), result.denied_names.join(", "));
         return Err(Incomplete(format!("you may not browse {queues} ({names})")).into());
     }
+    if result.may_be_incomplete {
+        return Err(Incomplete("messages moved between queues during the search".to_owned()).into());
+    }
     Ok(())
 }
 

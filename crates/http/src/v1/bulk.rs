@@ -273,6 +273,8 @@ struct Progress {
     not_found: u64,
     /// The non-empty queues that were skipped because the user may not recall from them.
     queues_denied: u64,
+    /// True if matches may have been missed, because messages moved between queues meanwhile.
+    may_be_incomplete: bool,
     /// The error that ended a streamed operation. One more batch may have been applied than the counts show.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Problem>,
@@ -299,6 +301,7 @@ impl Line<v1::MutationProgress> for Progress {
                 superseded: update.superseded,
                 not_found: update.not_found,
                 queues_denied: update.queues_denied,
+                may_be_incomplete: update.may_be_incomplete,
                 error: None,
             },
             Ok(None) => Progress { error: Some(Problem::outcome_unknown("the operation was interrupted")), ..self },

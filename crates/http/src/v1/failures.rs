@@ -98,6 +98,8 @@ struct ErrorGroups {
     ungrouped: u64,
     /// The number of queues that the user may list but not browse.
     queues_skipped: u64,
+    /// True if the counts may be too low, because messages changed their state or queue meanwhile.
+    may_be_incomplete: bool,
 }
 
 /// The messages in one queue that failed in the same queue, for the same reason and with similar errors.
@@ -145,8 +147,11 @@ async fn list_error_groups(caller: Caller, Query(query): Query<ErrorQuery>) -> R
     let request = v1::ListErrorGroupsRequest { queue: query.queue, states, retrying: query.retrying };
     let mut responses = caller.read(request).await?;
     while let Some(response) = responses.message().await? {
-        if let v1::ListErrorGroupsResponse { done: true, groups, ungrouped, queues_skipped, .. } = response {
-            return Ok(Json(ErrorGroups { groups: convert_all(groups), ungrouped, queues_skipped }));
+        if let v1::ListErrorGroupsResponse {
+            done: true, groups, ungrouped, queues_skipped, may_be_incomplete, ..
+        } = response
+        {
+            return Ok(Json(ErrorGroups { groups: convert_all(groups), ungrouped, queues_skipped, may_be_incomplete }));
         }
     }
     Err(Problem::new(ErrorCode::Unavailable, "the scan was interrupted and can be retried"))

@@ -50,6 +50,8 @@ pub struct SearchResult {
     queues_denied: u64,
     /// The names of the first 20 skipped queues.
     denied_names: Vec<String>,
+    /// True if matches may have been missed, because messages moved between queues meanwhile.
+    may_be_incomplete: bool,
     /// The first matches, without stack traces. In a stream, each line has only the new ones.
     messages: Vec<Message>,
     /// The error that ended a streamed search.
@@ -68,6 +70,7 @@ impl From<v1::SearchProgress> for SearchResult {
             queues_searched: progress.queues_searched,
             queues_denied: progress.queues_denied,
             denied_names: progress.denied_names,
+            may_be_incomplete: progress.may_be_incomplete,
             messages: convert_all(progress.messages),
             error: None,
         }

@@ -50,6 +50,12 @@ pub struct ErrorScan {
     pub ungrouped: u64,
     /// The number of queues that the user may list but not browse.
     pub queues_skipped: u64,
+    /// Whether messages changed their state or queue between two steps, so that some may not have been counted.
+    pub may_be_incomplete: bool,
+    /// The result of [`Self::activity`] after the previous step.
+    last_activity: Option<[u64; 4]>,
+    /// The number of dead letters that the queues had sent at the first step.
+    dead_lettered: Option<u64>,
     /// The names of the queues that have not been started.
     queues: (Bound<String>, Bound<String>),
     states: Vec<MessageState>,
@@ -71,6 +77,9 @@ impl ErrorScan {
             examined: 0,
             ungrouped: 0,
             queues_skipped: 0,
+            may_be_incomplete: false,
+            last_activity: None,
+            dead_lettered: None,
             queues: (bound.clone(), bound),
             states: STATES.into_iter().filter(is_wanted).collect(),
             retrying,
@@ -88,10 +97,21 @@ impl ErrorScan {
         may_browse: impl Fn(&str) -> bool,
     ) -> StoreResult<bool> {
         let (queues, mut units) = (&machine.state.queues, 0);
+        // A dead letter can move to a queue that has been read already.
+        let spans_queues = self.queues.1 == Bound::Unbounded;
+        let dead_lettered = || -> u64 {
+            let senders = queues.unordered().filter(|it| it.totals.dead_lettered > 0 && may_browse(&it.name));
+            if spans_queues { senders.map(|it| it.totals.dead_lettered).sum() } else { 0 }
+        };
+        let at_start = *self.dead_lettered.get_or_insert_with(dead_lettered);
+        self.may_be_incomplete |= self.activity(machine) != self.last_activity;
         while units < STEP_UNITS {
             units += 1;
             let Some(browse) = self.pending.pop() else {
-                let Some((name, _)) = queues.names().range(self.queues.clone()).next() else { return Ok(true) };
+                let Some((name, _)) = queues.names().range(self.queues.clone()).next() else {
+                    self.may_be_incomplete |= dead_lettered() != at_start;
+                    return Ok(true);
+                };
                 self.start(name);
                 continue;
             };
@@ -107,7 +127,14 @@ impl ErrorScan {
             page.messages.into_iter().for_each(|view| self.add(&browse.queue, view));
             self.pending.extend(page.next.map(|cursor| Browse { cursor, ..browse }));
         }
+        self.last_activity = self.activity(machine);
         Ok(false)
+    }
+
+    /// Returns numbers that change when a message changes its state in the queue that is partly read, if any.
+    fn activity(&self, machine: &Machine) -> Option<[u64; 4]> {
+        let queue = machine.state.queues.find(&self.pending.last()?.queue)?;
+        Some([queue.totals.delivered, queue.totals.returned, queue.totals.rejected, queue.counts().ready])
     }
 
     /// Returns the groups, largest first.

@@ -5,7 +5,8 @@
 //! while log entries are applied. Only those with a matching ID and headers, the *candidates*, are looked up in the
 //! state machine.
 //!
-//! A message that moves to another queue gets a new record. A final *catch-up* pass finds it by its version.
+//! A message that moves to another queue gets a new record. A *catch-up* pass finds it by its version, and is repeated
+//! if a message may have moved again before the pass reached it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -19,7 +20,7 @@ use crate::command::Filter;
 use crate::record::MessageRecord;
 use crate::reply::Refusal;
 use crate::state::{Located, MessageState, Queue, held, matches_filter, message_records, messages};
-use crate::store::{RecordKey, RowKey, StoreRead, StoreResult, Value, key};
+use crate::store::{RecordKey, RowKey, StoreRead, StoreResult, Table, Value, key};
 
 /// The length to which the bodies in search results are cut.
 const PREVIEW_BYTES: usize = 256;
@@ -31,6 +32,10 @@ const RESOLVE_BYTES_MAX: u64 = 128 << 10;
 const VERSIONS_MAX: usize = 100_000;
 /// The number of steps for which the catch-up pass waits for messages that are between two queues.
 const CATCH_UP_WAITS_MAX: u32 = 1000;
+/// The number of catch-up passes after which the search ends, even if it may have missed a message.
+const CATCH_UP_PASSES_MAX: u32 = 16;
+/// The number of new records up to which a pass is read in one step, so that none can move meanwhile.
+const ATOMIC_PASS_RECORDS_MAX: u64 = 128;
 
 /// What the caller does with the matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,13 +51,13 @@ pub enum SearchPurpose {
 /// The next action that a [`Search`] needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SearchStep {
-    /// Read the first rows in this range of [`Table::Messages`](crate::Table::Messages), and call [`Search::sift`].
+    /// Read the first rows in this range of [`Table::Messages`], and call [`Search::sift`].
     Read(Range<Bytes>),
     /// Call [`Search::resolve`].
     Resolve,
     /// Finish changing the earlier matches, and call [`Search::catch_up`].
     CatchUp,
-    /// The search is complete.
+    /// The search has ended. See [`Search::may_be_incomplete`].
     Done,
 }
 
@@ -79,18 +84,28 @@ pub struct Search {
     /// All other conditions.
     filter: Filter,
     purpose: SearchPurpose,
-    /// The IDs of the queues whose messages can match, with the number of messages that each had received at the start.
-    scope: BTreeMap<u64, u64>,
+    /// The IDs of the queues whose messages can match.
+    scope: BTreeSet<u64>,
+    /// The number of messages that those queues and their holding queues had received at the start of this pass.
+    published: BTreeMap<u64, u64>,
+    /// The queues from which a message can escape this catch-up pass, with their [`departures`] at its start.
+    watched: BTreeMap<u64, Option<u64>>,
+    /// The highest sequence number at the start of this pass.
+    covered_sequence: u64,
     /// The highest sequence number at the start.
     last_sequence: u64,
     /// The keys that have yet to be read.
     ranges: VecDeque<Range<Bytes>>,
     /// The key and version of each candidate.
     candidates: VecDeque<(RecordKey, u64)>,
-    /// The versions of the matches of the first pass.
+    /// The versions of the matches of earlier passes.
     versions: BTreeSet<u64>,
+    /// The versions of this pass's matches. They are kept apart, because the copies of a message share its version.
+    new_versions: BTreeSet<u64>,
     catch_up_waits: u32,
-    is_catching_up: bool,
+    catch_up_passes: u32,
+    is_done: bool,
+    may_be_incomplete: bool,
     listed: usize,
     listed_bytes: usize,
     examined: u64,
@@ -113,12 +128,13 @@ impl Search {
             None => queues.names().values().copied().collect(),
         };
         ids.retain(|id| allows(&queues[*id].name, may_match(&filter, &queues[*id])));
-        let scope: BTreeMap<u64, u64> = queues.select(&ids).map(|it| (it.id, it.totals.published)).collect();
+        let scope: BTreeSet<u64> = ids.iter().copied().collect();
         if ids.len() < queues.names().len() {
             let upstream = ids.iter().flat_map(|id| machine.state.upstream(*id).holding_queues());
-            let others: BTreeSet<u64> = upstream.filter(|id| !scope.contains_key(id)).collect();
+            let others: BTreeSet<u64> = upstream.filter(|id| !scope.contains(id)).collect();
             ids.extend(others);
         }
+        let published = queues.select(&ids).map(|it| (it.id, it.totals.published)).collect();
         ids.retain(|id| may_match(&filter, &queues[*id]));
         // Holding queues come last, because rescheduling a held message stores it in its destination.
         ids.sort_by_key(|id| !held::exchange_of(&queues[*id]).is_empty());
@@ -138,12 +154,18 @@ impl Search {
             filter,
             purpose,
             scope,
+            published,
+            watched: BTreeMap::new(),
+            covered_sequence: last_sequence,
             last_sequence,
             ranges: ids.iter().flat_map(ranges_of).collect(),
             candidates: VecDeque::new(),
             versions: BTreeSet::new(),
+            new_versions: BTreeSet::new(),
             catch_up_waits: 0,
-            is_catching_up: false,
+            catch_up_passes: 0,
+            is_done: false,
+            may_be_incomplete: false,
             listed: 0,
             listed_bytes: 0,
             examined: 0,
@@ -164,7 +186,16 @@ impl Search {
     /// Returns the number of messages examined, which reaches [`Self::total`] even if some leave during the search.
     pub fn examined(&self) -> u64 {
         let finished = self.examined.saturating_sub(self.candidates.len() as u64);
-        if self.is_catching_up { self.total } else { finished.min(self.total) }
+        if self.is_catching_up() { self.total } else { finished.min(self.total) }
+    }
+
+    /// Returns whether a matching message may have been missed because it moved between queues.
+    pub fn may_be_incomplete(&self) -> bool {
+        self.may_be_incomplete
+    }
+
+    fn is_catching_up(&self) -> bool {
+        self.catch_up_passes > 0
     }
 
     /// Returns the action that advances the search.
@@ -172,7 +203,7 @@ impl Search {
         match self.ranges.front() {
             _ if !self.candidates.is_empty() => SearchStep::Resolve,
             Some(range) => SearchStep::Read(range.clone()),
-            None if self.is_catching_up => SearchStep::Done,
+            None if self.is_done => SearchStep::Done,
             None => SearchStep::CatchUp,
         }
     }
@@ -185,12 +216,12 @@ impl Search {
         }
         for (row_key, value) in rows {
             let at = RecordKey::parse(&row_key)?;
-            if at.sequence > self.last_sequence && !self.is_catching_up {
+            if at.sequence > self.last_sequence && !self.is_catching_up() {
                 continue;
             }
             self.examined += 1;
             let record = message_records::decode_shared(value)?;
-            if self.content.matches_content(&record.content) && (!self.is_catching_up || self.was_missed(&record)) {
+            if self.content.matches_content(&record.content) && (!self.is_catching_up() || self.was_missed(&record)) {
                 self.candidates.push_back((at, record.version_or(at.sequence)));
             }
         }
@@ -198,29 +229,72 @@ impl Search {
     }
 
     /// Returns whether a new record belongs to a message that had left its earlier queue before the search got there.
-    fn was_missed(&self, record: &MessageRecord) -> bool {
-        let is_pending = match self.purpose {
+    /// If that is unknown, marks the search as incomplete.
+    fn was_missed(&mut self, record: &MessageRecord) -> bool {
+        if !(1..=self.last_sequence).contains(&record.version) {
+            return false;
+        }
+        match self.purpose {
             SearchPurpose::Remove => true,
             // A mutation does not route held messages, so it cannot have changed a routed message before.
             SearchPurpose::Mutate if !record.is_tracked => true,
-            _ => self.versions.len() < VERSIONS_MAX && !self.versions.contains(&record.version),
-        };
-        is_pending && (1..=self.last_sequence).contains(&record.version)
-    }
-
-    /// Plans the pass over the records that were added since the start.
-    pub fn catch_up(&mut self, machine: &Machine) {
-        let (queues, last_sequence) = (&machine.state.queues, machine.state.meta.row().last_sequence);
-        if queues.any_deferred() && self.catch_up_waits < CATCH_UP_WAITS_MAX {
-            self.catch_up_waits += 1;
-            return;
-        }
-        for (&id, &published) in &self.scope {
-            if queues.live(id).is_some_and(|it| it.totals.published > published && may_match(&self.filter, it)) {
-                self.ranges.push_back(sequence_range(id, self.last_sequence + 1, last_sequence));
+            _ if self.versions.contains(&record.version) => false,
+            _ => {
+                let remembers_all = self.versions.len() < VERSIONS_MAX;
+                self.may_be_incomplete |= !remembers_all;
+                remembers_all
             }
         }
-        self.is_catching_up = true;
+    }
+
+    /// Starts a pass over the records that were added during the previous one, or ends the search.
+    pub fn catch_up(&mut self, machine: &Machine, store: &impl StoreRead) -> StoreResult<()> {
+        let (queues, last_sequence) = (&machine.state.queues, machine.state.meta.row().last_sequence);
+        if queues.any_deferred() {
+            if self.catch_up_waits < CATCH_UP_WAITS_MAX {
+                self.catch_up_waits += 1;
+                return Ok(());
+            }
+            self.may_be_incomplete = true;
+        }
+        let is_settled =
+            self.is_catching_up() && self.watched.iter().all(|(id, before)| departures(machine, *id) == *before);
+        if is_settled || self.catch_up_passes == CATCH_UP_PASSES_MAX {
+            self.may_be_incomplete |= !is_settled;
+            self.is_done = true;
+            return Ok(());
+        }
+        self.catch_up_passes += 1;
+        self.versions.append(&mut self.new_versions);
+        let (mut grown, mut added) = (Vec::new(), 0);
+        for (&id, published) in &mut self.published {
+            let Some(queue) = queues.live(id) else { continue };
+            if queue.totals.published > *published && may_match(&self.filter, queue) {
+                self.ranges.push_back(sequence_range(id, self.covered_sequence + 1, last_sequence));
+                grown.push(id);
+                added += queue.totals.published - *published;
+            }
+            *published = queue.totals.published;
+        }
+        self.covered_sequence = last_sequence;
+        if added <= ATOMIC_PASS_RECORDS_MAX && self.read_pass(store)? {
+            grown = self.candidates.iter().map(|(at, _)| at.queue).collect();
+        }
+        self.watched = grown.into_iter().map(|id| (id, departures(machine, id))).collect();
+        Ok(())
+    }
+
+    /// Reads as many bytes of the pass as one step may. Returns whether it has reached the end.
+    fn read_pass(&mut self, store: &impl StoreRead) -> StoreResult<bool> {
+        let mut bytes_read = 0;
+        while bytes_read < RESOLVE_BYTES_MAX {
+            let Some(range) = self.ranges.front() else { return Ok(true) };
+            let rows = store.scan(Table::Messages, &range.start, &range.end, 1)?;
+            bytes_read += rows.last().map_or(0, |(_, value)| value.size() as u64);
+            let last = rows.last().map(|(row_key, _)| row_key.clone());
+            self.sift(rows, last)?;
+        }
+        Ok(false)
     }
 
     /// Looks up the next few candidates, and returns those that still exist and meet all conditions.
@@ -232,8 +306,11 @@ impl Search {
             let Some(found) = messages::locate(store, queue, at.sequence)? else { continue };
             bytes_read += found.ticket.read_bytes();
             let copies = self.matching_copies(machine, store, queue, found, &mut bytes_read)?;
-            if !copies.is_empty() && !self.is_catching_up && self.versions.len() < VERSIONS_MAX {
-                self.versions.insert(version);
+            if !copies.is_empty()
+                && !self.versions.contains(&version)
+                && self.versions.len() + self.new_versions.len() < VERSIONS_MAX
+            {
+                self.new_versions.insert(version);
             }
             matches.extend(copies);
             if bytes_read >= RESOLVE_BYTES_MAX {
@@ -254,7 +331,7 @@ impl Search {
     ) -> StoreResult<Vec<SearchMatch>> {
         let (sequence, state, bytes) = (found.position.sequence, found.state, found.ticket.size());
         let found_in = |queue: &Queue, view| SearchMatch { queue: queue.name.clone(), sequence, state, bytes, view };
-        let (mut copies, is_in_scope) = (Vec::new(), self.scope.contains_key(&queue.id));
+        let (mut copies, is_in_scope) = (Vec::new(), self.scope.contains(&queue.id));
         if !includes(&self.filter, state) {
             return Ok(copies);
         }
@@ -263,10 +340,10 @@ impl Search {
             && let Some((held, targets)) =
                 machine.state.upstream(queue.id).targets(store, queue.id, found.clone(), bytes_read)?
             && !targets.is_empty()
-            && (!is_in_scope || targets.iter().all(|id| *id != queue.id && self.scope.contains_key(id)))
+            && (!is_in_scope || targets.iter().all(|id| *id != queue.id && self.scope.contains(id)))
         {
             for target in targets.into_iter().filter_map(|id| machine.state.queues.live(id)) {
-                if self.scope.contains_key(&target.id) && held.matches(target, &self.filter) {
+                if self.scope.contains(&target.id) && held.matches(target, &self.filter) {
                     copies
                         .push(found_in(target, self.preview(|| machine.held_view(store, target, held.clone(), true))?));
                 }
@@ -292,6 +369,11 @@ impl Search {
         self.listed_bytes += view.record.size();
         Ok(Some(view))
     }
+}
+
+/// Returns the number of messages that have moved from a queue to others, or `None` if it has been deleted.
+fn departures(machine: &Machine, queue: u64) -> Option<u64> {
+    machine.state.queues.live(queue).map(|it| it.totals.dead_lettered + it.totals.redriven + it.totals.routed)
 }
 
 fn key_range(from: &[u8], to: &[u8]) -> Range<Bytes> {

@@ -140,3 +140,15 @@ fn a_message_that_has_returned_for_a_retry_is_not_a_dead_letter() {
     node.run_until(1000);
     assert_eq!(dead_letter_verdicts(&mut node), [false; 3]);
 }
+
+#[test]
+fn a_scan_says_when_messages_change_state_between_its_steps() {
+    let mut node = dead_lettering_to(None);
+    (0..300).for_each(|_| fail_one(&mut node, "boom", false));
+    assert!(!scan(&node, false).may_be_incomplete);
+    let mut overtaken = ErrorScan::new(None, &[], false);
+    while !overtaken.step(&node.machine, &node.store, |_| true, |_| true).unwrap() {
+        node.run_until(2 * HOUR_MS);
+    }
+    assert!(overtaken.may_be_incomplete);
+}

@@ -16,14 +16,16 @@ fn search(
     filter: Filter,
     mut between: impl FnMut(&mut Node, usize),
 ) -> Vec<SearchMatch> {
-    let search = Search::start(&node.machine, queue, filter, SearchPurpose::List(10), |_, _| true).unwrap();
-    run(node, search, |node, step, _| between(node, step))
+    let mut search = Search::start(&node.machine, queue, filter, SearchPurpose::List(10), |_, _| true).unwrap();
+    let found = run(node, &mut search, |node, step, _| between(node, step));
+    assert!(!search.may_be_incomplete());
+    found
 }
 
 /// Like [`search`], but also gives `between` the matches so far.
 fn run(
     node: &mut Node,
-    mut search: Search,
+    search: &mut Search,
     mut between: impl FnMut(&mut Node, usize, &[SearchMatch]),
 ) -> Vec<SearchMatch> {
     let mut matches = Vec::new();
@@ -36,7 +38,7 @@ fn run(
                 search.sift(rows, last).unwrap();
             }
             SearchStep::Resolve => matches.extend(search.resolve(&node.machine, &node.store).unwrap()),
-            SearchStep::CatchUp => search.catch_up(&node.machine),
+            SearchStep::CatchUp => search.catch_up(&node.machine, &node.store).unwrap(),
             SearchStep::Done => return matches,
         }
     }
@@ -141,13 +143,31 @@ fn only_a_removal_finds_the_dead_letter_of_an_earlier_match() {
         for message in [named("a"), later(named("a"), HOUR_MS)] {
             let mut node = dead_lettering();
             node.publish([message]);
-            let search = Search::start(&node.machine, None, prefix("a"), purpose, |_, _| true).unwrap();
-            let found = run(&mut node, search, |node, _, matches| {
+            let mut search = Search::start(&node.machine, None, prefix("a"), purpose, |_, _| true).unwrap();
+            let found = run(&mut node, &mut search, |node, _, matches| {
                 if !matches.is_empty() {
                     node.mutate("a", Mutation::ExpireNow(ExpireNow {}), false);
                 }
             });
             assert_eq!(found.iter().map(|it| it.queue.as_str()).collect::<Vec<_>>(), expected);
         }
+    }
+}
+
+#[test]
+fn a_message_that_keeps_moving_is_found_or_the_search_says_that_it_is_incomplete() {
+    for (moves, expected) in [(10, (1, false)), (1000, (0, true))] {
+        let mut node = dead_lettering();
+        node.publish([named("a")]);
+        let mut search = Search::start(&node.machine, None, prefix("a"), SearchPurpose::List(1), |_, _| true).unwrap();
+        let mut route = [QUEUE, "other"];
+        let found = run(&mut node, &mut search, |node, step, _| {
+            if step < moves {
+                let [queue, to] = route.map(String::from);
+                node.apply(Command::RedriveMatching(RedriveMatching { queue, to, ..Default::default() }));
+                route.reverse();
+            }
+        });
+        assert_eq!((found.len(), search.may_be_incomplete()), expected);
     }
 }

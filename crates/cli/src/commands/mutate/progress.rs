@@ -50,6 +50,7 @@ pub async fn report(
 pub fn check_complete(progress: &MutationProgress) -> anyhow::Result<()> {
     let MutationProgress { queues_denied, not_found, .. } = *progress;
     ensure!(queues_denied == 0, "skipped {} from which you may not recall", output::plural(queues_denied, "queue"));
+    ensure!(!progress.may_be_incomplete, "messages that moved between queues may have been missed; run `dwell search`");
     ensure!(not_found == 0, "{} could not be found; run `dwell get` to see why", output::plural(not_found, "message"));
     Ok(())
 }
@@ -109,7 +110,7 @@ fn not_redriven_text(progress: &MutationProgress) -> String {
 fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
     json_fields! {
         progress => examined, matched, mutated, revoked, leased, unchanged, without_origin, queue_missing, queue_full,
-            superseded, not_found, queues_denied, done;
+            superseded, not_found, queues_denied, may_be_incomplete, done;
         "dry_run": dry_run,
     }
 }

@@ -204,6 +204,7 @@ impl Run {
                 self.in_queue(&queue, ascending(sequences)).await?;
             }
             self.progress.done = searcher.is_done();
+            self.progress.may_be_incomplete = searcher.search.may_be_incomplete();
             self.report().await?;
         }
         Ok(())

@@ -130,11 +130,11 @@ async fn step(
             resolved.await?
         }
         SearchStep::CatchUp => {
-            let planned = group.read(Consistency::Stale, move |machine| {
-                turn.run(|| search.catch_up(machine));
-                search
+            let reads = group.reads();
+            let planned = reads.read_rows(Consistency::Stale, move |machine, store| {
+                turn.run(|| search.catch_up(machine, store)).map(|()| (search, Vec::new()))
             });
-            Ok((planned.await?, Vec::new()))
+            planned.await?
         }
         SearchStep::Done => Ok((search, Vec::new())),
     };

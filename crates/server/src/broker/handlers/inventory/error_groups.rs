@@ -74,8 +74,15 @@ async fn run(
         let (done, advanced) = step.await??;
         scan = advanced;
         pacer.count_examined(scan.examined - before);
-        let ErrorScan { examined, ungrouped, queues_skipped, .. } = scan;
-        let progress = v1::ListErrorGroupsResponse { done, groups: Vec::new(), examined, ungrouped, queues_skipped };
+        let ErrorScan { examined, ungrouped, queues_skipped, may_be_incomplete, .. } = scan;
+        let progress = v1::ListErrorGroupsResponse {
+            done,
+            groups: Vec::new(),
+            examined,
+            ungrouped,
+            queues_skipped,
+            may_be_incomplete,
+        };
         if done {
             let groups = scan.into_groups().into_iter().map(group_to_proto).collect();
             return Ok(v1::ListErrorGroupsResponse { groups, ..progress });

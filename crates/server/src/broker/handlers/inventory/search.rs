@@ -52,6 +52,7 @@ async fn report(
             queues_denied: searcher.denied.count,
             denied_names: searcher.denied.names.clone(),
             done: searcher.is_done(),
+            may_be_incomplete: searcher.search.may_be_incomplete(),
         };
         if responses.send(Ok(progress)).await.is_err() || searcher.is_done() {
             return Ok(());
