@@ -32,7 +32,7 @@ pub struct ConditionArguments {
     priority_max: Option<u8>,
     /// Select the messages in this group of `dwell errors`, by default in every state
     #[arg(long, value_name = "GROUP")]
-    error_group: Option<String>,
+    pub error_group: Option<String>,
     /// Select messages that wait for another attempt after a failed one
     #[arg(long)]
     retrying: bool,

@@ -40,7 +40,7 @@ pub struct SelectorArguments {
     #[arg(long)]
     revoke: bool,
     /// Count the matching messages without changing them
-    #[arg(long, conflicts_with_all = ["sequences", "message_id"])]
+    #[arg(long, conflicts_with = "sequences")]
     dry_run: bool,
     #[command(flatten)]
     confirm: ConfirmArguments,
@@ -136,6 +136,7 @@ enum Selector {
 impl SelectorArguments {
     fn selector(&self, namespace: &str, zone: LocalZone<'_>) -> anyhow::Result<Selector> {
         if let (Some(queue), Some(message_id)) = (&self.scope.queue, &self.scope.message_id) {
+            ensure!(!self.dry_run, "--dry-run with an ID requires --all-queues; use `dwell get` for one queue");
             return Ok(Selector::Named(self.revoking(Target::message_id(queue, message_id), Target::revoke)));
         }
         if let Some(selection) = self.filter.selection(&self.scope, zone)? {
@@ -183,7 +184,14 @@ pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyho
         scope.listed(global.namespace(), failed)?
     };
     let selection = if dry_run { selection.dry_run() } else { selection };
-    mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await
+    let matched = mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await?;
+    ensure!(
+        matched > 0 || conditions.error_group.is_none() && scope.message_id.is_none(),
+        "no failed message in {} matches; use `dwell redrive` for dead letters, or `dwell reschedule` for messages \
+         that await a retry",
+        scope.place()
+    );
+    Ok(())
 }
 
 pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
@@ -223,7 +231,7 @@ async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Ch
                 let scope = if arguments.filter.all { ", including any that are not due yet" } else { "" };
                 arguments.confirm.ask(&format!("This {loss} in {}{scope}.", arguments.scope.place()))?;
             }
-            mutate_matching(global.output, &client, selection, change, arguments.dry_run).await
+            mutate_matching(global.output, &client, selection, change, arguments.dry_run).await.map(drop)
         }
     }
 }
@@ -283,13 +291,14 @@ fn conclude(outcomes: &[MutationOutcome], change: Change, is_by_id: bool) -> any
     Revoked::check(revoked as u64)
 }
 
+/// Applies the change to a selection, prints the progress, and returns the number of matches.
 async fn mutate_matching(
     format: OutputFormat,
     client: &Client,
     selection: Selection,
     change: Change,
     dry_run: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<u64> {
     let due = match change {
         Change::Reschedule(time) => time.predict(client).await,
         _ => None,
@@ -301,7 +310,11 @@ async fn mutate_matching(
         // do not assume that every message was changed.
         bail!("{} could not be {}", output::plural(last.leased, "leased message"), change.done());
     }
-    if dry_run { Ok(()) } else { check_complete(&last).and_then(|()| Revoked::check(last.revoked)) }
+    if !dry_run {
+        check_complete(&last)?;
+        Revoked::check(last.revoked)?;
+    }
+    Ok(last.matched)
 }
 
 fn is_unknown_id(mutated: &MutationResult) -> bool {
@@ -443,5 +456,11 @@ mod tests {
             parse("--delay 1s").unwrap().reschedule.time.time(LocalZone::default()).unwrap(),
             Requested::Delay(delay)
         );
+    }
+
+    #[test]
+    fn an_id_in_all_queues_allows_a_dry_run() {
+        let selection = Selection::in_all_queues(Filter::new().message_id("m")).dry_run();
+        assert_eq!(parse("--all-queues --message-id m --dry-run").unwrap(), Selector::Matching(selection));
     }
 }
