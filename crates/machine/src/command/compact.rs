@@ -163,6 +163,7 @@ impl PublishMessage {
             zero_ttl,
             on_conflict,
             recall_pattern,
+            user,
         } = self;
         is_same(message_id, &other.content.message_id)
             && (*priority, *delay_ms, *due_at_ms) == (other.priority, other.delay_ms, other.due_at_ms)
@@ -176,6 +177,7 @@ impl PublishMessage {
             && is_same(exchange, &other.exchange)
             && is_same(dedupe_id, &other.dedupe_id)
             && is_same(group, &other.group)
+            && is_same(user, &other.user)
             && is_same(content_type, &other.content.content_type)
             && is_same(correlation_id, &other.content.correlation_id)
             && is_same(reply_to, &other.content.reply_to)
@@ -214,6 +216,7 @@ impl PublishMessage {
             group: copy(&self.group),
             routing_override: self.routing_override.clone(),
             recall_pattern: self.recall_pattern.clone(),
+            user: copy(&self.user),
             ..*self
         }
     }

@@ -19,6 +19,12 @@ pub struct Publish {
 }
 
 impl Publish {
+    /// Returns the field for the publisher's name, or `None` if the command cannot change stored messages.
+    pub(super) fn user_mut(&mut self) -> Option<&mut String> {
+        let first = self.messages.iter_mut().find(|it| it.on_conflict.is_some_and(OnConflict::needs_recall))?;
+        Some(&mut first.user)
+    }
+
     /// Attaches the publisher's recall pattern to each message that has an ID. Other messages cannot displace anything,
     /// so `pattern` is not called for a command that has only those.
     pub fn restrict_recall(&mut self, pattern: impl FnOnce() -> Option<String>) {
@@ -97,6 +103,10 @@ pub struct PublishMessage {
     /// with its ID only in the queues that match. See [`Publish::restrict_recall`].
     #[prost(string, optional, tag = "26")]
     pub recall_pattern: Option<String>,
+    /// The publisher, whom the history of replaced and rescheduled messages names. Only the first message of a command
+    /// that can have this effect carries it, so that other publishes do not grow.
+    #[prost(string, tag = "27")]
+    pub user: String,
 }
 
 /// The handling of a publish whose message ID is already in the queue.

@@ -21,6 +21,8 @@ impl Command {
     /// Returns the user whom the history names, or `None` if the command does not act on stored messages.
     pub(crate) fn actor_mut(&mut self) -> Option<&mut String> {
         match self {
+            Command::Publish(command) => command.user_mut(),
+            Command::Transact(command) => command.publish.user_mut(),
             Command::Mutate(command) => Some(&mut command.user),
             Command::MutateById(command) => Some(&mut command.user),
             Command::MutateMatching(command) => Some(&mut command.user),

@@ -6,7 +6,7 @@ use dwell_machine::HistoryEventKind::{
 use dwell_machine::HistorySubject::{MessageId, Sequence};
 use dwell_machine::*;
 
-use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, postpone, replacing};
 
 fn keeping(history: HistorySettings) -> QueueSettings {
     QueueSettings { history: Some(history), ..Default::default() }
@@ -81,6 +81,19 @@ fn history_names_the_user_who_changed_a_message_without_an_id() {
     let found = events(&node, Sequence(1));
     let users: Vec<_> = found.iter().map(|it| (it.kind(), it.user.as_str())).collect();
     assert_eq!(users, [(Rescheduled, "ada"), (HistoryEventKind::Recalled, "bob")]);
+}
+
+#[test]
+fn history_names_the_user_who_changed_a_message_by_publishing() {
+    let mut node = Node::plain();
+    node.publish([replacing("old", 100)]);
+    for (user, action) in [("ada", ConflictAction::ReplaceDueTime), ("bob", ConflictAction::Replace)] {
+        let messages = vec![job("other"), keyed(action, "new", 200)];
+        node.apply(Command::Publish(Publish { messages, producer: None }).scoped_to_user(user));
+    }
+    let found = events(&node, Sequence(1));
+    let users: Vec<_> = found.iter().map(|it| (it.kind(), it.user.as_str())).collect();
+    assert_eq!(users, [(Published, ""), (Rescheduled, "ada"), (Replaced, "bob")]);
 }
 
 #[test]

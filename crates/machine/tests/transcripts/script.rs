@@ -320,6 +320,7 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         from_x_delay: false,
         on_conflict: None,
         recall_pattern: None,
+        user: String::new(),
     };
     if let Some(delay_ms) = words.text("x_delay") {
         if (message.delay_ms, message.due_at_ms) == (0, 0) {

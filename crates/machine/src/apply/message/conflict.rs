@@ -89,6 +89,12 @@ pub fn store(
     let (conflicts, now_ms) = (find_for(step, queue_id, identity, options)?, step.clock.now_ms());
     let requested_ms = draft.due.resolve(now_ms, step.queues[queue_id].settings().default_delay_ms);
     let result = conflicts.resolve(conflicts.waiting.last(), options, requested_ms, now_ms);
+    // A message that arrives from another queue is not the current user's.
+    if draft.row.version == 0 && options.needs_recall() {
+        for old in conflicts.waiting.iter().chain(&conflicts.partial) {
+            step.actor.select(old.position.sequence);
+        }
+    }
     let (kept, served) = match conflicts.waiting.last() {
         Some(old) => {
             (conflicts.keep(step, queue_id, old, result)?.then_some((old.position.sequence, result)), BTreeSet::new())

@@ -112,6 +112,7 @@ pub(super) fn publish_message(
         immediate: timing.visible == Some(Visible::DelayMs(0)),
         on_conflict: None,
         recall_pattern: None,
+        user: String::new(),
     };
     if let Some(given) = message.on_conflict {
         checked.on_conflict = Some(conflict::on_conflict(given, &checked)?);
