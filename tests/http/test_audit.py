@@ -116,3 +116,15 @@ def test_a_deleted_namespace_is_recorded_with_its_messages(node):
     eventually(lambda: node.api.get("/namespaces/shop")["usage"]["messages"])
     node.cli("namespace", "delete", "shop", "--yes")
     assert records(node, "DeleteNamespace", namespace="shop", count=1)
+
+
+def test_a_missing_csrf_token_is_recorded_and_does_not_prevent_a_logout(node):
+    api = node.client()
+    api.post("/session", {"user": ADMIN[0], "password": ADMIN[1]})
+    cookies = api.session.cookies.get_dict()
+    api.fails(403, "cross_origin", "DELETE", "/queues/any")
+    [denial] = eventually(lambda: records(node, event="denied", user="admin"))
+    assert "CSRF" in denial["error"]
+    api.delete("/session", status=204)
+    assert not api.session.cookies
+    api.fails(401, "unauthenticated", "GET", "/queues", cookies=cookies)

@@ -116,7 +116,7 @@ def test_every_write_in_a_session_requires_its_csrf_token(secure_node):
     (api, csrf), (_, foreign) = log_in(secure_node), log_in(secure_node)
     assert api.get("/session") == {"user": "admin", "administrator": True, "csrf_token": csrf["X-CSRF-Token"]}
     for method, path in api.operations():
-        if method != "GET" and (method, path) != ("POST", "/session") and not path.startswith("/session/sso"):
+        if method != "GET" and path != "/session" and not path.startswith("/session/sso"):
             for headers in [{}, foreign]:
                 api.fails(403, "cross_origin", method, re.sub(r"{\w+}", "1", path), headers=headers)
     api.delete(f"/queues/{secure_node.api.new_queue()}", headers=csrf)

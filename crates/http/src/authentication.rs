@@ -38,7 +38,7 @@ pub async fn require(
 async fn run(app: &App, mut client: Remote, is_browser: bool, mut request: Request, next: Next) -> Result<Response> {
     let (credentials, is_read) = (request.headers().get(AUTHORIZATION).cloned(), request.method().is_safe());
     let (method, headers) = (request.method(), request.headers());
-    let session = if credentials.is_none() { sessions::resume(app, method, headers).await? } else { None };
+    let session = if credentials.is_none() { sessions::resume(app, method, headers, &client).await? } else { None };
     if let Some(secret) = session {
         client.session_id = Some(secret.id());
         request.extensions_mut().insert(secret);

@@ -67,6 +67,9 @@ pub trait SessionStore: Send + Sync {
     /// Records activity in an open session, which restarts its idle timeout.
     fn touch(&self, id: &str);
 
+    /// Records that a request had a session's cookie, but not its CSRF token.
+    fn audit_csrf_refusal(&self, client: &Remote, id: &str);
+
     /// Ends a session, if it exists.
     ///
     /// # Errors

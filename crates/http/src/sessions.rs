@@ -26,13 +26,14 @@ pub async fn open(app: &App, headers: &HeaderMap, client: Remote, proof: Proof) 
 ///
 /// # Errors
 /// Fails if the request can change something, and lacks the session's CSRF token.
-pub async fn resume(app: &App, method: &Method, headers: &HeaderMap) -> Result<Option<SessionSecret>> {
+pub async fn resume(app: &App, method: &Method, headers: &HeaderMap, client: &Remote) -> Result<Option<SessionSecret>> {
     let (Some(store), Some(secret)) = (app.backend.sessions(), secret_of(app, headers)) else { return Ok(None) };
     let id = secret.id();
     if !store.is_open(&id).await {
         return Ok(None);
     }
     if !method.is_safe() && !headers.get(CSRF_HEADER).is_some_and(|token| secret.has_csrf_token(token.as_bytes())) {
+        store.audit_csrf_refusal(client, &id);
         let detail = "the `X-CSRF-Token` header must contain the session's `csrf_token`; reload the page";
         return Err(Problem::new(ErrorCode::CrossOrigin, detail));
     }

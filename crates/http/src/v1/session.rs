@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use dwell_transport::Remote;
 use http::header::SET_COOKIE;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -36,7 +36,7 @@ struct Identity {
     /// Null if authentication is disabled.
     user: Option<String>,
     administrator: bool,
-    /// The value that a session must send as `X-CSRF-Token` with every method other than GET.
+    /// The value that a session must send as `X-CSRF-Token` with every method other than GET, except to log out.
     csrf_token: Option<String>,
 }
 
@@ -110,8 +110,8 @@ async fn log_out(
     State(app): State<AppState>,
     Extension(client): Extension<Remote>,
     headers: HeaderMap,
-) -> Result<impl IntoResponse> {
-    sessions::resume(&app, &Method::DELETE, &headers).await?;
+) -> impl IntoResponse {
+    // A tab with an outdated CSRF token must still log out. Requests from other origins never get here.
     let ended = sessions::end(&app, &headers, &client).await;
-    Ok(([(SET_COOKIE, sessions::removal_cookie(&app).to_string())], ended.map(|()| StatusCode::NO_CONTENT)))
+    ([(SET_COOKIE, sessions::removal_cookie(&app).to_string())], ended.map(|()| StatusCode::NO_CONTENT))
 }

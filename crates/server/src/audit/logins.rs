@@ -18,7 +18,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(3600);
 /// The number of logins to remember. Forgetting one only repeats its record.
 const REMEMBERED_MAX: usize = 16_384;
 
-/// The start or end of a console session.
+/// An event in a console session.
 #[derive(Clone, Copy)]
 pub enum SessionEvent<'a> {
     /// `credentials` is `password`, `token` or `oidc`.
@@ -26,6 +26,8 @@ pub enum SessionEvent<'a> {
         credentials: &'a str,
     },
     Logout,
+    /// A request that lacked the session's CSRF token.
+    CsrfRefused,
     /// A single sign-on that failed.
     Refused {
         reason: &'a str,
@@ -74,6 +76,9 @@ impl LoginAudit {
                 ("login", Limit::Logins, user, json!({ "credentials": credentials }))
             }
             SessionEvent::Logout => ("logout", Limit::Logins, user, json!({})),
+            SessionEvent::CsrfRefused => {
+                ("denied", Limit::Denials, user, json!({ "error": "the CSRF token is missing or wrong" }))
+            }
             SessionEvent::Provisioned { command, groups } => {
                 ("user_provisioned", Limit::Targeted, user, provisioning(command, groups))
             }

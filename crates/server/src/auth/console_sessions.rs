@@ -170,6 +170,12 @@ impl SessionStore for ConsoleSessions {
         });
     }
 
+    fn audit_csrf_refusal(&self, client: &Remote, id: &str) {
+        if let Ok(Identified { user, .. }) = self.guard.by_session(id) {
+            self.guard.logins.session(SessionEvent::CsrfRefused, &user.record.name, client.address);
+        }
+    }
+
     async fn end(&self, client: &Remote, id: &str) -> Result<(), Status> {
         let (mut user, mut is_replicated) = (None, false);
         self.guard
