@@ -55,7 +55,15 @@ impl ConsoleSessions {
     /// Keeps committing this node's pending changes. Never completes.
     pub async fn replicate(self) {
         let cache = &self.guard.directory.sessions;
+        let started_at_ms = self.guard.group.clock.now_ms();
         loop {
+            if let Some(tokens) = &self.guard.tokens {
+                // Open calls watch the key themselves.
+                cache.send_if_modified(|sessions| {
+                    sessions.end_revoked(tokens.digests(), started_at_ms);
+                    false
+                });
+            }
             sleep(FLUSH_INTERVAL).await;
             let pending = cache.borrow().pending();
             if let Some(command) = pending

@@ -18,6 +18,8 @@ pub struct SessionCache {
     ended: BTreeSet<String>,
     /// The sessions that were opened without a quorum, and that no other node knows.
     local: ConsoleSessionsById,
+    /// The digests of this node's signing keys at the last check.
+    keys: Vec<Vec<u8>>,
 }
 
 impl SessionCache {
@@ -58,6 +60,20 @@ impl SessionCache {
             Some(session) => self.ended.insert(id.to_owned()).then(|| session.user.clone()),
             None => self.local.remove(id).map(|session| session.user),
         }
+    }
+
+    /// Ends the sessions whose signing key has been removed, so that restoring the key does not revive them.
+    ///
+    /// A key that is not among `keys` may also be so new that only other nodes have it. It counts as removed if this node
+    /// had it at the last check, or if the session is older than the node's start at `started_at_ms`.
+    pub fn end_revoked(&mut self, keys: Vec<Vec<u8>>, started_at_ms: u64) {
+        let is_revoked = |session: &ConsoleSession| {
+            let key = &session.token_key;
+            !key.is_empty() && !keys.contains(key) && (self.keys.contains(key) || session.created_at_ms < started_at_ms)
+        };
+        self.local.retain(|_, session| !is_revoked(session));
+        self.ended.extend(self.replicated.iter().filter(|(_, session)| is_revoked(session)).map(|(id, _)| id.clone()));
+        self.keys = keys;
     }
 
     /// Returns whether other nodes know a session.
@@ -124,5 +140,18 @@ mod tests {
         assert!(matches!(cache.pending(), Some(Command::EndConsoleSessions(_))));
         cache.load(Arc::default());
         assert!(cache.end("id").is_none() && cache.pending().is_none());
+    }
+
+    #[test]
+    fn a_removed_key_ends_its_sessions_for_good_but_a_late_key_does_not() {
+        for (first_key, started_at_ms, is_ended) in [(1, 0, true), (2, 5, true), (2, 0, false)] {
+            let session = ConsoleSession { token_key: vec![1], ..replicated(0)["id"].clone() };
+            let mut cache = SessionCache::default();
+            cache.load(Arc::new([("id".to_owned(), session)].into()));
+            for key in [first_key, 2, 1] {
+                cache.end_revoked(vec![vec![key]], started_at_ms);
+            }
+            assert_eq!((cache.find("id", 5).is_none(), cache.pending().is_some()), (is_ended, is_ended));
+        }
     }
 }
