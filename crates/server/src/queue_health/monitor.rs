@@ -9,6 +9,7 @@ use dwell_machine::{Vitals, VitalsScan};
 use dwell_proto::v1;
 use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
+use tokio::time::Instant;
 
 use super::assessment::Assessment;
 use super::series::{RETENTION_MS, Sample, Series};
@@ -17,6 +18,10 @@ use crate::namespaces::replica_health::ReplicaHealth;
 
 /// The pause between two rounds of samples.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between attempts to take a first sample, without which a replica has no rates.
+const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The time after a node's start during which it makes those attempts between rounds.
+const STARTUP_PERIOD: Duration = Duration::from_secs(45);
 /// The time between the samples that are kept, unless the node has too many.
 const SLOT_MS_MIN: u64 = 15_000;
 /// The maximum number of samples on a node, besides two per queue. They use 8 MB, and at most as much again in spare
@@ -65,20 +70,27 @@ impl QueueMonitor {
 
     /// Samples the replicas that `groups` returns. Never returns.
     pub async fn run(self, groups: impl Fn() -> Vec<Group>, health: ReplicaHealth) {
+        let started = Instant::now();
+        let mut next_round = started + INTERVAL;
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            let mut hosted = FxHashSet::default();
+            tokio::time::sleep(if started.elapsed() < STARTUP_PERIOD { FIRST_SAMPLE_INTERVAL } else { INTERVAL }).await;
+            let (is_round, mut hosted) = (Instant::now() >= next_round, FxHashSet::default());
             for group in groups() {
                 hosted.insert(group.group_id);
+                let is_due = is_round || !self.0.lock().has_sampled(group.group_id);
                 let index = group.progress().known_committed_index().saturating_sub(LAG_MAX);
-                if completeness::check(&group, &health, index).is_ok() && self.sample(&group).await.is_none() {
+                if is_due && completeness::check(&group, &health, index).is_ok() && self.sample(&group).await.is_none()
+                {
                     tracing::debug!(group = ?group.group_id, "could not sample the queues of a replica");
                 }
                 tokio::task::coop::consume_budget().await;
             }
-            let mut samples = self.0.lock();
-            samples.replicas.retain(|group_id, _| hosted.contains(group_id));
-            samples.fit(SAMPLES_MAX);
+            if is_round {
+                let mut samples = self.0.lock();
+                samples.replicas.retain(|group_id, _| hosted.contains(group_id));
+                samples.fit(SAMPLES_MAX);
+                next_round = Instant::now() + INTERVAL;
+            }
         }
     }
 
@@ -132,6 +144,11 @@ impl Samples {
         SLOT_MS_MIN << self.doublings
     }
 
+    /// Returns whether a replica has samples. It may have had no queues while it was replaying its log.
+    fn has_sampled(&self, group_id: GroupId) -> bool {
+        self.replicas.get(&group_id).is_some_and(|replica| !replica.queues.is_empty())
+    }
+
     fn series(&self, group_id: GroupId, queue_id: u64) -> Option<&Series> {
         self.replicas.get(&group_id)?.queues.get(&queue_id)
     }
@@ -170,5 +187,17 @@ mod tests {
             assert!(samples.count() <= 500);
         }
         assert_eq!((samples.count(), samples.slot_ms()), (0, SLOT_MS_MIN));
+    }
+
+    #[test]
+    fn a_restarted_replica_awaits_its_first_sample_until_it_has_rates() {
+        let (mut samples, group_id, mut queue) = (Samples::default(), GroupId::default(), Vitals::default());
+        for found in [Vec::new(), vec![queue.clone()]] {
+            assert!(!samples.has_sampled(group_id));
+            samples.replicas.entry(group_id).or_default().record(&found, RETENTION_MS, SLOT_MS_MIN);
+        }
+        queue.totals.published = 7;
+        let activity = samples.series(group_id, queue.id).unwrap().activity(&Sample::new(&queue, RETENTION_MS + 1000));
+        assert_eq!((samples.has_sampled(group_id), activity.rates.unwrap().published), (true, 7.0));
     }
 }
