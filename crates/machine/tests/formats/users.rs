@@ -119,3 +119,21 @@ fn owned_resources_match_the_recorded_files() {
     let schedule = machine.schedule("tick", 0).unwrap();
     assert_eq!((schedule.fired, schedule.skipped), (0, 1));
 }
+
+#[test]
+fn external_users_match_the_recorded_files() {
+    let sync = |subject: &str, user: &str, view: &str, administrator| {
+        Command::SyncExternalUser(SyncExternalUser {
+            identity: ExternalIdentity { issuer: "https://id.example".into(), subject: subject.into() },
+            user: user.into(),
+            administrator,
+            permissions: [("default".to_owned(), Permission { view: view.into(), ..Permission::default() })].into(),
+        })
+    };
+    let root = PutUser { user: "root".into(), when: PutUserWhen::First.into(), ..PutUser::default() };
+    let log = vec![
+        (START_MS, vec![Command::PutUser(root), sync("1", "ada", "orders", false), sync("2", "bob", ".*", false)]),
+        (START_MS + 1, vec![sync("1", "renamed", ".*", true), sync("2", "bob", "", false)]),
+    ];
+    check_log("external_users", log);
+}
