@@ -105,6 +105,7 @@ pub struct Search {
     catch_up_waits: u32,
     catch_up_passes: u32,
     is_done: bool,
+    has_moved_match: bool,
     may_be_incomplete: bool,
     listed: usize,
     listed_bytes: usize,
@@ -165,6 +166,7 @@ impl Search {
             catch_up_waits: 0,
             catch_up_passes: 0,
             is_done: false,
+            has_moved_match: false,
             may_be_incomplete: false,
             listed: 0,
             listed_bytes: 0,
@@ -192,6 +194,11 @@ impl Search {
     /// Returns whether a matching message may have been missed because it moved between queues.
     pub fn may_be_incomplete(&self) -> bool {
         self.may_be_incomplete
+    }
+
+    /// Returns whether a match has moved to another queue since it was returned, and was not returned again.
+    pub fn has_moved_match(&self) -> bool {
+        self.has_moved_match
     }
 
     fn is_catching_up(&self) -> bool {
@@ -238,7 +245,10 @@ impl Search {
             SearchPurpose::Remove => true,
             // A mutation does not route held messages, so it cannot have changed a routed message before.
             SearchPurpose::Mutate if !record.is_tracked => true,
-            _ if self.versions.contains(&record.version) => false,
+            _ if self.versions.contains(&record.version) => {
+                self.has_moved_match = true;
+                false
+            }
             _ => {
                 let remembers_all = self.versions.len() < VERSIONS_MAX;
                 self.may_be_incomplete |= !remembers_all;

@@ -26,7 +26,7 @@ pub const SORTED_BYTES_MAX: u64 = 4 << 10;
 pub fn key_due_ms(message: &MessageRecord, now_ms: u64) -> u64 {
     // A search finds the messages that have moved since its start by their sequence numbers.
     let is_sorted = message.due_at_ms > now_ms
-        && message.moved_from.is_none()
+        && message.version == 0
         && message.content.body.len() as u64 + message.metadata_bytes() < SORTED_BYTES_MAX;
     if is_sorted { message.due_at_ms } else { 0 }
 }

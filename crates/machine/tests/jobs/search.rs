@@ -150,6 +150,7 @@ fn only_a_removal_finds_the_dead_letter_of_an_earlier_match() {
                 }
             });
             assert_eq!(found.iter().map(|it| it.queue.as_str()).collect::<Vec<_>>(), expected);
+            assert_eq!(search.has_moved_match(), purpose == SearchPurpose::Mutate);
         }
     }
 }

@@ -194,9 +194,11 @@ impl Run {
         let purpose = if removes { SearchPurpose::Remove } else { SearchPurpose::Mutate };
         let mut searcher = Searcher::start(group, pacer, &self.call, None, filter, purpose).await?;
         self.progress.queues_denied = searcher.denied.count;
+        let mut listed = 0;
         while !self.progress.done {
             let (advanced, matches) = searcher.next_batch().await?;
             searcher = advanced;
+            listed += matches.len() as u64;
             self.progress.examined = searcher.search.examined();
             let mut by_queue = BTreeMap::<String, Vec<u64>>::new();
             matches.into_iter().for_each(|found| by_queue.entry(found.queue).or_default().push(found.sequence));
@@ -204,7 +206,10 @@ impl Run {
                 self.in_queue(&queue, ascending(sequences)).await?;
             }
             self.progress.done = searcher.is_done();
-            self.progress.may_be_incomplete = searcher.search.may_be_incomplete();
+            // A match can move before the command that names it is applied.
+            let has_escaped =
+                searcher.search.has_moved_match() && self.progress.matched + self.progress.unchanged < listed;
+            self.progress.may_be_incomplete = searcher.search.may_be_incomplete() || has_escaped;
             self.report().await?;
         }
         Ok(())
