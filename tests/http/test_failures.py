@@ -1,5 +1,7 @@
 """Job histories and error groups, as users with limited permissions see them."""
 
+import pytest
+
 from support.node import Node
 
 
@@ -26,3 +28,16 @@ def test_failures_in_queues_that_the_user_may_not_browse_are_withheld(tmp_path):
         ]
         errors = user.get("/errors")
         assert ([it["queue"] for it in errors["groups"]], errors["queues_skipped"]) == (["dead"], 1)
+
+
+def test_retrying_a_group_of_dead_letters_points_to_redrive(tmp_path):
+    with Node(tmp_path) as node:
+        api = node.wait_until_ready().api
+        api.put("/queues/dead", {})
+        api.put("/queues/work", {"dead_letter": {"routing_key": "dead"}})
+        api.publish("work")
+        [message] = api.receive("work")
+        api.post("/queues/work/nack", {"leases": [message["lease"]], "reject": True, "error": "boom"})
+        [group] = api.get("/errors")["groups"]
+        with pytest.raises(AssertionError, match="dwell redrive"):
+            node.cli("retry", "dead", "--error-group", group["latest"]["error_group"])
