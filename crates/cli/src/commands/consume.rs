@@ -162,7 +162,7 @@ pub fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
         };
         let dead = match deaths_text(&delivery.deaths) {
             deaths if deaths.is_empty() => deaths,
-            deaths => format!(" (dead letter: {deaths})"),
+            deaths => format!(" (previously {deaths})"),
         };
         let text = output::body_text(&message.body);
         return output::line(format!(
