@@ -41,7 +41,9 @@ const COLUMNS: Column<ErrorGroup>[] = [
     layout: "text",
     cell: ({ id, queue, pattern, latest }) => (
       <>
-        <a href={href("/messages", { queue, error_group: id })}>{pattern ?? NO_ERROR}</a>
+        <div>
+          <a href={href("/messages", { queue, error_group: id })}>{pattern ?? NO_ERROR}</a>
+        </div>
         {latest.error && latest.error !== pattern && <p class="example muted small">Latest: {latest.error}</p>}
       </>
     ),

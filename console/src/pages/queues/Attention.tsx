@@ -20,7 +20,7 @@ export function Attention() {
       {!data && <ErrorNotice error={error} />}
       <ul class="attention">
         {queues.slice(0, ROWS_MAX).map((queue) => (
-          <li key={queue.name} class="row spread">
+          <li key={queue.name}>
             <div class="row">
               <a href={queueHref(queue.name)}>{queue.name}</a>
               <QueueStatus queue={queue} />
