@@ -53,8 +53,8 @@ fn history_names_the_user_who_changed_a_message() {
         let (queue, message_id, mutation) = (QUEUE.into(), id.into(), Some(mutation));
         Command::MutateById(MutateById { queue, message_id, mutation, ..Default::default() })
     };
-    let recall =
-        MutateMatching { queue: QUEUE.into(), mutation: Some(Mutation::Recall(Recall {})), ..Default::default() };
+    let (filter, mutation) = (Filter { scheduled: true, ..Default::default() }, Some(Mutation::Recall(Recall {})));
+    let recall = MutateMatching { queue: QUEUE.into(), filter, mutation, ..Default::default() };
     let filter = Filter { failed: true, ..Default::default() };
     let redrive = RedriveMatching { queue: QUEUE.into(), filter, ..Default::default() };
     let one_entry = vec![
