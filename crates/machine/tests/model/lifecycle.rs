@@ -73,6 +73,7 @@ impl Reference {
             if nack.reject {
                 this.totals(queue).rejected += 1;
                 this.record_event(sequence, this.attempt_event(sequence, HistoryEventKind::Failed, &nack.error));
+                this.message(sequence).delivery_count += 1;
                 this.die(sequence, DeathReason::Rejected);
             } else {
                 this.requeue(sequence, how, &nack.error);

@@ -300,6 +300,9 @@ impl Reference {
             self.release_group(sequence);
         }
         let message = self.message(sequence);
+        if message.is_retained() {
+            (message.delivery_count, message.requeued, message.alone, message.debounced_since_ms) = (0, 0, false, 0);
+        }
         message.due_at_ms = due_ms;
         message.expires_at_ms = expiry(message.due_at_ms, message.record.ttl_ms, message.record.published_expiry_ms);
         message.place = Place::Scheduled;

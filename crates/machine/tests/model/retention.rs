@@ -33,10 +33,6 @@ impl Reference {
             error: dead.error.clone(),
             due_at_ms: dead.at_ms,
             expires_at_ms: 0,
-            delivery_count: 0,
-            requeued: 0,
-            alone: false,
-            debounced_since_ms: 0,
             ..dead.message.clone()
         };
         self.messages.insert(dead.sequence, message);

@@ -19,8 +19,8 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
     if row.ticket.routes_due && !row.is_routed {
         exclusions::erase(step.store, step.meta, queue_id, sequence)?;
     }
-    // Like any dead letter, the message starts with a new delivery count.
-    let ticket = Ticket { expires_at_ms: 0, routes_due: row.is_routed, ..row.ticket.with_all_attempts() };
+    // The attempts explain the failure, so they are reset only when the message leaves this state.
+    let ticket = Ticket { expires_at_ms: 0, routes_due: row.is_routed, ..row.ticket };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
     step.queues.modify(queue_id).park(step.store, step.clock, sequence, &row);
     step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
