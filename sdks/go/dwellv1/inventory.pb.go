@@ -1479,9 +1479,12 @@ type MutationProgress struct {
 	NotFound uint64 `protobuf:"varint,15,opt,name=not_found,json=notFound,proto3" json:"not_found,omitempty"`
 	// With `Selection.all_queues`, the number of non-empty queues that were skipped because the user may see them, but
 	// not recall from them.
-	QueuesDenied  uint64 `protobuf:"varint,16,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	QueuesDenied uint64 `protobuf:"varint,16,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
+	// True if matches may have been missed, because messages moved between queues meanwhile.
+	// Set only with `Selection.all_queues`.
+	MayBeIncomplete bool `protobuf:"varint,17,opt,name=may_be_incomplete,json=mayBeIncomplete,proto3" json:"may_be_incomplete,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MutationProgress) Reset() {
@@ -1603,6 +1606,13 @@ func (x *MutationProgress) GetQueuesDenied() uint64 {
 		return x.QueuesDenied
 	}
 	return 0
+}
+
+func (x *MutationProgress) GetMayBeIncomplete() bool {
+	if x != nil {
+		return x.MayBeIncomplete
+	}
+	return false
 }
 
 // A message in a queue, with its current state.
@@ -2443,8 +2453,10 @@ type ListErrorGroupsResponse struct {
 	Ungrouped uint64 `protobuf:"varint,4,opt,name=ungrouped,proto3" json:"ungrouped,omitempty"`
 	// The number of queues that the user may list but not browse.
 	QueuesSkipped uint64 `protobuf:"varint,5,opt,name=queues_skipped,json=queuesSkipped,proto3" json:"queues_skipped,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// True if the counts may be too low, because messages changed their state or queue meanwhile.
+	MayBeIncomplete bool `protobuf:"varint,6,opt,name=may_be_incomplete,json=mayBeIncomplete,proto3" json:"may_be_incomplete,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListErrorGroupsResponse) Reset() {
@@ -2510,6 +2522,13 @@ func (x *ListErrorGroupsResponse) GetQueuesSkipped() uint64 {
 		return x.QueuesSkipped
 	}
 	return 0
+}
+
+func (x *ListErrorGroupsResponse) GetMayBeIncomplete() bool {
+	if x != nil {
+		return x.MayBeIncomplete
+	}
+	return false
 }
 
 // The messages in one queue that have the same `LastFailure.error_group`.
@@ -2970,9 +2989,11 @@ type SearchProgress struct {
 	// The names of the first 20 of those queues.
 	DeniedNames []string `protobuf:"bytes,8,rep,name=denied_names,json=deniedNames,proto3" json:"denied_names,omitempty"`
 	// True in the last response of a complete search.
-	Done          bool `protobuf:"varint,9,opt,name=done,proto3" json:"done,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Done bool `protobuf:"varint,9,opt,name=done,proto3" json:"done,omitempty"`
+	// True if matches may have been missed, because messages moved between queues meanwhile.
+	MayBeIncomplete bool `protobuf:"varint,10,opt,name=may_be_incomplete,json=mayBeIncomplete,proto3" json:"may_be_incomplete,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SearchProgress) Reset() {
@@ -3064,6 +3085,13 @@ func (x *SearchProgress) GetDeniedNames() []string {
 func (x *SearchProgress) GetDone() bool {
 	if x != nil {
 		return x.Done
+	}
+	return false
+}
+
+func (x *SearchProgress) GetMayBeIncomplete() bool {
+	if x != nil {
+		return x.MayBeIncomplete
 	}
 	return false
 }
@@ -3686,7 +3714,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	" \x01(\bR\tduplicateJ\x04\b\v\x10\f\"o\n" +
 	"\x0eMutationResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x123\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\x93\x03\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\xbf\x03\n" +
 	"\x10MutationProgress\x12\x1a\n" +
 	"\bexamined\x18\x01 \x01(\x04R\bexamined\x12\x18\n" +
 	"\amutated\x18\x02 \x01(\x04R\amutated\x12\x16\n" +
@@ -3704,7 +3732,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"superseded\x18\x0e \x01(\x04R\n" +
 	"superseded\x12\x1b\n" +
 	"\tnot_found\x18\x0f \x01(\x04R\bnotFound\x12#\n" +
-	"\rqueues_denied\x18\x10 \x01(\x04R\fqueuesDenied\"\xb8\x04\n" +
+	"\rqueues_denied\x18\x10 \x01(\x04R\fqueuesDenied\x12*\n" +
+	"\x11may_be_incomplete\x18\x11 \x01(\bR\x0fmayBeIncomplete\"\xb8\x04\n" +
 	"\rStoredMessage\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12+\n" +
@@ -3774,13 +3803,14 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x16ListErrorGroupsRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12.\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x12\x1a\n" +
-	"\bretrying\x18\x03 \x01(\bR\bretrying\"\xbc\x01\n" +
+	"\bretrying\x18\x03 \x01(\bR\bretrying\"\xe8\x01\n" +
 	"\x17ListErrorGroupsResponse\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\bR\x04done\x12,\n" +
 	"\x06groups\x18\x02 \x03(\v2\x14.dwell.v1.ErrorGroupR\x06groups\x12\x1a\n" +
 	"\bexamined\x18\x03 \x01(\x04R\bexamined\x12\x1c\n" +
 	"\tungrouped\x18\x04 \x01(\x04R\tungrouped\x12%\n" +
-	"\x0equeues_skipped\x18\x05 \x01(\x04R\rqueuesSkipped\"\xd0\x01\n" +
+	"\x0equeues_skipped\x18\x05 \x01(\x04R\rqueuesSkipped\x12*\n" +
+	"\x11may_be_incomplete\x18\x06 \x01(\bR\x0fmayBeIncomplete\"\xd0\x01\n" +
 	"\n" +
 	"ErrorGroup\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
@@ -3816,7 +3846,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x15SearchMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\rR\x05limit\"\xc5\x02\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\"\xf1\x02\n" +
 	"\x0eSearchProgress\x123\n" +
 	"\bmessages\x18\x01 \x03(\v2\x17.dwell.v1.StoredMessageR\bmessages\x12\x1a\n" +
 	"\bexamined\x18\x02 \x01(\x04R\bexamined\x12\x14\n" +
@@ -3826,7 +3856,9 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x0fqueues_searched\x18\x06 \x01(\x04R\x0equeuesSearched\x12#\n" +
 	"\rqueues_denied\x18\a \x01(\x04R\fqueuesDenied\x12!\n" +
 	"\fdenied_names\x18\b \x03(\tR\vdeniedNames\x12\x12\n" +
-	"\x04done\x18\t \x01(\bR\x04done\"N\n" +
+	"\x04done\x18\t \x01(\bR\x04done\x12*\n" +
+	"\x11may_be_incomplete\x18\n" +
+	" \x01(\bR\x0fmayBeIncomplete\"N\n" +
 	"\x0fForecastRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vhorizons_ms\x18\x03 \x03(\x03R\n" +

@@ -92,8 +92,8 @@ type InventoryClient interface {
 	// has a default delay. The message's delivery attempt count is reset, and dead-letter cycle detection starts over.
 	// A scheduled or ready message also keeps its publisher's TTL, and its `unique` ID if that is free in the destination.
 	//
-	// Only ready messages are moved unless `filter.states` lists other states. Messages that cannot be moved stay in
-	// place and are counted by reason in `MutationProgress`.
+	// Without `filter.states`, ready messages are moved. A redrive by message ID, or in all queues, also retries failed and
+	// retained ones. Messages that cannot be moved stay in place and are counted by reason in `MutationProgress`.
 	//
 	// Batching, dry runs and errors are the same as for `RecallMatching`. The call also fails with `NOT_FOUND` if
 	// `to_queue` does not exist.
@@ -142,8 +142,8 @@ type InventoryClient interface {
 	// call to stop the search.
 	//
 	// The search covers the messages that existed when it started. A message that changes state in the meantime is counted
-	// once. One that moves to another queue can be missed if it is delayed there, if it is a dead letter without an ID, or
-	// if more than 100,000 messages match. A message in a delayed exchange is counted in each queue that will receive it.
+	// once. One that moves to another queue is found by further passes. If it keeps moving, or more than 100,000
+	// messages match, `may_be_incomplete` is set. A message in a delayed exchange is counted in each queue that will receive it.
 	// If there is none, or one of them is not searched, it is counted in the exchange's holding queue instead.
 	//
 	// Errors:
@@ -432,8 +432,8 @@ type InventoryServer interface {
 	// has a default delay. The message's delivery attempt count is reset, and dead-letter cycle detection starts over.
 	// A scheduled or ready message also keeps its publisher's TTL, and its `unique` ID if that is free in the destination.
 	//
-	// Only ready messages are moved unless `filter.states` lists other states. Messages that cannot be moved stay in
-	// place and are counted by reason in `MutationProgress`.
+	// Without `filter.states`, ready messages are moved. A redrive by message ID, or in all queues, also retries failed and
+	// retained ones. Messages that cannot be moved stay in place and are counted by reason in `MutationProgress`.
 	//
 	// Batching, dry runs and errors are the same as for `RecallMatching`. The call also fails with `NOT_FOUND` if
 	// `to_queue` does not exist.
@@ -482,8 +482,8 @@ type InventoryServer interface {
 	// call to stop the search.
 	//
 	// The search covers the messages that existed when it started. A message that changes state in the meantime is counted
-	// once. One that moves to another queue can be missed if it is delayed there, if it is a dead letter without an ID, or
-	// if more than 100,000 messages match. A message in a delayed exchange is counted in each queue that will receive it.
+	// once. One that moves to another queue is found by further passes. If it keeps moving, or more than 100,000
+	// messages match, `may_be_incomplete` is set. A message in a delayed exchange is counted in each queue that will receive it.
 	// If there is none, or one of them is not searched, it is counted in the exchange's holding queue instead.
 	//
 	// Errors:

@@ -837,7 +837,7 @@ type HistorySettings struct {
 	// The size above which the oldest events are deleted, from 4 KiB to 1 GiB. If 0, the default of 16 MiB is used.
 	BytesMax uint64 `protobuf:"varint,3,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
 	// If true, every message is recorded. By default, the history of a message without a `message_id` starts at its first
-	// failed attempt.
+	// failed attempt. Changes by an authenticated user, such as a recall, are always recorded.
 	AllMessages   bool `protobuf:"varint,4,opt,name=all_messages,json=allMessages,proto3" json:"all_messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
