@@ -89,6 +89,11 @@ export async function mutateMatching<Fields>(
   return progress;
 }
 
-function decodeProgress({ done: _, notFound: _handles, queuesDenied: _queues, ...counts }: proto.MutationProgress): Progress {
+function decodeProgress({
+  done: _,
+  notFound: _handles,
+  queuesDenied: _queues,
+  ...counts
+}: proto.MutationProgress): Progress {
   return toNumbers(counts);
 }
