@@ -46,7 +46,7 @@
             <sourceDirectory>${project.basedir}/../../proto</sourceDirectory>
           </sourceDirectories>
           <includes>
-            <include>dwell/v1/{errors,inventory,message,messages,queues}.proto</include>
+            <include>dwell/v1/{errors,inventory,message,messages,queue_health,queues}.proto</include>
           </includes>
           <binaryMavenPlugins>
             <binaryMavenPlugin>
