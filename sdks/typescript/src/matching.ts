@@ -34,8 +34,11 @@ export interface Filter {
   retrying?: boolean;
 }
 
+/** The server sets these only for a list of handles or for all queues, which this client does not select. */
+type UnusedField = "notFound" | "queuesDenied" | "mayBeIncomplete";
+
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
-export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done" | "notFound" | "queuesDenied">]: number };
+export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done" | UnusedField>]: number };
 
 export interface MatchingOptions extends Filter, CallOptions {
   /** Selects all messages. Without it, at least one condition is required. */
@@ -93,6 +96,7 @@ function decodeProgress({
   done: _,
   notFound: _handles,
   queuesDenied: _queues,
+  mayBeIncomplete: _incomplete,
   ...counts
 }: proto.MutationProgress): Progress {
   return toNumbers(counts);
