@@ -227,7 +227,7 @@ mod tests {
 
     fn purge(log: &Arc<AuditLog>, batches: &[u64], done: bool) -> CallAudit {
         let selection = Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
-        let audit = call(log, v1::RecallMatchingRequest { selection, ..Default::default() });
+        let audit = call(log, v1::RecallMatchingRequest { selection });
         audit.succeed(&v1::MutationProgress::default().into_messages());
         for &count in batches {
             if count > 0 {
