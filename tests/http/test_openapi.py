@@ -53,7 +53,10 @@ BODIES = {
     "update_queue": {"paused": False},
     "declare_exchange": {"kind": "fanout"},
     "log_in": {"token": "unused"},
+    "finish_sso": {"secret": "unused", "query": "code=unused"},
 }
+# The node has no identity provider, so it refuses these. The console's tests run them against one.
+SINGLE_SIGN_ON = {"start_sso", "finish_sso"}
 QUERIES = {"get_history": {"id": NAME}, "get_job_history": {"id": NAME}, "declare_schedule": {"replace": "true"}}
 
 
@@ -112,7 +115,8 @@ def test_responses_conform_to_the_document(target, operation, existing):
     definition = operation.definition.raw
     body, query = BODIES.get(definition["operationId"], {}), QUERIES.get(definition["operationId"], {})
     content = {"body": body, "media_type": "application/json"} if "requestBody" in definition else {}
-    assert send(target, operation.Case(path_parameters=existing, query=query, **content)) < 300
+    status = send(target, operation.Case(path_parameters=existing, query=query, **content))
+    assert status in ([409] if definition["operationId"] in SINGLE_SIGN_ON else range(200, 300))
 
     @hypothesis.seed(SEED)
     @hypothesis.settings(
