@@ -185,12 +185,12 @@ impl Tokens {
         Ok(true)
     }
 
-    /// Returns the [digests](KeyInUse::digest) of the current keys.
+    /// Returns the digests of the current keys.
     pub fn digests(&self) -> Vec<Vec<u8>> {
         self.current.borrow().keys.iter().map(|key| digest_of(&key.jwk)).collect()
     }
 
-    /// Returns the key with this [digest](KeyInUse::digest), unless it has been removed.
+    /// Returns the key with this digest, unless it has been removed.
     pub fn key(&self, digest: &[u8]) -> Option<KeyInUse> {
         let jwk = self.current.borrow().keys.iter().find(|key| digest_of(&key.jwk) == digest)?.jwk.clone();
         Some(KeyInUse { jwk, keys: self.current.subscribe() })
