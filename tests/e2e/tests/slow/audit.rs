@@ -1,7 +1,7 @@
 //! The audit log of a cluster. `tests/http/test_audit.py` covers the content of its records.
 
 use dwell_client::{Permission, PublishMessage, QueueSettings};
-use dwell_test_support::environment::{READY_TIMEOUT, until};
+use dwell_test_support::environment::{leader_status, until};
 use dwell_test_support::login::known;
 use lapin::{Connection, ConnectionProperties};
 
@@ -17,7 +17,7 @@ async fn an_amqp_purge_through_a_follower_names_the_user_and_address() {
     admin.declare_queue("jobs", QueueSettings::default()).await.unwrap();
     admin.publish(vec![PublishMessage::new("jobs", "body")]).await.unwrap();
 
-    let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
+    let leader = leader_status(&admin).await.node_id;
     let follower = cluster.nodes().iter().find(|node| node.id() != leader).unwrap();
     let url = format!("amqp://ada:correct-horse@{}/%2f", follower.amqp_address());
     let connect = async || Connection::connect(&url, ConnectionProperties::default()).await;
