@@ -233,6 +233,7 @@ async fn scaled(address: &str, user: &str, namespace: &str) -> Result<i64, Statu
 async fn the_scaler_requires_read_permission_in_the_named_namespace() {
     let (cluster, admin, _secret) = with_users().await;
     admin.create_namespace(SHOP, NamespaceSettings::default().replicas(1)).await.unwrap();
+    admin.add_user("eve", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
     admin.with_namespace(SHOP).add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
     let shop = logged_in(&cluster, "ann").await.with_namespace(SHOP);
     declare_when_permitted(&shop).await;
@@ -242,10 +243,10 @@ async fn the_scaler_requires_read_permission_in_the_named_namespace() {
     let [here, elsewhere] = [host, host % 3 + 1].map(|node| cluster.node(node).unwrap().client_address());
     assert_eq!(scaled(&here, "ann", SHOP).await.unwrap(), 4);
     assert_eq!(scaled(&here, "ann", "default").await.unwrap_err().code(), Code::PermissionDenied);
-    assert_eq!(scaled(&here, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
+    assert_eq!(scaled(&here, "eve", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
     until("a node without a replica forwards the call", async || scaled(&elsewhere, "ann", SHOP).await.ok() == Some(4))
         .await;
-    assert_eq!(scaled(&elsewhere, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
+    assert_eq!(scaled(&elsewhere, "eve", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
