@@ -114,7 +114,7 @@ async fn leave_the_minority(client: &Client, mut members: Vec<u64>) -> anyhow::R
     // would cache the leader's address for both.
     let of_minority = || connect(&minority[minority.len() - 1..], options_of(client));
     let (consuming, publishing) = (of_minority()?, of_minority()?);
-    let mut consumer = consuming.consume(QUEUE, ConsumeOptions::default()).await?;
+    let mut consumer = consuming.consume(QUEUE, ConsumeOptions::default().worker("test")).await?;
     publishing.leader_status().await?;
     for one in minority {
         majority.iter().for_each(|other| turmoil::hold(host_name(*one), host_name(*other)));

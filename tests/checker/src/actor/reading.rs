@@ -19,6 +19,8 @@ impl Actor {
         options: ConsumeOptions,
         max_wait: Duration,
     ) -> Option<Consumer> {
+        // The default name has the process ID, which would make a simulation differ between runs.
+        let options = options.worker("test");
         let options = options.consumer_id(consumer_id).session_timeout(Duration::from_millis(session_timeout_ms));
         // An on-demand consumer requeues unclaimed deliveries by itself, which the history would not record.
         let options = options.always_prefetch(true);

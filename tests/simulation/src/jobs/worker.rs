@@ -46,7 +46,7 @@ impl Worker<'_> {
     }
 
     async fn consume(&mut self, runs: &mut Vec<Run>) -> Result<(), dwell_client::Error> {
-        let mut consumer = self.client.consume(self.queue, ConsumeOptions::default()).await?;
+        let mut consumer = self.client.consume(self.queue, ConsumeOptions::default().worker("test")).await?;
         loop {
             let next = tokio::select! {
                 biased;
