@@ -17,7 +17,7 @@ pub enum HistorySubject<'a> {
     Sequence(u64),
 }
 
-/// The same job in a queue that it moved from or to. A message gets a higher sequence number with each move.
+/// A link to the job's previous or next queue. A message gets a higher sequence number with each move.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HistoryLink {
     /// The sequence number in that queue.

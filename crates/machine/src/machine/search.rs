@@ -37,7 +37,7 @@ const CATCH_UP_PASSES_MAX: u32 = 16;
 /// The number of new records up to which a pass is read in one step, so that none can move meanwhile.
 const ATOMIC_PASS_RECORDS_MAX: u64 = 128;
 
-/// What the caller does with the matches.
+/// The purpose of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchPurpose {
     /// Counts them, and shows up to this many.

@@ -19,7 +19,7 @@ const QUEUES_MAX: usize = 256;
 /// The number of messages that the record of a publish names.
 const SEQUENCES_MAX: usize = 100;
 
-/// Who called which operation, and where.
+/// The user, address, namespace and method of a call.
 pub struct Origin {
     pub user: Arc<str>,
     /// The client's address, or empty if it is unknown.

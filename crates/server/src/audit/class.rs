@@ -34,7 +34,7 @@ impl Class {
     }
 }
 
-/// What a call did.
+/// The effect of a call.
 #[derive(Clone, Copy, Default)]
 pub struct Effect {
     pub changed: bool,

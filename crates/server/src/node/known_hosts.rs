@@ -24,7 +24,7 @@ struct System {
     began_empty: bool,
 }
 
-/// What this node knows about the members' hosts.
+/// This node's view of the members' hosts.
 #[derive(Default)]
 struct View {
     members: Vec<String>,
