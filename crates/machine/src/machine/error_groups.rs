@@ -50,12 +50,12 @@ pub struct ErrorScan {
     pub ungrouped: u64,
     /// The number of queues that the user may list but not browse.
     pub queues_skipped: u64,
-    /// Whether messages changed their state or queue between two steps, so that some may not have been counted.
+    /// Whether messages changed their state, due time or queue between two steps, so that some may not have been counted.
     pub may_be_incomplete: bool,
     /// The result of [`Self::activity`] after the previous step.
-    last_activity: Option<[u64; 4]>,
-    /// The number of dead letters that the queues had sent at the first step.
-    dead_lettered: Option<u64>,
+    last_activity: Option<[u64; 6]>,
+    /// The number of messages that had moved between queues at the first step.
+    departures: Option<u64>,
     /// The names of the queues that have not been started.
     queues: (Bound<String>, Bound<String>),
     states: Vec<MessageState>,
@@ -79,7 +79,7 @@ impl ErrorScan {
             queues_skipped: 0,
             may_be_incomplete: false,
             last_activity: None,
-            dead_lettered: None,
+            departures: None,
             queues: (bound.clone(), bound),
             states: STATES.into_iter().filter(is_wanted).collect(),
             retrying,
@@ -97,19 +97,19 @@ impl ErrorScan {
         may_browse: impl Fn(&str) -> bool,
     ) -> StoreResult<bool> {
         let (queues, mut units) = (&machine.state.queues, 0);
-        // A dead letter can move to a queue that has been read already.
+        // A message can move to a queue that has been read already.
         let spans_queues = self.queues.1 == Bound::Unbounded;
-        let dead_lettered = || -> u64 {
-            let senders = queues.unordered().filter(|it| it.totals.dead_lettered > 0 && may_browse(&it.name));
-            if spans_queues { senders.map(|it| it.totals.dead_lettered).sum() } else { 0 }
+        let departures = || -> u64 {
+            let senders = queues.unordered().filter(|it| it.departures() > 0 && may_browse(&it.name));
+            if spans_queues { senders.map(Queue::departures).sum() } else { 0 }
         };
-        let at_start = *self.dead_lettered.get_or_insert_with(dead_lettered);
+        let at_start = *self.departures.get_or_insert_with(departures);
         self.may_be_incomplete |= self.activity(machine) != self.last_activity;
         while units < STEP_UNITS {
             units += 1;
             let Some(browse) = self.pending.pop() else {
                 let Some((name, _)) = queues.names().range(self.queues.clone()).next() else {
-                    self.may_be_incomplete |= dead_lettered() != at_start;
+                    self.may_be_incomplete |= departures() != at_start;
                     return Ok(true);
                 };
                 self.start(name);
@@ -131,10 +131,13 @@ impl ErrorScan {
         Ok(false)
     }
 
-    /// Returns numbers that change when a message changes its state in the queue that is partly read, if any.
-    fn activity(&self, machine: &Machine) -> Option<[u64; 4]> {
+    /// Returns numbers that change when a message changes its state or due time in the queue that is partly read, if any.
+    fn activity(&self, machine: &Machine) -> Option<[u64; 6]> {
         let queue = machine.state.queues.find(&self.pending.last()?.queue)?;
-        Some([queue.totals.delivered, queue.totals.returned, queue.totals.rejected, queue.counts().ready])
+        let totals = &queue.totals;
+        // A removal must not hide that another message has become ready.
+        let ready = queue.counts().ready + totals.expired + totals.overflowed + totals.recalled;
+        Some([totals.delivered, totals.returned, totals.rejected, totals.redriven, queue.reschedules, ready])
     }
 
     /// Returns the groups, largest first.

@@ -8,19 +8,23 @@
 //! A message that moves to another queue gets a new record. A *catch-up* pass finds it by its version, and is repeated
 //! if a message may have moved again before the pass reached it.
 
+mod catch_up;
+mod counted;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 use std::ops::Range;
 
 use bytes::Bytes;
 
+use self::counted::{Counted, Mark, parent_of};
 use super::core::Machine;
 use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
 use crate::command::Filter;
-use crate::record::MessageRecord;
+use crate::record::PlaceRecord;
 use crate::reply::Refusal;
-use crate::state::{Located, MessageState, Queue, held, matches_filter, message_records, messages};
-use crate::store::{RecordKey, RowKey, StoreRead, StoreResult, Table, Value, key};
+use crate::state::{Located, MessageState, Queue, exclusions, held, matches_filter, message_records, messages};
+use crate::store::{RecordKey, RowKey, StoreRead, StoreResult, Table, Value, decode, key};
 
 /// The length to which the bodies in search results are cut.
 const PREVIEW_BYTES: usize = 256;
@@ -28,14 +32,8 @@ const PREVIEW_BYTES: usize = 256;
 const RESOLVE_CANDIDATES_MAX: usize = 16;
 /// The size of the messages after which a step looks up no further candidate.
 const RESOLVE_BYTES_MAX: u64 = 128 << 10;
-/// The number of matches that are remembered for the catch-up pass, in about 2 MiB.
-const VERSIONS_MAX: usize = 100_000;
-/// The number of steps for which the catch-up pass waits for messages that are between two queues.
-const CATCH_UP_WAITS_MAX: u32 = 1000;
-/// The number of catch-up passes after which the search ends, even if it may have missed a message.
-const CATCH_UP_PASSES_MAX: u32 = 16;
-/// The number of new records up to which a pass is read in one step, so that none can move meanwhile.
-const ATOMIC_PASS_RECORDS_MAX: u64 = 128;
+/// The number of newer records that the first pass skips, in addition to one for each message that it has to examine.
+const SKIPPED_RECORDS_MIN: u64 = 1000;
 
 /// The purpose of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +42,8 @@ pub enum SearchPurpose {
     List(usize),
     /// Changes them. A match that the change moves to another queue is not found again.
     Mutate,
+    /// Like `Mutate`, but the change stores each held match in its destination.
+    Reschedule,
     /// Removes them. A match that moves to another queue before it is removed is found again.
     Remove,
 }
@@ -51,8 +51,8 @@ pub enum SearchPurpose {
 /// The next action that a [`Search`] needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SearchStep {
-    /// Read the first rows in this range of [`Table::Messages`], and call [`Search::sift`].
-    Read(Range<Bytes>),
+    /// Read the first rows in this range of a table, and call [`Search::sift`].
+    Read(Table, Range<Bytes>),
     /// Call [`Search::resolve`].
     Resolve,
     /// Finish changing the earlier matches, and call [`Search::catch_up`].
@@ -76,6 +76,15 @@ pub struct SearchMatch {
     pub view: Option<MessageView>,
 }
 
+/// A record with a matching ID and headers.
+#[derive(Debug, Clone, Copy)]
+struct Candidate {
+    at: RecordKey,
+    /// The record's version, or 0 if the message has never moved.
+    version: u64,
+    parent: u64,
+}
+
 /// A search in progress. Its memory grows only with the number of queues.
 #[derive(Debug)]
 pub struct Search {
@@ -84,11 +93,14 @@ pub struct Search {
     /// All other conditions.
     filter: Filter,
     purpose: SearchPurpose,
-    /// The IDs of the queues whose messages can match.
-    scope: BTreeSet<u64>,
+    /// The IDs of the queues whose messages can match, with their [`Queue::early_copies`] at the start.
+    scope: BTreeMap<u64, u64>,
+    spans_queues: bool,
+    /// The highest queue ID at the start of this pass.
+    last_queue: u64,
     /// The number of messages that those queues and their holding queues had received at the start of this pass.
     published: BTreeMap<u64, u64>,
-    /// The queues from which a message can escape this catch-up pass, with their [`departures`] at its start.
+    /// The queues from which a message can escape this catch-up pass, with their [`Queue::departures`] at its start.
     watched: BTreeMap<u64, Option<u64>>,
     /// The highest sequence number at the start of this pass.
     covered_sequence: u64,
@@ -96,12 +108,14 @@ pub struct Search {
     last_sequence: u64,
     /// The keys that have yet to be read.
     ranges: VecDeque<Range<Bytes>>,
-    /// The key and version of each candidate.
-    candidates: VecDeque<(RecordKey, u64)>,
-    /// The versions of the matches of earlier passes.
-    versions: BTreeSet<u64>,
-    /// The versions of this pass's matches. They are kept apart, because the copies of a message share its version.
-    new_versions: BTreeSet<u64>,
+    /// The unread keys in [`Table::Places`], if the first of `ranges` is read through that table.
+    places: Option<Range<Bytes>>,
+    /// The number of records that the first pass has skipped, because they are newer than the search.
+    skipped: u64,
+    candidates: VecDeque<Candidate>,
+    counted: Counted,
+    /// The number of held matches that the caller reschedules.
+    own_early_copies: u64,
     catch_up_waits: u32,
     catch_up_passes: u32,
     is_done: bool,
@@ -129,14 +143,16 @@ impl Search {
             None => queues.names().values().copied().collect(),
         };
         ids.retain(|id| allows(&queues[*id].name, may_match(&filter, &queues[*id])));
-        let scope: BTreeSet<u64> = ids.iter().copied().collect();
+        let scope: BTreeMap<u64, u64> = queues.select(&ids).map(|it| (it.id, it.early_copies)).collect();
         if ids.len() < queues.names().len() {
-            let upstream = ids.iter().flat_map(|id| machine.state.upstream(*id).holding_queues());
-            let others: BTreeSet<u64> = upstream.filter(|id| !scope.contains(id)).collect();
+            let upstream = ids.iter().flat_map(|id| machine.state.upstream(*id).all_holding_queues());
+            let others: BTreeSet<u64> = upstream.filter(|id| !scope.contains_key(id)).collect();
             ids.extend(others);
         }
         let published = queues.select(&ids).map(|it| (it.id, it.totals.published)).collect();
-        ids.retain(|id| may_match(&filter, &queues[*id]));
+        ids.retain(|id| {
+            may_match(&filter, &queues[*id]) && (scope.contains_key(id) || queues[*id].counts().scheduled > 0)
+        });
         // Holding queues come last, because rescheduling a held message stores it in its destination.
         ids.sort_by_key(|id| !held::exchange_of(&queues[*id]).is_empty());
         let ranges_of = |&queue: &u64| {
@@ -155,14 +171,18 @@ impl Search {
             filter,
             purpose,
             scope,
+            spans_queues: queue.is_none(),
+            last_queue: machine.state.meta.row().last_queue,
             published,
             watched: BTreeMap::new(),
             covered_sequence: last_sequence,
             last_sequence,
             ranges: ids.iter().flat_map(ranges_of).collect(),
+            places: None,
+            skipped: 0,
             candidates: VecDeque::new(),
-            versions: BTreeSet::new(),
-            new_versions: BTreeSet::new(),
+            counted: Counted::default(),
+            own_early_copies: 0,
             catch_up_waits: 0,
             catch_up_passes: 0,
             is_done: false,
@@ -209,7 +229,10 @@ impl Search {
     pub fn next_step(&self) -> SearchStep {
         match self.ranges.front() {
             _ if !self.candidates.is_empty() => SearchStep::Resolve,
-            Some(range) => SearchStep::Read(range.clone()),
+            Some(range) => match &self.places {
+                Some(places) => SearchStep::Read(Table::Places, places.clone()),
+                None => SearchStep::Read(Table::Messages, range.clone()),
+            },
             None if self.is_done => SearchStep::Done,
             None => SearchStep::CatchUp,
         }
@@ -217,112 +240,81 @@ impl Search {
 
     /// Takes the candidates from the rows of a [`SearchStep::Read`]. `last` is the last key that the read has covered,
     /// or `None` if it has reached the end of the range.
-    pub fn sift(&mut self, rows: Vec<(RowKey, Value)>, last: Option<RowKey>) -> StoreResult<()> {
-        if let (Some(range), Some(last)) = (self.ranges.pop_front(), last) {
-            self.ranges.push_front(key::successor(&last)..range.end);
+    pub fn sift(
+        &mut self,
+        store: &impl StoreRead,
+        rows: Vec<(RowKey, Value)>,
+        last: Option<RowKey>,
+    ) -> StoreResult<()> {
+        let Some(range) = self.ranges.pop_front() else { return Ok(()) };
+        if let Some(places) = self.places.take() {
+            self.sift_places(store, rows, &range)?;
+            if let Some(last) = last {
+                self.places = Some(key::successor(&last)..places.end);
+                self.ranges.push_front(range);
+            }
+            return Ok(());
         }
+        let mut growing_queue = None;
         for (row_key, value) in rows {
             let at = RecordKey::parse(&row_key)?;
             if at.sequence > self.last_sequence && !self.is_catching_up() {
-                continue;
+                self.skipped += 1;
+                growing_queue = Some(at.queue);
+            } else {
+                self.examine(at, value)?;
             }
-            self.examined += 1;
-            let record = message_records::decode_shared(value)?;
-            if self.content.matches_content(&record.content) && (!self.is_catching_up() || self.was_missed(&record)) {
-                self.candidates.push_back((at, record.version_or(at.sequence)));
+        }
+        if let Some(last) = last {
+            self.ranges.push_front(key::successor(&last)..range.end);
+            // Publishers can extend a range of due times faster than it is read. Finding the rest by sequence number
+            // costs a lookup for each record, but has a fixed end.
+            if self.skipped > self.total + SKIPPED_RECORDS_MIN {
+                self.places = growing_queue.map(|queue| sequence_range(queue, 0, self.last_sequence));
             }
         }
         Ok(())
     }
 
-    /// Returns whether a new record belongs to a message that had left its earlier queue before the search got there.
-    /// If that is unknown, marks the search as incomplete.
-    fn was_missed(&mut self, record: &MessageRecord) -> bool {
-        if !(1..=self.last_sequence).contains(&record.version) {
-            return false;
-        }
-        match self.purpose {
-            SearchPurpose::Remove => true,
-            // A mutation does not route held messages, so it cannot have changed a routed message before.
-            SearchPurpose::Mutate if !record.is_tracked => true,
-            _ if self.versions.contains(&record.version) => {
-                self.has_moved_match = true;
-                false
-            }
-            _ => {
-                let remembers_all = self.versions.len() < VERSIONS_MAX;
-                self.may_be_incomplete |= !remembers_all;
-                remembers_all
+    /// Examines the records in `unread` to which rows of [`Table::Places`] refer.
+    fn sift_places(
+        &mut self,
+        store: &impl StoreRead,
+        rows: Vec<(RowKey, Value)>,
+        unread: &Range<Bytes>,
+    ) -> StoreResult<()> {
+        for (row_key, value) in rows {
+            let due_ms = decode::<PlaceRecord>(Table::Places, value)?.key_due_ms;
+            let at = RecordKey { due_ms, ..RecordKey::parse(&row_key)? };
+            let record_key = at.encode();
+            if record_key[..] >= unread.start[..]
+                && let Some(record) = store.get(Table::Messages, &record_key)?
+            {
+                self.examine(at, record)?;
             }
         }
-    }
-
-    /// Starts a pass over the records that were added during the previous one, or ends the search.
-    pub fn catch_up(&mut self, machine: &Machine, store: &impl StoreRead) -> StoreResult<()> {
-        let (queues, last_sequence) = (&machine.state.queues, machine.state.meta.row().last_sequence);
-        if queues.any_deferred() {
-            if self.catch_up_waits < CATCH_UP_WAITS_MAX {
-                self.catch_up_waits += 1;
-                return Ok(());
-            }
-            self.may_be_incomplete = true;
-        }
-        let is_settled =
-            self.is_catching_up() && self.watched.iter().all(|(id, before)| departures(machine, *id) == *before);
-        if is_settled || self.catch_up_passes == CATCH_UP_PASSES_MAX {
-            self.may_be_incomplete |= !is_settled;
-            self.is_done = true;
-            return Ok(());
-        }
-        self.catch_up_passes += 1;
-        self.versions.append(&mut self.new_versions);
-        let (mut grown, mut added) = (Vec::new(), 0);
-        for (&id, published) in &mut self.published {
-            let Some(queue) = queues.live(id) else { continue };
-            if queue.totals.published > *published && may_match(&self.filter, queue) {
-                self.ranges.push_back(sequence_range(id, self.covered_sequence + 1, last_sequence));
-                grown.push(id);
-                added += queue.totals.published - *published;
-            }
-            *published = queue.totals.published;
-        }
-        self.covered_sequence = last_sequence;
-        if added <= ATOMIC_PASS_RECORDS_MAX && self.read_pass(store)? {
-            grown = self.candidates.iter().map(|(at, _)| at.queue).collect();
-        }
-        self.watched = grown.into_iter().map(|id| (id, departures(machine, id))).collect();
         Ok(())
     }
 
-    /// Reads as many bytes of the pass as one step may. Returns whether it has reached the end.
-    fn read_pass(&mut self, store: &impl StoreRead) -> StoreResult<bool> {
-        let mut bytes_read = 0;
-        while bytes_read < RESOLVE_BYTES_MAX {
-            let Some(range) = self.ranges.front() else { return Ok(true) };
-            let rows = store.scan(Table::Messages, &range.start, &range.end, 1)?;
-            bytes_read += rows.last().map_or(0, |(_, value)| value.size() as u64);
-            let last = rows.last().map(|(row_key, _)| row_key.clone());
-            self.sift(rows, last)?;
+    #[inline]
+    fn examine(&mut self, at: RecordKey, value: Value) -> StoreResult<()> {
+        self.examined += 1;
+        let record = message_records::decode_shared(value)?;
+        if self.content.matches_content(&record.content) && (!self.is_catching_up() || self.was_missed(at, &record)) {
+            self.candidates.push_back(Candidate { at, version: record.version, parent: parent_of(&record) });
         }
-        Ok(false)
+        Ok(())
     }
 
     /// Looks up the next few candidates, and returns those that still exist and meet all conditions.
     pub fn resolve(&mut self, machine: &Machine, store: &impl StoreRead) -> StoreResult<Vec<SearchMatch>> {
         let (mut matches, mut bytes_read) = (Vec::new(), 0);
         for _ in 0..RESOLVE_CANDIDATES_MAX {
-            let Some((at, version)) = self.candidates.pop_front() else { break };
-            let Some(queue) = machine.state.queues.live(at.queue) else { continue };
-            let Some(found) = messages::locate(store, queue, at.sequence)? else { continue };
+            let Some(candidate) = self.candidates.pop_front() else { break };
+            let Some(queue) = machine.state.queues.live(candidate.at.queue) else { continue };
+            let Some(found) = messages::locate(store, queue, candidate.at.sequence)? else { continue };
             bytes_read += found.ticket.read_bytes();
-            let copies = self.matching_copies(machine, store, queue, found, &mut bytes_read)?;
-            if !copies.is_empty()
-                && !self.versions.contains(&version)
-                && self.versions.len() + self.new_versions.len() < VERSIONS_MAX
-            {
-                self.new_versions.insert(version);
-            }
-            matches.extend(copies);
+            matches.extend(self.matching_copies(machine, store, candidate, found, &mut bytes_read)?);
             if bytes_read >= RESOLVE_BYTES_MAX {
                 break;
             }
@@ -335,30 +327,43 @@ impl Search {
         &mut self,
         machine: &Machine,
         store: &impl StoreRead,
-        queue: &Queue,
+        candidate: Candidate,
         found: Located,
         bytes_read: &mut u64,
     ) -> StoreResult<Vec<SearchMatch>> {
+        let queue = &machine.state.queues[candidate.at.queue];
         let (sequence, state, bytes) = (found.position.sequence, found.state, found.ticket.size());
         let found_in = |queue: &Queue, view| SearchMatch { queue: queue.name.clone(), sequence, state, bytes, view };
-        let (mut copies, is_in_scope) = (Vec::new(), self.scope.contains(&queue.id));
+        let (mut copies, is_in_scope) = (Vec::new(), self.scope.contains_key(&queue.id));
         if !includes(&self.filter, state) {
             return Ok(copies);
         }
+        let is_only_copy = candidate.version == 0
+            && (!found.ticket.routes_due
+                || exclusions::read(store, &machine.state.meta, queue.id, sequence)?.is_empty());
+        let version = if candidate.version == 0 { sequence } else { candidate.version };
+        let mark = |copy: Mark| if is_only_copy { Mark::All } else { copy };
         if found.ticket.routes_due
             && state == MessageState::Scheduled
             && let Some((held, targets)) =
                 machine.state.upstream(queue.id).targets(store, queue.id, found.clone(), bytes_read)?
             && !targets.is_empty()
-            && (!is_in_scope || targets.iter().all(|id| *id != queue.id && self.scope.contains(id)))
+            && (!is_in_scope || targets.iter().all(|id| *id != queue.id && self.scope.contains_key(id)))
         {
             for target in targets.into_iter().filter_map(|id| machine.state.queues.live(id)) {
-                if self.scope.contains(&target.id) && held.matches(target, &self.filter) {
+                if self.scope.contains_key(&target.id) && held.matches(target, &self.filter) {
+                    self.counted.insert(version, mark(Mark::Routed { queue: target.id, parent: candidate.parent }));
+                    if !is_only_copy {
+                        // A mutation stores the copy under the held message's sequence number.
+                        self.counted.insert(version, Mark::Stored { queue: target.id, sequence });
+                    }
+                    self.own_early_copies += u64::from(self.purpose == SearchPurpose::Reschedule);
                     copies
                         .push(found_in(target, self.preview(|| machine.held_view(store, target, held.clone(), true))?));
                 }
             }
         } else if is_in_scope && matches_filter(store, queue, &self.filter, &found, bytes_read)? {
+            self.counted.insert(version, mark(Mark::Stored { queue: queue.id, sequence }));
             copies.push(found_in(queue, self.preview(|| machine.message_view(store, queue, found, true))?));
         }
         Ok(copies)
@@ -379,11 +384,6 @@ impl Search {
         self.listed_bytes += view.record.size();
         Ok(Some(view))
     }
-}
-
-/// Returns the number of messages that have moved from a queue to others, or `None` if it has been deleted.
-fn departures(machine: &Machine, queue: u64) -> Option<u64> {
-    machine.state.queues.live(queue).map(|it| it.totals.dead_lettered + it.totals.redriven + it.totals.routed)
 }
 
 fn key_range(from: &[u8], to: &[u8]) -> Range<Bytes> {

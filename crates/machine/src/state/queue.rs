@@ -46,6 +46,10 @@ pub(crate) struct Queue {
     version: u32,
     policies: Option<Box<AppliedPolicies>>,
     pub totals: Totals,
+    /// The number of reschedules since the queue was loaded. It is not persisted, so only reads may depend on it.
+    pub reschedules: u64,
+    /// Like `reschedules`, but counts the held messages that a reschedule has stored in this queue.
+    pub early_copies: u64,
     /// The number of scheduled messages.
     scheduled: u64,
     conditional: u64,
@@ -162,6 +166,8 @@ impl Queue {
             version: row.version,
             policies: row.policies,
             totals: row.totals,
+            reschedules: 0,
+            early_copies: 0,
             scheduled: row.counts.scheduled,
             conditional: row.conditional,
             bytes: row.counts.bytes,
@@ -181,6 +187,11 @@ impl Queue {
             is_dirty: false,
             counted: Occupancy::default(),
         }
+    }
+
+    /// Returns the number of messages that have moved from this queue to others.
+    pub fn departures(&self) -> u64 {
+        self.totals.dead_lettered + self.totals.redriven + self.totals.routed
     }
 
     pub(super) fn record(&self) -> QueueRecord {

@@ -152,3 +152,16 @@ fn a_scan_says_when_messages_change_state_between_its_steps() {
     }
     assert!(overtaken.may_be_incomplete);
 }
+
+#[test]
+fn a_scan_says_when_a_message_is_rescheduled_between_its_steps() {
+    let mut node = Node::plain();
+    node.publish(
+        (0..300).map(|id| PublishMessage { delay_ms: HOUR_MS, ..named(&format!("m{id}")) }).collect::<Vec<_>>(),
+    );
+    let mut overtaken = ErrorScan::new(None, &[], false);
+    while !overtaken.step(&node.machine, &node.store, |_| true, |_| true).unwrap() {
+        node.mutate("m299", postpone(500), false);
+    }
+    assert!(overtaken.may_be_incomplete);
+}

@@ -32,13 +32,13 @@ fn run(
     for step in 0..10_000 {
         between(node, step, &matches);
         match search.next_step() {
-            SearchStep::Read(range) => {
-                let rows = node.store.scan(Table::Messages, &range.start, &range.end, 1).unwrap();
+            SearchStep::Read(table, range) => {
+                let rows = node.store.scan(table, &range.start, &range.end, 1).unwrap();
                 let last = rows.last().map(|(key, _)| key.clone());
-                search.sift(rows, last).unwrap();
+                search.sift(&node.store, rows, last).unwrap();
             }
             SearchStep::Resolve => matches.extend(search.resolve(&node.machine, &node.store).unwrap()),
-            SearchStep::CatchUp => search.catch_up(&node.machine, &node.store).unwrap(),
+            SearchStep::CatchUp => search.catch_up(&node.machine, &node.store, |name, _| name != "secret").unwrap(),
             SearchStep::Done => return matches,
         }
     }
@@ -171,4 +171,87 @@ fn a_message_that_keeps_moving_is_found_or_the_search_says_that_it_is_incomplete
         });
         assert_eq!((found.len(), search.may_be_incomplete()), expected);
     }
+}
+
+fn list_all(node: &Node) -> Search {
+    Search::start(&node.machine, None, prefix("a"), SearchPurpose::List(10), |_, _| true).unwrap()
+}
+
+/// Moves all messages of a queue to another one, which is created if necessary.
+fn move_all(node: &mut Node, from: &str, to: &str) {
+    node.apply(Command::DeclareQueue(DeclareQueue { queue: to.into(), ..Default::default() }));
+    node.apply(Command::RedriveMatching(RedriveMatching { queue: from.into(), to: to.into(), ..Default::default() }));
+}
+
+/// Returns a node with two copies of one message, in its queue and in `other`.
+fn fanned_out() -> Node {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
+    node.publish([later(named("a"), 500)]);
+    node.run_until(1000);
+    node
+}
+
+#[test]
+fn each_copy_is_found_once_if_one_moves_to_an_old_or_new_queue() {
+    for (from, to) in [(QUEUE, "other"), ("other", QUEUE), (QUEUE, "new"), ("other", "new")] {
+        for move_at in 0..12 {
+            let found = search(&mut fanned_out(), None, prefix("a"), |node, step| {
+                if step == move_at {
+                    move_all(node, from, to);
+                }
+            });
+            assert_eq!(found.len(), 2, "from {from} to {to} at step {move_at}");
+        }
+    }
+}
+
+#[test]
+fn a_new_queue_is_searched_only_if_it_is_selected_and_allowed() {
+    for (queue, to) in [(None, "secret"), (Some(QUEUE), "new")] {
+        let found = search(&mut fanned_out(), queue, prefix("a"), |node, _| move_all(node, "other", to));
+        assert_eq!(ids(&found), ["jobs/a"]);
+    }
+}
+
+#[test]
+fn a_copy_that_cannot_be_traced_makes_the_search_incomplete() {
+    let mut node = fanned_out();
+    let mut search = list_all(&node);
+    move_all(&mut node, "other", "first");
+    move_all(&mut node, "first", "second");
+    assert_eq!((run(&mut node, &mut search, |_, _, _| ()).len(), search.may_be_incomplete()), (1, true));
+}
+
+#[test]
+fn a_held_message_that_someone_else_reschedules_makes_the_search_incomplete() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.publish([later(named("a"), 500)]);
+    let mut search = list_all(&node);
+    node.mutate("a", postpone(HOUR_MS), false);
+    run(&mut node, &mut search, |_, _, _| ());
+    assert!(search.may_be_incomplete());
+}
+
+#[test]
+fn a_mutation_does_not_find_its_own_result_if_the_message_has_no_id() {
+    let mut node = Node::plain();
+    node.publish([job("a")]);
+    let mut search = Search::start(&node.machine, None, Filter::default(), SearchPurpose::Mutate, |_, _| true).unwrap();
+    let found = run(&mut node, &mut search, |node, _, matches| {
+        if !matches.is_empty() {
+            move_all(node, QUEUE, "new");
+        }
+    });
+    assert_eq!(found.len(), 1);
+}
+
+#[test]
+fn a_search_is_complete_even_if_delayed_publishes_outpace_it() {
+    let mut node = Node::plain();
+    let due_in = |id: &str, delay_ms| PublishMessage { delay_ms, ..named(id) };
+    node.publish([due_in("a-last", 2 * HOUR_MS), due_in("a-first", 500), named("a-ready")]);
+    let found = search(&mut node, None, prefix("a"), |node, _| {
+        node.publish([due_in("a-too-new", HOUR_MS)]);
+    });
+    assert_eq!(ids(&found), ["jobs/a-first", "jobs/a-last", "jobs/a-ready"]);
 }

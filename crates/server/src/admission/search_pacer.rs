@@ -63,6 +63,13 @@ impl SearchPacer {
         Turn(owed)
     }
 
+    /// Charges for work that was done without a turn, and waits out its pause. Work that needs a quorum must not hold
+    /// a turn, because it could stall every search.
+    pub async fn pause_after(&self, worked: Duration) {
+        self.turn().await.charge(worked);
+        drop(self.turn().await);
+    }
+
     pub fn count_examined(&self, messages: u64) {
         self.examined.inc_by(messages);
     }
@@ -92,6 +99,14 @@ mod tests {
         let step = || async { pacer.turn().await.charge(Duration::from_millis(10)) };
         tokio::join!(step(), step(), step());
         assert!(started.elapsed() >= Duration::from_millis(20) * PAUSE_FACTOR);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pauses_of_concurrent_bulk_scans_add_up() {
+        let (pacer, started) = (SearchPacer::new(&Registry::new()).unwrap(), tokio::time::Instant::now());
+        let worked = Duration::from_millis(10);
+        tokio::join!(pacer.pause_after(worked), pacer.pause_after(worked));
+        assert!(started.elapsed() >= worked * 2 * PAUSE_FACTOR);
     }
 
     #[test]

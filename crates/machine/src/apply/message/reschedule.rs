@@ -26,7 +26,9 @@ pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located)
 pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located, to: Position) -> StoreResult<()> {
     let mut ticket = if found.state.is_parked() { found.ticket.with_all_attempts() } else { found.ticket };
     let event = || HistoryEvent { due_at_ms: to.due_at_ms, ..HistoryEventKind::Rescheduled.into() };
-    step.actor.record(step.queues.modify(queue_id), to.sequence, &ticket, event);
+    let queue = step.queues.modify(queue_id);
+    queue.reschedules += 1;
+    step.actor.record(queue, to.sequence, &ticket, event);
     // A retry that is brought forward stays first in its group.
     if ticket.group != 0 && (found.state != MessageState::Scheduled || to > found.position) {
         step.ordering_groups(queue_id).advance(ticket.group, to.sequence)?;

@@ -30,6 +30,7 @@ pub fn mutate(
     }
     let mut copy = delayed_routing::send_early(step, holding, &found, row, queue_id)?;
     copy.ticket.is_early_copy = copy.ticket.message_id != 0;
+    step.queues.modify(queue_id).early_copies += u64::from(matches!(mutation, Mutation::Reschedule(_)));
     let outcome = action::mutate(step, queue_id, &copy, mutation)?;
     // Without the permission check, a user could bind a queue for a moment, and destroy the messages that an alternate
     // exchange or a later binding would have received.

@@ -14,6 +14,7 @@ use dwell_machine::{
 };
 use dwell_proto::v1;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -190,14 +191,17 @@ struct Run {
 impl Run {
     async fn in_all_queues(&mut self) -> Result<(), Stop> {
         let (group, pacer, filter) = (self.mutator.executor.group(), &self.mutator.pacer, self.filter.clone());
-        let removes = matches!(self.action, Action::Mutate(Mutation::Recall(_))) && !self.dry_run;
-        let purpose = if removes { SearchPurpose::Remove } else { SearchPurpose::Mutate };
+        let purpose = match self.action {
+            Action::Mutate(Mutation::Recall(_)) if !self.dry_run => SearchPurpose::Remove,
+            Action::Mutate(Mutation::Reschedule(_)) if !self.dry_run => SearchPurpose::Reschedule,
+            _ => SearchPurpose::Mutate,
+        };
         let mut searcher = Searcher::start(group, pacer, &self.call, None, filter, purpose).await?;
-        self.progress.queues_denied = searcher.denied.count;
         let mut listed = 0;
         while !self.progress.done {
             let (advanced, matches) = searcher.next_batch().await?;
             searcher = advanced;
+            self.progress.queues_denied = searcher.denied.count;
             listed += matches.len() as u64;
             self.progress.examined = searcher.search.examined();
             let mut by_queue = BTreeMap::<String, Vec<u64>>::new();
@@ -235,6 +239,7 @@ impl Run {
                 return Err(Stop::Cancelled);
             }
             let batch = self.batch(queue.to_owned(), filter.clone(), cursor);
+            let (before, started) = (self.progress, Instant::now());
             let reply = if self.dry_run {
                 self.mutator.count(batch).await
             } else {
@@ -250,7 +255,14 @@ impl Run {
                 reply => self.add(queue, reply?, is_scan)?,
             };
             self.progress.done = is_scan && next.is_none();
+            let elapsed = started.elapsed();
             self.report().await?;
+            // Only the search for matches is paced, so that a purge runs at full speed.
+            let examined = self.progress.examined - before.examined;
+            let passed_over = examined.saturating_sub(self.progress.mutated - before.mutated);
+            if passed_over > 0 && next.is_some() {
+                self.mutator.pacer.pause_after(elapsed.mul_f64(passed_over as f64 / examined as f64)).await;
+            }
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group, ReadError};
 use dwell_consensus::runtime::blocking;
-use dwell_machine::{Filter, Search, SearchMatch, SearchPurpose, SearchStep, StoreError, Table};
+use dwell_machine::{Filter, Search, SearchMatch, SearchPurpose, SearchStep, StoreError};
 use dwell_pools::Share;
 use tokio::time::Instant;
 
@@ -26,6 +26,24 @@ pub struct Denied {
     pub count: u64,
     /// The first [`DENIED_NAMES_MAX`] names.
     pub names: Vec<String>,
+}
+
+impl Denied {
+    /// Returns whether the user may search a queue, and records it if not.
+    fn check(
+        &mut self,
+        meets: &dyn Fn(&Requirement<'_>) -> bool,
+        purpose: SearchPurpose,
+        name: &str,
+        has_messages: bool,
+    ) -> bool {
+        let is_allowed = meets(&requirement(purpose, name));
+        if !is_allowed && has_messages && meets(&Requirement::List(name)) {
+            self.count += 1;
+            self.names.extend((self.names.len() < DENIED_NAMES_MAX).then(|| name.to_owned()));
+        }
+        is_allowed
+    }
 }
 
 /// A running search. Dropping it cancels the search.
@@ -58,14 +76,7 @@ impl Searcher {
         let started = group.read(Consistency::Stale, move |machine| {
             let mut denied = Denied::default();
             let search = caller.with_permissions(|meets| {
-                let allows = |name: &str, has_messages: bool| {
-                    let is_allowed = meets(&requirement(purpose, name));
-                    if !is_allowed && has_messages && meets(&Requirement::List(name)) {
-                        denied.count += 1;
-                        denied.names.extend((denied.names.len() < DENIED_NAMES_MAX).then(|| name.to_owned()));
-                    }
-                    is_allowed
-                };
+                let allows = |name: &str, has_messages: bool| denied.check(meets, purpose, name, has_messages);
                 turn.run(|| Search::start(machine, queue.as_deref(), filter, purpose, allows))
             });
             search.map(|search| (search, denied))
@@ -86,7 +97,8 @@ impl Searcher {
             if self.search.next_step() == SearchStep::CatchUp && !matches.is_empty() {
                 break;
             }
-            let (search, found) = step(&self.group, &self.pacer, self.search).await?;
+            let (search, found) =
+                step(&self.group, &self.pacer, &self.caller, self.purpose, &mut self.denied, self.search).await?;
             self.search = search;
             matches.extend(found);
         }
@@ -102,22 +114,25 @@ impl Searcher {
 fn requirement(purpose: SearchPurpose, queue: &str) -> Requirement<'_> {
     match purpose {
         SearchPurpose::List(_) => Requirement::Browse(queue),
-        SearchPurpose::Mutate | SearchPurpose::Remove => Requirement::Recall(queue),
+        SearchPurpose::Mutate | SearchPurpose::Reschedule | SearchPurpose::Remove => Requirement::Recall(queue),
     }
 }
 
 async fn step(
     group: &Group,
     pacer: &SearchPacer,
+    caller: &Caller,
+    purpose: SearchPurpose,
+    denied: &mut Denied,
     mut search: Search,
 ) -> Result<(Search, Vec<SearchMatch>), RequestError> {
     let turn = pacer.turn().await;
     let stepped: Result<_, StoreError> = match search.next_step() {
-        SearchStep::Read(range) => {
+        SearchStep::Read(table, range) => {
             let reader = group.reader.clone();
             let read = move || -> Result<_, StoreError> {
-                let (rows, last) = reader.scan_page(Table::Messages, &range.start, &range.end)?;
-                search.sift(rows, last)?;
+                let (rows, last) = reader.scan_page(table, &range.start, &range.end)?;
+                search.sift(&reader, rows, last)?;
                 Ok((search, Vec::new()))
             };
             blocking::offload(move || turn.run(read)).await.map_err(|error| ReadError::Stopped(error.to_string()))?
@@ -131,10 +146,18 @@ async fn step(
         }
         SearchStep::CatchUp => {
             let reads = group.reads();
+            let (caller, mut updated) = (caller.clone(), std::mem::take(denied));
             let planned = reads.read_rows(Consistency::Stale, move |machine, store| {
-                turn.run(|| search.catch_up(machine, store)).map(|()| (search, Vec::new()))
+                let result = caller.with_permissions(|meets| {
+                    let allows = |name: &str, has_messages: bool| updated.check(meets, purpose, name, has_messages);
+                    turn.run(|| search.catch_up(machine, store, allows))
+                });
+                result.map(|()| (search, updated))
             });
-            planned.await?
+            planned.await?.map(|(search, updated)| {
+                *denied = updated;
+                (search, Vec::new())
+            })
         }
         SearchStep::Done => Ok((search, Vec::new())),
     };
