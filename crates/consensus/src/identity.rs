@@ -12,6 +12,9 @@
 //! ([`crate::cluster::bootstrap`]) or from a leader that other nodes elected. The leader's calls indicate whether the
 //! node is recorded as holding data. If it is, the node accepts nothing and exits.
 //!
+//! The record follows a node's first write, so it cannot cover an initial member's first entries. The bootstrap
+//! protocol does that.
+//!
 //! The leader of a newly bootstrapped cluster briefly has no cluster ID to send. The same is true of a leader in this
 //! node's own cluster that has not applied the ID yet, so the two can be told apart only by their logs
 //! ([`crate::peer`]). Once a leader sends a different cluster ID, this node rejects all further calls from it and no
@@ -72,6 +75,12 @@ pub enum IdentityError {
          required)"
     )]
     NotBootstrapped {
+        /// The receiving node.
+        node: NodeId,
+    },
+    /// A leader sent data to an initial member with an empty disk, whose lost data the cluster may still depend on.
+    #[error("node {node} has an empty disk and accepts no data until a majority has committed an entry without it")]
+    Fenced {
         /// The receiving node.
         node: NodeId,
     },
@@ -139,6 +148,8 @@ pub(crate) enum Purpose {
     Election,
     /// A request to take part in bootstrapping a new cluster.
     Bootstrap,
+    /// A stream of log entries and heartbeats.
+    Append,
     /// A snapshot, which replaces the receiver's entire state.
     Snapshot,
     /// Any other request.
@@ -169,6 +180,7 @@ struct Known {
     /// The cluster ID, or 0 if it is not known yet.
     id: u64,
     began_empty: bool,
+    is_fenced: bool,
     bootstraps: bool,
     holders: BTreeSet<NodeId>,
 }
@@ -240,6 +252,11 @@ impl ClusterIdentity {
         self.inner.known.write().bootstraps = bootstraps;
     }
 
+    /// Sets whether this node rejects log entries and snapshots. See [`crate::cluster::bootstrap`].
+    pub(crate) fn set_fenced(&self, is_fenced: bool) {
+        self.inner.known.write().is_fenced = is_fenced;
+    }
+
     /// Returns whether the cluster's records show that the node has ever stored data.
     pub fn holds_data(&self, node: NodeId) -> bool {
         self.inner.known.read().holders.contains(&node)
@@ -282,14 +299,16 @@ impl ClusterIdentity {
         has_log: bool,
         is_member: impl Fn(NodeId) -> bool,
     ) -> Result<(), IdentityError> {
-        let (own, began_empty, bootstraps) = {
+        let (own, began_empty, bootstraps, is_fenced) = {
             let known = self.inner.known.read();
-            (known.id, known.began_empty, known.bootstraps)
+            (known.id, known.began_empty, known.bootstraps, known.is_fenced)
         };
         let (node, caller) = (route.to_node_id, route.from_node_id);
         let has_vote = has_log || !began_empty;
+        let rejects_data = is_fenced && matches!(purpose, Purpose::Append | Purpose::Snapshot);
         match (own, route.cluster_id) {
             (0, 0) if purpose == Purpose::Election && !has_vote => Err(IdentityError::NotBootstrapped { node }),
+            (0, 0) if rejects_data => Err(IdentityError::Fenced { node }),
             (0, 0) => Ok(()),
             // The sender claims that this node holds data. A cluster records that only after the node has reported the
             // cluster's ID, but this node has no cluster ID yet. The sender must therefore belong to another cluster.
@@ -304,9 +323,10 @@ impl ClusterIdentity {
             (0, cluster) if purpose == Purpose::Election && !has_vote => {
                 Err(IdentityError::NotJoined { node, cluster })
             }
+            (0, _) if rejects_data => Err(IdentityError::Fenced { node }),
             (0, _) => Ok(()),
             (cluster, 0) => match purpose {
-                Purpose::Other => Ok(()),
+                Purpose::Append | Purpose::Other => Ok(()),
                 Purpose::Snapshot => Err(IdentityError::Unnamed { caller, cluster }),
                 Purpose::Election | Purpose::Bootstrap if !is_member(caller) => {
                     Err(IdentityError::NotMember { caller, cluster })
@@ -383,6 +403,23 @@ mod tests {
             let foreign = IdentityError::Foreign { node: 2, own: 7, caller: 1, other: 8 };
             assert_eq!(admitted(&of(7), &of(8), purpose), Err(foreign));
         }
+    }
+
+    #[test]
+    fn a_fenced_node_rejects_data_and_still_learns_that_it_lost_its_disk() {
+        let (empty, informed) = (of(0), of(7));
+        empty.began_empty();
+        empty.set_fenced(true);
+        for leader in [of(0), of(7)] {
+            for purpose in [Purpose::Append, Purpose::Snapshot] {
+                assert_eq!(admitted(&empty, &leader, purpose), Err(IdentityError::Fenced { node: 2 }));
+            }
+            assert_eq!(admitted(&empty, &leader, Purpose::Other), Ok(()));
+        }
+        informed.learn(Some(7), &[2]);
+        assert_eq!(admitted(&empty, &informed, Purpose::Append), Err(IdentityError::Forgotten { node: 2, cluster: 7 }));
+        empty.set_fenced(false);
+        assert_eq!(admitted(&empty, &of(7), Purpose::Append), Ok(()));
     }
 
     #[test]

@@ -18,6 +18,12 @@
 //! restarts this protocol and finds that the others have data. (If they have none, nothing was committed, and they
 //! bootstrap the cluster again.)
 //!
+//! An empty node that finds data on the others is either late, or lost its disk before the cluster recorded that it
+//! held any. In the second case, a partial log would let it vote for a node that lacks entries it had acknowledged. It
+//! is therefore *fenced*: it accepts no data until the leader has committed a barrier entry at its request. No earlier
+//! process can have acknowledged that entry, so a majority without this node has it and every entry before it. That
+//! majority rejects all earlier leaders and every candidate without those entries, whatever this node had promised.
+//!
 //! This protocol cannot tell a first start from the loss of all initial members' disks. The server rules that out
 //! before it starts Raft, using a record that is kept outside the data directory.
 
@@ -25,8 +31,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_proto::peer::AnnounceRequest;
+use dwell_machine::{Batch, Command, Identify};
+use dwell_proto::peer::{AnnounceRequest, ProposeRequest};
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -41,6 +50,8 @@ use crate::types::{NodeAddress, NodeId, TypeConfig};
 
 /// The pause between polling rounds.
 const INTERVAL: Duration = Duration::from_millis(50);
+/// The time that a leader has to commit the barrier entry.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time to wait before logging a warning that the bootstrap is blocked. It is long enough for nodes that start
 /// together to finish bootstrapping.
 const WARNING_DELAY: Duration = Duration::from_secs(2);
@@ -107,6 +118,7 @@ impl Bootstrap {
             return Ok(());
         }
         if members.keys().any(|node_id| *node_id != self.node_id) {
+            self.network.identity().set_fenced(true);
             tasks.spawn(self.clone().agree(members));
             return Ok(());
         }
@@ -114,9 +126,10 @@ impl Bootstrap {
     }
 
     /// Polls the other initial members until two consecutive rounds confirm that none of them has data. Stops early if
-    /// a leader contacts this node or Raft shuts down.
+    /// a leader gives this node a log or Raft shuts down.
     async fn agree(self, members: BTreeMap<NodeId, NodeAddress>) {
         let mut before = None;
+        let mut is_fenced = true;
         let mut blocked: Option<(BootstrapBlocker, Instant)> = None;
         while self.raft.is_initialized().await.is_ok_and(|initialized| !initialized) {
             let response = self.poll_peers(&members).await;
@@ -142,10 +155,38 @@ impl Bootstrap {
                 Err(blocker) => warn_if_persistent(&mut blocked, blocker),
             }
             *self.blocker.lock() = now.as_ref().err().cloned();
+            let may_have_leader = !matches!(now, Ok(_) | Err(BootstrapBlocker::Unreachable(_)));
+            if is_fenced && may_have_leader && self.commit_barrier(&members).await {
+                is_fenced = false;
+                self.network.identity().set_fenced(false);
+            }
             before = now.ok();
             tokio::time::sleep(INTERVAL).await;
         }
+        self.network.identity().set_fenced(false);
         *self.blocker.lock() = None;
+    }
+
+    /// Asks the other initial members to commit an entry that has no effect. Returns whether one of them has done so.
+    async fn commit_barrier(&self, members: &BTreeMap<NodeId, NodeAddress>) -> bool {
+        let mut calls = FuturesUnordered::new();
+        for (node_id, address) in members {
+            if *node_id != self.node_id {
+                calls.push(tokio::time::timeout(BARRIER_TIMEOUT, self.propose_barrier(*node_id, &address.peer)));
+            }
+        }
+        while let Some(outcome) = calls.next().await {
+            if matches!(outcome, Ok(Ok(()))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn propose_barrier(&self, node_id: NodeId, address: &str) -> Result<(), tonic::Status> {
+        let payload = Batch::encode(0_u64, [Command::Identify(Identify::default())]);
+        let request = ProposeRequest { route: Some(self.network.route_to(node_id)), payload };
+        self.network.links().calls(address)?.propose(request).await.map(drop)
     }
 
     async fn poll_peers(&self, members: &BTreeMap<NodeId, NodeAddress>) -> BTreeMap<NodeId, PollResult> {

@@ -247,7 +247,10 @@ impl PeerGroups {
         // Report transient errors as `UNAVAILABLE`, without logging them.
         if matches!(
             error,
-            IdentityError::NotJoined { .. } | IdentityError::NotBootstrapped { .. } | IdentityError::Unnamed { .. }
+            IdentityError::NotJoined { .. }
+                | IdentityError::NotBootstrapped { .. }
+                | IdentityError::Fenced { .. }
+                | IdentityError::Unnamed { .. }
         ) {
             return Status::unavailable(message);
         }

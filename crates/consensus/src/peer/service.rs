@@ -80,7 +80,7 @@ impl RaftService for PeerService {
         let Some(wire::append_request::Part::Begin(route)) = first else {
             return Err(Status::invalid_argument("an append stream must start with a `begin` message"));
         };
-        let group = self.groups.route(Some(&route), Purpose::Other)?;
+        let group = self.groups.route(Some(&route), Purpose::Append)?;
         Ok(Response::new(replication::receive::append(group, route.from_node_id, messages).boxed()))
     }
 

@@ -10,6 +10,9 @@ use dwell_checker::load::Load;
 use dwell_client::{Client, ClientOptions, ClusterStatus, Error, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
+use dwell_proto::peer::append_request::Part;
+use dwell_proto::peer::raft_client::RaftClient;
+use dwell_proto::peer::{AppendRequest, Route};
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{DescribeQueueRequest, DescribeQueueResponse};
 use dwell_test_support::environment::{
@@ -219,6 +222,20 @@ async fn a_majority_with_empty_disks_does_not_bootstrap_a_second_cluster() {
     // Wait long enough for an election timeout to expire.
     tokio::time::sleep(SILENCE_MAX).await;
     assert!(wait_for_all().await, "the empty nodes bootstrapped a cluster");
+
+    // A leader that never recorded the node's data must not give it a partial log, with which it could vote.
+    let lost = emptied(&cluster).next().unwrap();
+    let route = Route {
+        group_id: 1,
+        from_node_id: SURVIVOR,
+        to_node_id: lost.id(),
+        command_format: dwell_machine::COMMAND_FORMAT,
+        ..Route::default()
+    };
+    let mut peer = RaftClient::connect(format!("http://{}", lost.peer_address())).await.unwrap();
+    let begin = AppendRequest { part: Some(Part::Begin(route)) };
+    let refused = peer.append(tokio_stream::once(begin)).await.unwrap_err();
+    assert!(refused.message().contains("accepts no data"), "{refused}");
 
     let survivor = cluster.node(SURVIVOR).unwrap();
     survivor.start().unwrap();
