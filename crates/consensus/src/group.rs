@@ -273,6 +273,7 @@ impl Group {
                 view,
                 health.clone(),
                 transfer.clone(),
+                identity.clone(),
             ),
             tzdb: TzdbUpdater::new(leadership.clone(), reads.clone(), proposer.clone()),
             snapshots: Snapshots::new(raft.clone(), retention, disk_full),

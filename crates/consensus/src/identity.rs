@@ -13,7 +13,7 @@
 //! node is recorded as holding data. If it is, the node accepts nothing and exits.
 //!
 //! The record follows a node's first write, so it cannot cover an initial member's first entries. The bootstrap
-//! protocol does that.
+//! protocol does that. In all other cases, the cluster [waits for the record](ClusterIdentity::awaits_record).
 //!
 //! The leader of a newly bootstrapped cluster briefly has no cluster ID to send. The same is true of a leader in this
 //! node's own cluster that has not applied the ID yet, so the two can be told apart only by their logs
@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use dwell_machine::limits::HOLDERS_MAX;
 use dwell_proto::peer::Route;
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -262,6 +263,13 @@ impl ClusterIdentity {
         self.inner.known.read().holders.contains(&node)
     }
 
+    /// Returns whether the node has yet to be recorded as holding data. Until then, the loss of its disk would go
+    /// unnoticed, so it must not be promoted or create a namespace replica. Returns `false` once the list is full.
+    pub fn awaits_record(&self, node: NodeId) -> bool {
+        let known = self.inner.known.read();
+        !known.holders.contains(&node) && known.holders.len() < HOLDERS_MAX
+    }
+
     /// Copies the cluster ID and the list of nodes that hold data (`holders`) from the state machine.
     pub(crate) fn learn(&self, id: Option<u64>, holders: &[NodeId]) {
         let Some(id) = id else { return };
@@ -403,6 +411,15 @@ mod tests {
             let foreign = IdentityError::Foreign { node: 2, own: 7, caller: 1, other: 8 };
             assert_eq!(admitted(&of(7), &of(8), purpose), Err(foreign));
         }
+    }
+
+    #[test]
+    fn a_node_awaits_its_record_unless_the_list_is_full() {
+        let identity = of(7);
+        identity.learn(Some(7), &[2]);
+        assert!(identity.awaits_record(1) && !identity.awaits_record(2));
+        identity.learn(Some(7), &(2..).take(HOLDERS_MAX).collect::<Vec<_>>());
+        assert!(!identity.awaits_record(1));
     }
 
     #[test]

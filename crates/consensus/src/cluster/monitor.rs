@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use dwell_machine::{Command, Identify, Reply};
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
 
 use crate::clock::ClusterClock;
@@ -20,8 +21,8 @@ use crate::types::NodeId;
 /// the drift.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The shorter polling interval that applies at startup, until the cluster ID is known. On the leader, it continues to
-/// apply until cluster time is initialized.
+/// The shorter polling interval that applies at startup, until this node is recorded as holding data. On the leader, it
+/// also applies until cluster time is initialized, and while another node waits for its record.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A background task that periodically polls all cluster members. It runs as part of the system Raft group.
@@ -83,13 +84,22 @@ impl ClusterMonitor {
                     () = asking => {}
                 }
             }
-            let is_starting = self.network.identity().id().is_none() || leads && !self.clock.is_initialized();
+            let is_starting = self.network.identity().awaits_record(own_id)
+                || leads && (!self.clock.is_initialized() || self.is_record_due());
             let pause = if is_starting { STARTUP_INTERVAL } else { INTERVAL };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 changed = leadership.changed() => if changed.is_err() { return },
             }
         }
+    }
+
+    /// Returns whether a voter, or a learner that has stored the cluster ID, is not yet recorded as holding data.
+    fn is_record_due(&self) -> bool {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let has_id = |node_id: &NodeId| self.announcements.get(*node_id).is_some_and(|it| it.cluster_id.is_some());
+        let identified = members(&self.raft).into_iter().map(|(node_id, _)| node_id).filter(has_id);
+        membership.voter_ids().chain(identified).any(|node_id| self.network.identity().awaits_record(node_id))
     }
 
     async fn poll_members(&self) {

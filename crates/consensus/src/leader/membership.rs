@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::error::MembershipError;
 use super::members::{MemberView, Members, POLL_INTERVAL, RESPONSE_TIMEOUT};
 use super::transfer::LeadershipTransfer;
+use crate::identity::ClusterIdentity;
 use crate::peer::member_health::MemberHealth;
 use crate::raft::handle::Raft;
 use crate::raft::leadership::{Leadership, Tenure};
@@ -35,6 +36,7 @@ pub struct MembershipChanges {
     view: MemberView,
     health: MemberHealth,
     transfer: LeadershipTransfer,
+    identity: ClusterIdentity,
     node_id: NodeId,
 }
 
@@ -45,8 +47,9 @@ impl MembershipChanges {
         view: MemberView,
         health: MemberHealth,
         transfer: LeadershipTransfer,
+        identity: ClusterIdentity,
     ) -> Self {
-        Self { node_id: *raft.node_id(), raft, leadership, view, health, transfer }
+        Self { node_id: *raft.node_id(), raft, leadership, view, health, transfer, identity }
     }
 
     /// Adds a node as a learner, and promotes it once it has caught up. Returns `false` if it already was a voter.
@@ -151,14 +154,17 @@ impl MembershipChanges {
         Err(MembershipError::NoQuorum { voters: voters.iter().copied().collect(), answering })
     }
 
-    /// Waits until a learner has caught up and reports that it can vote. Returns `false` on timeout.
+    /// Waits until a learner has caught up, is recorded as holding data, and can vote. Returns `false` on timeout.
     ///
     /// Promoting a recovering node could deadlock the group. The node needs a leader in order to recover, but electing
     /// a leader may require that node's vote.
     async fn await_promotable(&self, node_id: NodeId, timeout: Duration) -> Result<bool, MembershipError> {
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
-        while self.until(left(), |members| members.is_caught_up(node_id)).await? {
+        while self
+            .until(left(), |members| members.is_caught_up(node_id) && !self.identity.awaits_record(node_id))
+            .await?
+        {
             if node_id == self.node_id || self.health.is_responsive(node_id).await {
                 return Ok(true);
             }

@@ -39,6 +39,8 @@ const CONCURRENT_OPENS: usize = 8;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The delay before a corrupt replica is reopened. It limits the rate of rebuilds on a failing disk.
 const REBUILD_DELAY: Duration = Duration::from_secs(1);
+/// The interval at which a new node checks whether it has been recorded as holding data.
+const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval at which a leader recomputes its namespace's usage while entries are being applied.
 const USAGE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -130,9 +132,19 @@ impl ReplicaManager {
                     Err(panic) => return format!("the supervisor of a replica failed: {panic}"),
                 },
                 _ = catalogs.changed() => {}
-                current = cluster_view.current(), if !supervised.is_empty() && !is_current => is_current = current.is_some(),
+                caught_up = host.catch_up(), if !supervised.is_empty() && !is_current => is_current = caught_up,
             }
         }
+    }
+
+    /// Waits until this node may create replicas: the cluster would notice the loss of its disk, and its catalog is
+    /// current. Returns `false` if no leader responds in time.
+    async fn catch_up(&self) -> bool {
+        let system = &self.resources.group;
+        while system.identity.awaits_record(system.node_id) {
+            tokio::time::sleep(RECORD_POLL_INTERVAL).await;
+        }
+        self.resources.cluster_view.current().await.is_some()
     }
 
     /// Starts Raft for a replica whose stores are open, and makes the replica reachable by peers and clients.

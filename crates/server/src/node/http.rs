@@ -219,7 +219,7 @@ async fn check_default(node: &Node) -> Result<(), String> {
         };
         return Err(detail);
     }
-    if !node.catalog_sync.has_caught_up() {
+    if !node.catalog_sync.has_caught_up() || node.group.identity.awaits_record(node.group.node_id) {
         return Err("catching up with the leader\n".into());
     }
     if leader_id != node.group.node_id && !node.group.reports.own().reachable.contains(&leader_id) {
