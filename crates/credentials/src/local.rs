@@ -57,7 +57,9 @@ impl Certificates {
             ("DWELL_PEER_TLS_KEY_FILE", &self.key),
             ("DWELL_PEER_TLS_CA_FILE", &self.authority),
         ];
-        files.map(|(name, file)| (name.into(), file.into())).into()
+        let mut environment: Vec<(OsString, OsString)> = files.map(|(name, file)| (name.into(), file.into())).into();
+        environment.push(("DWELL_JOIN_HOSTS".into(), r#"["localhost"]"#.into()));
+        environment
     }
 }
 

@@ -96,6 +96,7 @@ impl Node {
 fn apply_enrolment(config: &mut Config, topology: &Topology, enrolment: &Enrolment) {
     config.node_id = enrolment.node_id;
     config.join = !enrolment.is_bootstrap_node;
+    config.join_hosts = topology.others().map(|ordinal| topology.hosts.host(ordinal)).collect();
     let bootstrap_nodes = if enrolment.is_bootstrap_node { topology.bootstrap_nodes } else { 0 };
     let member = |ordinal: u32| Member {
         node_id: u64::from(ordinal) + 1,
@@ -125,5 +126,6 @@ mod tests {
             &Enrolment { node_id: 7_002, is_bootstrap_node: false, ..bootstrap_node },
         );
         assert_eq!((config.node_id, config.join, config.members.len()), (7_002, true, 0));
+        assert_eq!(config.join_hosts[..2], ["d-0.p", "d-2.p"]);
     }
 }

@@ -8,7 +8,7 @@ use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
 
-/// A callback that returns the hosts of the cluster's nodes. The list is empty until this node has joined a cluster.
+/// A callback that returns the hosts of the cluster's nodes.
 pub type KnownHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// A client certificate from the nodes' CA. That CA may also issue certificates to other clients, so the certificate
@@ -43,10 +43,9 @@ pub struct PeerCertificate {
 }
 
 impl PeerCertificate {
-    /// Returns true if the certificate is valid for a known host, or if this node is joining and knows none.
+    /// Returns true if the certificate is valid for a known host.
     pub(crate) fn is_trusted(&self) -> bool {
-        let hosts = (self.hosts)();
-        hosts.is_empty() || matches_any_host(&self.certificate, &hosts)
+        matches_any_host(&self.certificate, &(self.hosts)())
     }
 }
 

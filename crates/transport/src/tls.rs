@@ -74,7 +74,7 @@ impl Tls {
         Tls { acceptor: Acceptor { handshake_failures: Some(callback), ..self.acceptor }, ..self }
     }
 
-    /// Trusts only certificates issued for one of `known_hosts`, or for any host while the list is empty.
+    /// Trusts only certificates issued for one of `known_hosts`.
     ///
     /// Other hosts can connect for 10 seconds at a time, so that a removed node can learn of its removal. The server
     /// must therefore check [`crate::Remote::is_unknown_peer`] for every call.

@@ -123,6 +123,10 @@ impl Config {
     }
 
     fn check_members(&self, problems: &mut Vec<Problem>) {
+        if self.join && self.join_hosts.is_empty() && self.peer_tls().is_some() {
+            let problem = "must list the members' hosts, so that a node with `join` knows whose certificates to trust";
+            problems.push(Problem::new("join_hosts", problem));
+        }
         if self.members.is_empty() {
             return;
         }

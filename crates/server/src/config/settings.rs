@@ -119,6 +119,9 @@ settings! {
     /// Whether to wait to be added to an existing cluster with `dwell cluster add`, instead of bootstrapping a new one.
     /// Requires `members` to be empty. Ignored once the node belongs to a cluster.
     join: bool = false;
+    /// The hosts of the cluster's members, without ports. A node with `join` trusts their certificates until it has
+    /// caught up, and then follows the replicated membership. Required with `join` and `peer_tls_certificate_file`.
+    join_hosts: Vec<String> = Vec::new(), example = r#"["dwell-1.example", "dwell-2.example", "dwell-3.example"]"#;
     /// The failure domain of this node, such as its rack. The replicas of a namespace are spread across zones. See
     /// docs/concepts/namespaces.md.
     #[serde(deserialize_with = "text_or_number")]

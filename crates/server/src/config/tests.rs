@@ -118,7 +118,11 @@ fn incomplete_tls_settings_are_rejected() {
     assert!(check(Config { client_tls_ca_file: file(), ..Config::default() }).starts_with("`client_tls_ca_file`"));
     let peer = Config { peer_tls_certificate_file: file(), peer_tls_key_file: file(), ..Config::default() };
     assert!(check(peer.clone()).contains("`peer_tls_ca_file`"));
-    assert_eq!(check(Config { peer_tls_ca_file: file(), ..peer }), "");
+    let peer = Config { peer_tls_ca_file: file(), ..peer };
+    assert_eq!(check(peer.clone()), "");
+    let joining = Config { join: true, ..peer };
+    assert!(check(joining.clone()).starts_with("`join_hosts`"));
+    assert_eq!(check(Config { join_hosts: vec!["dwell-1".into()], ..joining }), "");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::config::Config;
 /// The hosts whose certificates identify a node.
 #[derive(Clone)]
 pub struct ClusterHosts {
-    /// The hosts in `members`, which still lists the nodes that have been removed. Empty with `join`.
+    /// The hosts in `members` or `join_hosts`, which still list the nodes that have been removed.
     configured: Vec<String>,
     extra: Vec<String>,
     system: Arc<OnceLock<System>>,
@@ -37,8 +37,10 @@ struct View {
 impl ClusterHosts {
     /// Creates the set of hosts from the configuration.
     pub fn new(config: &Config) -> ClusterHosts {
-        let configured =
-            config.first_members().into_values().map(|address| host_of(&address.peer).to_owned()).collect();
+        let configured = match config.join {
+            true => config.join_hosts.clone(),
+            false => config.first_members().into_values().map(|address| host_of(&address.peer).to_owned()).collect(),
+        };
         ClusterHosts { configured, extra: config.peer_tls_extra_hosts.clone(), system: Arc::default() }
     }
 
@@ -54,7 +56,7 @@ impl ClusterHosts {
         Arc::new(move || hosts.administrators(hosts.view()))
     }
 
-    /// Returns the hosts that may call the peer port. An empty list admits any host.
+    /// Returns the hosts that may call the peer port.
     pub fn for_peer_port(&self) -> KnownHosts {
         let hosts = self.clone();
         Arc::new(move || hosts.peers(hosts.view()))
@@ -76,9 +78,6 @@ impl ClusterHosts {
     fn peers(&self, view: View) -> Vec<String> {
         let mut hosts = view.members;
         if hosts.is_empty() || view.is_replaying {
-            if self.configured.is_empty() {
-                return Vec::new();
-            }
             hosts.extend_from_slice(&self.configured);
         }
         hosts.extend(view.newer);
@@ -121,8 +120,14 @@ mod tests {
 
     #[test]
     fn replaying_an_old_membership_does_not_lock_out_the_leader() {
-        let replaying = || View { is_replaying: true, ..view("old") };
-        assert_eq!(hosts("leader", "").peers(replaying()), list("old leader"));
-        assert!(hosts("", "extra").peers(replaying()).is_empty());
+        let replaying = View { is_replaying: true, ..view("old") };
+        assert_eq!(hosts("leader", "").peers(replaying), list("old leader"));
+    }
+
+    #[test]
+    fn a_joining_node_trusts_only_its_join_hosts() {
+        let hosts = ClusterHosts::new(&Config { join: true, join_hosts: list("kept removed"), ..Config::default() });
+        assert_eq!(hosts.peers(view("")), list("kept removed"));
+        assert_eq!(hosts.peers(view("kept")), list("kept"));
     }
 }

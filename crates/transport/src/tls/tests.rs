@@ -113,7 +113,7 @@ async fn trust_in_a_connected_peer_follows_the_known_hosts() {
     known.lock().pop();
     assert!(accepted.remote().is_unknown_peer());
     known.lock().clear();
-    assert!(!accepted.remote().is_unknown_peer(), "an empty host list should accept any host");
+    assert!(accepted.remote().is_unknown_peer(), "an empty host list should trust no host");
 
     let user = Tls::open(authority.issue(&CertificateParams::default(), &directory.path().join("d"))).unwrap();
     assert!(ask(&user, &echo(&server).await).await.is_err(), "a certificate for no host cannot be a peer's");
@@ -133,7 +133,6 @@ async fn only_the_connections_of_known_hosts_stay_open() {
             && connection.read_exact(&mut [0; 64]).await.is_ok()
     };
     let mut connections = Vec::new();
-    // The first host connects while the node is joining, and turns out not to be a member.
     for host in ["stranger", "kept", "removed"] {
         let mut connection = open(host).connect(address.clone()).await.unwrap();
         assert!(is_open(&mut connection).await);
