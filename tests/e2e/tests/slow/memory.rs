@@ -157,8 +157,10 @@ impl Fixture {
             }
             Link::Amqp(connection) => self.consume_amqp(method, &connection, queue).await,
         }
-        let counts = self.client.queue_counts(queue).await.unwrap();
-        assert_eq!((counts.ready, counts.leased), (0, 0), "{queue}");
+        let described = self.client.describe_queue(queue).await.unwrap();
+        let (counts, totals) = (described.counts.unwrap(), described.totals);
+        // The totals distinguish a lost lease from a duplicate publish.
+        assert_eq!((counts.ready, counts.leased), (0, 0), "{queue} after {method:?}: {totals:?}");
     }
 
     async fn consume_amqp(&self, method: Method, connection: &Connection, queue: &str) {
