@@ -61,6 +61,21 @@ def test_logins_and_logouts_without_a_quorum(cluster):
     assert all(is_open(node, kept) for node in cluster.values())
 
 
+@with_users
+def test_a_logout_without_a_quorum_survives_a_crash(cluster):
+    kept, ended = log_in(cluster[1]), log_in(cluster[1])
+    for node_id in [2, 3]:
+        cluster[node_id].kill()
+    # A leader would keep the logout in its log.
+    eventually(lambda: log_out(cluster[1], {"Cookie": kept["Cookie"] + "-unknown"}) == 503)
+    assert log_out(cluster[1], ended) == 503
+    for node in cluster.values():
+        node.restart()
+    nodes = [node.wait_until_ready() for node in cluster.values()]
+    assert not is_open(cluster[1], ended)
+    eventually(lambda: all(is_open(node, kept) and not is_open(node, ended) for node in nodes))
+
+
 def test_a_recreated_user_does_not_inherit_sessions(secure_node):
     user, password = secure_node.add_user()
     session = log_in(secure_node, (user, password))

@@ -87,6 +87,10 @@ class Node:
         self.process.kill()
         self.process.wait()
 
+    def restart(self):
+        self.kill()
+        self.__enter__()
+
     def wait_until_ready(self):
         eventually(self._is_ready)
         return self

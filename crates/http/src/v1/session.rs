@@ -104,7 +104,8 @@ async fn get_session(caller: Caller, session: Option<Extension<SessionSecret>>) 
 /// Log out
 ///
 /// Ends the session on every node, and removes its cookie. Succeeds if the session has already ended. Without a quorum,
-/// it fails with `outcome_unknown`, but still removes the cookie and ends the session on the responding node.
+/// it fails with `outcome_unknown`, but still removes the cookie and ends the session on the responding node, which
+/// completes the logout when the quorum returns. A node that is cut off stops honoring sessions after 30 seconds.
 #[utoipa::path(delete, path = "/session", tag = "Sessions", security(()), responses((status = 204)))]
 async fn log_out(
     State(app): State<AppState>,

@@ -2,18 +2,24 @@
 //!
 //! People need the console most when the cluster has lost its quorum. A login then opens a session that only this node
 //! knows. Administrators can neither list nor end it, so it ends when the quorum returns.
+//!
+//! A node that is cut off cannot learn that a session has ended, so it soon suspends all replicated sessions. It keeps
+//! its own logouts on disk until it can commit them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_http::{Proof, SessionSecret, SessionStore};
-use dwell_machine::{Command, ConsoleSession, EndConsoleSessions};
+use dwell_machine::{Command, ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use dwell_pools::Shares;
+use dwell_storage::data_directory::DataDirectory;
 use dwell_transport::Remote;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use tokio::time::{Instant, sleep};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::session_cache::SessionCache;
@@ -36,6 +42,9 @@ pub struct ConsoleSessions {
     guard: Arc<Guard>,
     catalog_sync: CatalogSync,
     logins: Shares<String>,
+    data_directory: DataDirectory,
+    /// The pending logouts that are on disk. The lock is held while they are written.
+    saved_logouts: Arc<Mutex<BTreeSet<String>>>,
     idle_timeout_ms: u64,
     lifetime: Duration,
 }
@@ -43,8 +52,16 @@ pub struct ConsoleSessions {
 impl ConsoleSessions {
     /// Returns `None` if authentication is disabled.
     pub fn new(access: &Access, catalog_sync: &CatalogSync, config: &Config) -> Option<ConsoleSessions> {
+        let (guard, data_directory) = (access.guard.clone()?, DataDirectory::new(&config.data_dir));
+        let logouts = data_directory.pending_logouts().unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read the pending logouts; check `dwell session list`");
+            BTreeSet::new()
+        });
+        guard.directory.sessions.send_modify(|cache| cache.restore_logouts(logouts.clone()));
         Some(ConsoleSessions {
-            guard: access.guard.clone()?,
+            guard,
+            data_directory,
+            saved_logouts: Arc::new(Mutex::new(logouts)),
             catalog_sync: catalog_sync.clone(),
             logins: Shares::new(LOGINS_MAX),
             idle_timeout_ms: config.console_idle_timeout_ms,
@@ -52,7 +69,7 @@ impl ConsoleSessions {
         })
     }
 
-    /// Keeps committing this node's pending changes. Never completes.
+    /// Keeps committing this node's pending changes, and checking that its copy is current. Never completes.
     pub async fn replicate(self) {
         let cache = &self.guard.directory.sessions;
         let started_at_ms = self.guard.group.clock.now_ms();
@@ -64,15 +81,71 @@ impl ConsoleSessions {
                     false
                 });
             }
+            if !self.check_current().await {
+                // Wakes the open calls, which end if their sessions are now suspended.
+                cache.send_if_modified(|sessions| sessions.is_suspended());
+            }
+            self.save_logouts().await;
             sleep(FLUSH_INTERVAL).await;
             let pending = cache.borrow().pending();
             if let Some(command) = pending
-                && self.catalog_sync.commit(command).await.is_ok()
+                && self.commit_once(command).await.is_ok()
             {
                 cache.send_modify(SessionCache::end_local);
             }
             self.update_metric();
         }
+    }
+
+    /// Returns whether this node's copy of the sessions is current, and notes it if so.
+    async fn check_current(&self) -> bool {
+        let asked_at = Instant::now();
+        if !self.catalog_sync.await_recent().await {
+            return false;
+        }
+        let is_suspended = self.guard.directory.sessions.borrow().is_suspended();
+        if is_suspended {
+            // Contact with a leader does not prove that this node has loaded everything that it missed. A commit does.
+            return self.commit_once(Command::TouchConsoleSessions(TouchConsoleSessions::default())).await.is_ok();
+        }
+        self.mark_current(asked_at);
+        true
+    }
+
+    async fn commit_once(&self, command: Command) -> Result<(), Status> {
+        let asked_at = Instant::now();
+        self.catalog_sync.commit(command).await?;
+        self.mark_current(asked_at);
+        Ok(())
+    }
+
+    fn mark_current(&self, at: Instant) {
+        self.guard.directory.sessions.send_if_modified(|cache| {
+            cache.mark_current(at);
+            false
+        });
+    }
+
+    /// Writes the pending logouts to disk if they have changed. After a failure, the next call tries again.
+    async fn save_logouts(&self) {
+        if self.saved_logouts.try_lock().is_some_and(|saved| *saved == self.logouts()) {
+            return;
+        }
+        let sessions = self.clone();
+        let saving = tokio::task::spawn_blocking(move || {
+            let mut saved = sessions.saved_logouts.lock();
+            let logouts = sessions.logouts();
+            match sessions.data_directory.write_pending_logouts(&logouts) {
+                Ok(()) => *saved = logouts,
+                Err(error) => tracing::warn!(%error, "cannot save the pending logouts; a restart would lose them"),
+            }
+        });
+        // This fails only if the node is stopping.
+        let _ = saving.await;
+    }
+
+    fn logouts(&self) -> BTreeSet<String> {
+        self.guard.directory.sessions.borrow().logouts().clone()
     }
 
     fn update_metric(&self) {
@@ -120,7 +193,7 @@ impl ConsoleSessions {
     /// the change, because the browser's next request can reach any of them.
     async fn commit(&self, mut attempt: impl FnMut() -> Command + Send) -> Result<(), Status> {
         let deadline = Instant::now() + RETRY_PERIOD;
-        while let Err(status) = self.catalog_sync.commit(attempt()).await {
+        while let Err(status) = self.commit_once(attempt()).await {
             if Instant::now() >= deadline {
                 return Err(unavailable(status.message()));
             }
@@ -166,7 +239,14 @@ impl SessionStore for ConsoleSessions {
 
     async fn is_open(&self, id: &str) -> bool {
         let is_known = || self.guard.by_session(id).is_ok();
-        is_known() || self.catalog_sync.await_recent().await && is_known()
+        if is_known() {
+            return true;
+        }
+        // A restart must not send people to the login page.
+        let _ = timeout(RETRY_PERIOD, self.catalog_sync.started()).await;
+        // Anyone can send an unknown ID, so it must not cause a log entry.
+        let is_replicated = || self.guard.directory.sessions.borrow().is_replicated(id);
+        self.catalog_sync.await_recent().await && is_replicated() && self.check_current().await && is_known()
     }
 
     fn touch(&self, id: &str) {
@@ -195,6 +275,7 @@ impl SessionStore for ConsoleSessions {
         }
         // Anyone can send an unknown ID, so it must not cause a log entry.
         if is_replicated {
+            self.save_logouts().await;
             let end = EndConsoleSessions { ids: vec![id.to_owned()], user: String::new() };
             return self.commit(|| Command::EndConsoleSessions(end.clone())).await;
         }

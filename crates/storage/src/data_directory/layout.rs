@@ -1,5 +1,6 @@
 //! The layout of a data directory, including its small metadata files.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -17,10 +18,12 @@ const CLUSTER_SEAL: Seal = Seal { magic: b"DWELLCLU" };
 const CLOCK_SEAL: Seal = Seal { magic: b"DWELLCLK" };
 const NODE_SEAL: Seal = Seal { magic: b"DWELLNOD" };
 const FORMAT_SEAL: Seal = Seal { magic: b"DWELLFMT" };
+const LOGOUTS_SEAL: Seal = Seal { magic: b"DWELLOUT" };
 const CLUSTER: &str = "CLUSTER";
 const NODE: &str = "NODE";
 const FORMAT: &str = "FORMAT";
 const CLOCK: &str = "CLOCK";
+const LOGOUTS: &str = "LOGOUTS";
 const WITNESS: &str = "WITNESS";
 pub(super) const LOCK: &str = "LOCK";
 const QUARANTINE_PREFIX: &str = "damaged-";
@@ -112,6 +115,23 @@ impl DataDirectory {
         let new = path.with_extension("tmp");
         fs::write(&new, CLOCK_SEAL.close(checkpoint))?;
         fs::rename(&new, &path)
+    }
+
+    /// Returns the IDs of the console sessions whose logout was not yet committed when the node stopped.
+    pub fn pending_logouts(&self) -> Result<BTreeSet<String>, FileError> {
+        let path = self.root.join(LOGOUTS);
+        let Some(sealed) = read_optional(&path).at(&path)? else { return Ok(BTreeSet::new()) };
+        let body = LOGOUTS_SEAL.open(&sealed).map_err(io::Error::other).at(&path)?;
+        Ok(String::from_utf8_lossy(&body).lines().map(str::to_owned).collect())
+    }
+
+    /// Replaces the [pending logouts](Self::pending_logouts) durably.
+    pub fn write_pending_logouts(&self, ids: &BTreeSet<String>) -> Result<(), FileError> {
+        if ids.is_empty() {
+            return self.remove(LOGOUTS);
+        }
+        let (path, lines) = (self.root.join(LOGOUTS), Vec::from_iter(ids.iter().map(String::as_str)).join("\n"));
+        durable::replace_file(&path, &LOGOUTS_SEAL.close(lines.as_bytes())).at(&path)
     }
 
     /// Returns the paths of the two witness files, which record the ID of the Raft log and its last acknowledged write
