@@ -21,7 +21,7 @@ pub struct Publish {
 impl Publish {
     /// Returns the field for the publisher's name, or `None` if the command cannot change stored messages.
     pub(super) fn user_mut(&mut self) -> Option<&mut String> {
-        let first = self.messages.iter_mut().find(|it| it.on_conflict.is_some_and(OnConflict::needs_recall))?;
+        let first = self.messages.iter_mut().find(|it| it.on_conflict.is_some())?;
         Some(&mut first.user)
     }
 

@@ -43,7 +43,7 @@ pub struct HistoryEvent {
     /// The name of the worker that reported the failure. May be empty.
     #[prost(string, tag = "14")]
     pub worker: String,
-    /// The user who recalled, rescheduled, expired or redrove the message. May be empty.
+    /// The user who recalled, replaced, rescheduled, expired or redrove the message. May be empty.
     #[prost(string, tag = "15")]
     pub user: String,
 }

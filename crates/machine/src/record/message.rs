@@ -102,6 +102,10 @@ pub struct MessageRecord {
     /// The message from which this one was dead-lettered or redriven.
     #[prost(message, optional, boxed, tag = "34")]
     pub moved_from: Option<Box<MovedFrom>>,
+    /// The user who published the message, if it has a conflict action. The history of the messages that it displaces
+    /// names this user.
+    #[prost(string, tag = "35")]
+    pub publisher: String,
 }
 
 /// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
@@ -446,6 +450,9 @@ pub(crate) struct VersionsRecord {
     /// For each queue ID, the version below which a message must not arrive there.
     #[prost(btree_map = "uint64, uint64", tag = "2")]
     pub finished: BTreeMap<u64, u64>,
+    /// For each queue ID in `finished`, the user who published that version or recalled the ID, if known.
+    #[prost(btree_map = "uint64, string", tag = "3")]
+    pub users: BTreeMap<u64, String>,
 }
 
 /// A row of [`crate::Table::Exclusions`].
@@ -602,7 +609,7 @@ impl MessageRecord {
 
     /// Returns the size of the record excluding the message body, or 0 if that size is below [`METADATA_BYTES_MIN`].
     pub(crate) fn metadata_bytes(&self) -> u64 {
-        let texts = [&self.exchange, &self.routing_key, &self.group, &self.dedupe_id].map(String::len);
+        let texts = [&self.exchange, &self.routing_key, &self.group, &self.dedupe_id, &self.publisher].map(String::len);
         let pattern_bytes = self.recall_pattern.as_ref().map_or(0, String::len);
         let texts_bytes = texts.into_iter().sum::<usize>() + pattern_bytes + self.content.texts_bytes();
         // Fast path: almost all messages have far less metadata than `METADATA_BYTES_MIN`. Do not compute their exact

@@ -436,7 +436,7 @@ impl<'a> FilterScan<'a> {
         patterns: &mut RecallPatterns,
         arrival: &Arrival<'_>,
     ) -> StoreResult<bool> {
-        let is_superseded = arrival.is_superseded(store, patterns, &mut self.progress.bytes_read)?;
+        let is_superseded = arrival.superseded_by(store, patterns, &mut self.progress.bytes_read)?.is_some();
         self.progress.not_redriven.superseded += u64::from(is_superseded);
         Ok(is_superseded)
     }

@@ -75,13 +75,15 @@ pub(crate) struct IdPage {
 }
 
 impl IdPage {
-    /// Returns whether a held message would have replaced `row`, an early copy in `queue`, if that were still held.
-    pub fn has_replacement(&self, queue: &Queue, row: &MessageRecord, patterns: &mut RecallPatterns) -> bool {
-        self.held.iter().any(|(sequence, Held { row: newer, .. })| {
-            newer.version_or(*sequence) > row.version
+    /// Returns the publisher of a held message that would have replaced `row`, an early copy in `queue`, if that were
+    /// still held.
+    pub fn replaced_by(&self, queue: &Queue, row: &MessageRecord, patterns: &mut RecallPatterns) -> Option<String> {
+        self.held.iter().find_map(|(sequence, Held { row: newer, .. })| {
+            let replaces = newer.version_or(*sequence) > row.version
                 && newer.replaces_in(queue.id)
                 && (&newer.exchange, &newer.routing_key) == (&row.exchange, &row.routing_key)
-                && patterns.allows(newer.recall_pattern.as_deref(), &queue.name)
+                && patterns.allows(newer.recall_pattern.as_deref(), &queue.name);
+            replaces.then(|| newer.publisher.clone())
         })
     }
 }

@@ -52,10 +52,19 @@ pub fn read(store: &impl StoreRead, hash: u64) -> StoreResult<Option<VersionsRec
 }
 
 /// Notes that no message with this ID and a lower version may arrive in a queue. Does nothing unless the ID is tracked.
-pub fn finish(store: &mut impl Store, queues: &Queues, queue_id: u64, hash: u64, version: u64) -> StoreResult<()> {
+pub fn finish(
+    store: &mut impl Store,
+    queues: &Queues,
+    queue_id: u64,
+    hash: u64,
+    version: u64,
+    user: &str,
+) -> StoreResult<()> {
     if let Some(mut row) = read(store, hash)?.filter(|row| row.finished.get(&queue_id) < Some(&version)) {
         row.finished.retain(|id, _| queues.live(*id).is_some());
         row.finished.insert(queue_id, version);
+        row.users.insert(queue_id, user.to_owned());
+        row.users.retain(|id, name| !name.is_empty() && row.finished.contains_key(id));
         store.put_record(Table::Versions, &key::id(hash), &row);
     }
     Ok(())
@@ -70,20 +79,21 @@ pub(crate) struct Arrival<'a> {
 }
 
 impl Arrival<'_> {
-    /// Returns whether the message must not be stored, because the queue has finished or holds a newer one. Adds the
+    /// Returns the publisher (possibly empty) of a newer message that the queue has finished or holds. Adds the
     /// size of the messages that it reads to `bytes_read`.
-    pub fn is_superseded(
+    pub fn superseded_by(
         &self,
         store: &impl StoreRead,
         patterns: &mut RecallPatterns,
         bytes_read: &mut u64,
-    ) -> StoreResult<bool> {
+    ) -> StoreResult<Option<String>> {
         let Arrival { queue, row, version, .. } = *self;
         if self.has_finished_newer(store)? {
-            return Ok(true);
+            let mut tracked = read(store, key::hash(&row.content.message_id))?.unwrap_or_default();
+            return Ok(Some(tracked.users.remove(&queue.id).unwrap_or_default()));
         }
         if !self.may_conflict() {
-            return Ok(false);
+            return Ok(None);
         }
         let hash = key::hash(&row.content.message_id);
         *bytes_read += LOOKUP_BYTES;
@@ -91,10 +101,10 @@ impl Arrival<'_> {
             let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
             *bytes_read += LOOKUP_BYTES.max(other.size() as u64);
             if self.yields_to(sequence, &other, patterns) && self.can_run_instead(store, sequence, &other)? {
-                return Ok(true);
+                return Ok(Some(other.publisher.clone()));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Returns whether the queue has finished a newer version of the message.

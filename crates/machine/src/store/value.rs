@@ -89,7 +89,7 @@ impl LazilyEncoded for QueueRecord {
 
 impl LazilyEncoded for MessageRecord {
     fn heap_bytes(&self) -> usize {
-        MessageRecord::size(self) + self.recall_pattern.as_ref().map_or(0, String::len)
+        MessageRecord::size(self) + self.publisher.len() + self.recall_pattern.as_ref().map_or(0, String::len)
     }
 }
 

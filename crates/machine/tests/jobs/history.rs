@@ -7,6 +7,7 @@ use dwell_machine::HistorySubject::{MessageId, Sequence};
 use dwell_machine::*;
 
 use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, postpone, replacing};
+use crate::jobs::replace::with_delayed_exchange;
 
 fn keeping(history: HistorySettings) -> QueueSettings {
     QueueSettings { history: Some(history), ..Default::default() }
@@ -94,6 +95,42 @@ fn history_names_the_user_who_changed_a_message_by_publishing() {
     let found = events(&node, Sequence(1));
     let users: Vec<_> = found.iter().map(|it| (it.kind(), it.user.as_str())).collect();
     assert_eq!(users, [(Published, ""), (Rescheduled, "ada"), (Replaced, "bob")]);
+}
+
+#[test]
+fn history_names_the_publisher_of_a_replacement_that_takes_effect_later() {
+    let held = |body: &str| PublishMessage { exchange: "later".into(), ..replacing(body, 10) };
+    let replace = |node: &mut Node, message: PublishMessage| {
+        node.apply(Command::Publish(Publish { messages: vec![message], producer: None }).scoped_to_user("ada"));
+        node.reopen();
+    };
+    let users = |node: &Node| -> Vec<String> {
+        events(node, MessageId("key")).iter().filter(|it| it.kind() == Replaced).map(|it| it.user.clone()).collect()
+    };
+
+    let mut node = Node::plain();
+    node.publish([replacing("old", 0)]);
+    node.receive(1);
+    replace(&mut node, replacing("new", 0));
+    node.fail(0, 100);
+    assert_eq!(users(&node), ["ada"], "a successor takes the place of a retry");
+
+    let mut node = with_delayed_exchange();
+    node.publish([replacing("old", 100)]);
+    replace(&mut node, held("new"));
+    node.run_until(10);
+    assert_eq!(users(&node), ["ada"], "the replacement leaves a delayed exchange");
+
+    for is_finished in [false, true] {
+        let mut node = with_delayed_exchange();
+        node.publish([held("old")]);
+        replace(&mut node, replacing("new", 0));
+        if is_finished {
+            node.start_worker(1);
+        }
+        node.run_until(10);
+        assert_eq!(users(&node), ["ada"], "the old message arrives after its replacement");
+    }
 }
 
 #[test]

@@ -90,11 +90,10 @@ pub fn store(
     let requested_ms = draft.due.resolve(now_ms, step.queues[queue_id].settings().default_delay_ms);
     let result = conflicts.resolve(conflicts.waiting.last(), options, requested_ms, now_ms);
     // A message that arrives from another queue is not the current user's.
-    if draft.row.version == 0 && options.needs_recall() {
-        for old in conflicts.waiting.iter().chain(&conflicts.partial) {
-            step.actor.select(old.position.sequence);
-        }
+    if draft.row.version == 0 {
+        step.actor.user().clone_into(&mut draft.row.publisher);
     }
+    conflicts.attribute_to(step, &draft.row.publisher);
     let (kept, served) = match conflicts.waiting.last() {
         Some(old) => {
             (conflicts.keep(step, queue_id, old, result)?.then_some((old.position.sequence, result)), BTreeSet::new())
@@ -173,6 +172,13 @@ pub fn growth(
 type Kept = (u64, ConflictResult);
 
 impl Conflicts {
+    /// Makes the history name `publisher` for the messages that are about to be replaced or rescheduled.
+    pub fn attribute_to(&self, step: &mut Step<'_, impl Store>, publisher: &str) {
+        for old in self.waiting.iter().chain(&self.partial) {
+            step.actor.attribute_conflict(old.position.sequence, publisher);
+        }
+    }
+
     /// Gives `old` its new due time if `result` keeps it, and returns whether it does.
     fn keep(
         &self,

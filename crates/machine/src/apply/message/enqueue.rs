@@ -74,6 +74,7 @@ impl Draft {
             is_tracked: false,
             published_ttl_ms: message.ttl_ms,
             moved_from: None,
+            publisher: String::new(),
             rank_offset: 0,
         };
         Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict, lease_lost: false }

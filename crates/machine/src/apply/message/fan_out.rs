@@ -13,7 +13,7 @@ use super::{conflict, overflow, version};
 use crate::apply::step::Step;
 use crate::command::{OnConflict, keys_bytes};
 use crate::limits::{BACKGROUND_COST_MAX, FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
-use crate::record::{HistoryEventKind, MessageRecord, Ticket, encoded_len};
+use crate::record::{HistoryEvent, HistoryEventKind, MessageRecord, Ticket, encoded_len};
 use crate::reply::Refusal;
 use crate::state::shared_bodies;
 use crate::store::{Store, StoreResult, key};
@@ -119,12 +119,13 @@ pub fn store_batch(
             return Ok(Progress::Reached(batch[done - 1]));
         }
         let copy = copy_for(step, *target, draft);
-        if version::is_superseded(step, *target, &copy.row, copy.row.version)? {
+        if let Some(user) = version::superseded_by(step, *target, &copy.row, copy.row.version)? {
             shared_bodies::release(step.store, copy.row.shared_body)?;
             let queue = step.queues.modify(*target);
             queue.totals.deduplicated += 1;
             let ticket = Ticket { message_id: key::hash(&copy.row.content.message_id), ..Ticket::default() };
-            queue.record_event(copy.row.version, &ticket, || HistoryEventKind::Replaced.into());
+            queue
+                .record_event(copy.row.version, &ticket, || HistoryEvent { user, ..HistoryEventKind::Replaced.into() });
             continue;
         }
         let lookups_before = step.budget.publish_cost();

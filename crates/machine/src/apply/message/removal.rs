@@ -96,7 +96,14 @@ pub fn end(
         && let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
         && row.replaces_in(queue_id)
     {
-        versions::finish(step.store, step.queues, queue_id, ticket.message_id, row.version_or(sequence))?;
+        versions::finish(
+            step.store,
+            step.queues,
+            queue_id,
+            ticket.message_id,
+            row.version_or(sequence),
+            &row.publisher,
+        )?;
     }
     let queue = step.queues.modify(queue_id);
     if let Some(kind) = removal.kind() {

@@ -99,6 +99,9 @@ pub fn yield_to_successor(
 ) -> StoreResult<()> {
     if let Some(found) = messages::locate(step.store, &step.queues[queue_id], successor)? {
         let Located { state, position, ticket: mut heir } = found;
+        if let Some(row) = message_records::read(step.store, queue_id, successor, &heir)? {
+            step.actor.attribute_conflict(sequence, &row.publisher);
+        }
         withdraw(step, queue_id, &found)?;
         step.timers.disarm_expiry(step.store, queue_id, successor, heir.expires_at_ms)?;
         heir.lease_lost |= ticket.lease_lost;

@@ -9,18 +9,18 @@ use crate::state::versions::Arrival;
 use crate::state::{Located, MessageState, message_records};
 use crate::store::{Position, Store, StoreResult, Timer};
 
-/// Returns whether a message with the given version must not be stored in a queue, because of a newer message.
-pub fn is_superseded(
+/// Returns the publisher of a newer message that keeps the given version out of a queue, if there is one.
+pub fn superseded_by(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     row: &MessageRecord,
     version: u64,
-) -> StoreResult<bool> {
+) -> StoreResult<Option<String>> {
     let (arrival, mut bytes_read) =
         (Arrival { queue: &step.queues[queue_id], row, version, now_ms: step.clock.now_ms() }, 0);
-    let is_superseded = arrival.is_superseded(step.store, step.recall_patterns, &mut bytes_read)?;
+    let publisher = arrival.superseded_by(step.store, step.recall_patterns, &mut bytes_read)?;
     step.budget.charge_background(0, 0, bytes_read as usize);
-    Ok(is_superseded)
+    Ok(publisher)
 }
 
 /// Returns a withdrawn message to its queue with a new due time, and returns `false` if it was superseded instead.
@@ -52,11 +52,15 @@ pub fn resolve_early_copy(step: &mut Step<'_, impl Store>, timer: Timer, ticket:
     Ok(())
 }
 
-/// Returns whether a delayed exchange holds a message that would have replaced an early copy there.
-fn has_held_replacement(step: &mut Step<'_, impl Store>, queue_id: u64, row: &MessageRecord) -> StoreResult<bool> {
+/// Returns the publisher of a message in a delayed exchange that would have replaced an early copy there.
+fn held_replacement_by(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    row: &MessageRecord,
+) -> StoreResult<Option<String>> {
     let page = step.upstream(queue_id).find_by_id(step.store, &row.content.message_id, row.version)?;
     step.budget.charge_background(0, 1 + page.sequences.len(), page.bytes_read as usize);
-    Ok(page.has_replacement(&step.queues[queue_id], row, step.recall_patterns))
+    Ok(page.replaced_by(&step.queues[queue_id], row, step.recall_patterns))
 }
 
 /// Applies the conflict rules to a withdrawn message. Returns its new ticket, or `None` if it has ended as replaced.
@@ -76,15 +80,19 @@ fn resolve(
         let version = row.version_or(to.sequence);
         let conflicts = has_action.then(|| conflict::find(step, queue_id, Identity::of(&row, version))).transpose()?;
         let keeps_other = conflicts.as_ref().is_some_and(|it| it.has_viable_waiting) && !row.replaces_in(queue_id);
-        if keeps_other
-            || is_superseded(step, queue_id, &row, version)?
-            || is_early_copy && has_held_replacement(step, queue_id, &row)?
-        {
+        let mut replaced_by =
+            if keeps_other { Some(row.publisher.clone()) } else { superseded_by(step, queue_id, &row, version)? };
+        if replaced_by.is_none() && is_early_copy {
+            replaced_by = held_replacement_by(step, queue_id, &row)?;
+        }
+        if let Some(publisher) = replaced_by {
+            step.actor.attribute_conflict(to.sequence, &publisher);
             removal::end(step, queue_id, to.sequence, &ticket, Removal::Replaced)?;
             return Ok(None);
         }
         if let Some(conflicts) = conflicts {
             ticket.lease_lost |= conflicts.has_lost_lease();
+            conflicts.attribute_to(step, &row.publisher);
             conflicts.replace_with(step, queue_id, to.sequence)?;
         }
     }

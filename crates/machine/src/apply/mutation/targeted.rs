@@ -188,7 +188,14 @@ fn recall_older_versions(
         return Ok(());
     }
     if step.meta.row().tracked_ids > 0 {
-        versions::finish(step.store, step.queues, queue_id, hash, step.meta.row().last_sequence + 1)?;
+        versions::finish(
+            step.store,
+            step.queues,
+            queue_id,
+            hash,
+            step.meta.row().last_sequence + 1,
+            step.actor.user(),
+        )?;
     }
     let queue = &step.queues[queue_id];
     let forgotten = queue.outcomes.appended().saturating_sub(ENDINGS_KEPT_MIN + ENDINGS_PER_ROW);

@@ -159,7 +159,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         if job.ticket.is_early_copy {
             let page = state.upstream(queue.id).find_by_id(store, &row.content.message_id, row.version)?;
             *bytes_read += page.bytes_read + page.sequences.len() as u64 * ROW_BYTES;
-            is_superseded |= page.has_replacement(queue, &row, &mut self.patterns);
+            is_superseded |= page.replaced_by(queue, &row, &mut self.patterns).is_some();
         }
         let hash = job.ticket.message_id;
         if arrival.may_conflict() && !self.rivals.contains_key(&hash) {
