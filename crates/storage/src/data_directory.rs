@@ -8,6 +8,7 @@
 //! | `FORMAT` | the format that the data adopted in a rolling upgrade, if any |
 //! | `WITNESS`, `votes/WITNESS` | the identity of the log, and its last acknowledged batch |
 //! | `CLOCK` | the cluster time known to the previous process; meaningless after a reboot |
+//! | `LOGOUTS` | the console logouts that are not yet committed, if any |
 //! | `LOCK` | locked by the process that uses the directory |
 //! | `DAMAGED` | marks the log as corrupt |
 //! | `damaged-N` | a quarantined log, kept until an operator deletes it |
