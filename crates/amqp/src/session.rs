@@ -477,7 +477,7 @@ impl Session {
         };
         let answer = match account {
             Ok(account) => {
-                let exclusive = ExclusiveQueues::new(account.client.clone());
+                let exclusive = ExclusiveQueues::new(account.client_for(self.from));
                 let _counted = GaugeGuard::new(&self.shared.metrics.connections);
                 self.login = Some(Login { account, exclusive, entered: None, _counted });
                 self.opened = Instant::now();
@@ -499,7 +499,7 @@ impl Session {
         let account = login.account.within(namespace);
         let permit = self.shared.vhost_connections.enter(&account.client_for(self.from), &account.user, &vhost).await;
         let answer = permit.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|permit| {
-            login.exclusive = ExclusiveQueues::new(account.client.clone());
+            login.exclusive = ExclusiveQueues::new(account.client_for(self.from));
             let _first_account = std::mem::replace(&mut login.account, account);
             login.entered = Some(OpenVhost { vhost, permit: Some(permit), _first_account });
         });

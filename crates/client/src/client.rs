@@ -139,8 +139,8 @@ impl Client {
 
     /// Returns a client that uses the same connections, for a gateway that makes calls for its own client at `address`.
     ///
-    /// If the gateway is among the server's `trusted_proxies`, the audit log shows that address. This does not apply to
-    /// publishers and consumers.
+    /// If the gateway is among the server's `trusted_proxies`, the audit log shows that address. Consumers are shown with
+    /// both addresses. For a publisher, use [`PublishMessage::client_address`].
     pub fn on_behalf_of(&self, address: SocketAddr) -> Client {
         Client { core: Arc::new(self.core.on_behalf_of(address)), ..self.clone() }
     }

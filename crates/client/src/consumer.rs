@@ -84,7 +84,7 @@ impl Consumer {
             queue: queue.clone(),
             consumer_id: consumer_id.clone(),
             worker: worker_name(options.worker.as_deref()),
-            client_address: options.client_address.map(|address| address.to_string()).unwrap_or_default(),
+            client_address: core.forwarded_for.map(|address| address.to_string()).unwrap_or_default(),
             credit: options.credit,
             session_timeout_ms: milliseconds(options.session_timeout),
             priority: options.priority,

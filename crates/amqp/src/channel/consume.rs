@@ -71,7 +71,6 @@ impl Channel {
         let (queue, window) = (queue.name, self.credit_window(&source, no_ack));
         let options = ConsumeOptions::default()
             .worker(&tag)
-            .client_address(self.context.address)
             .credit(window.credit())
             // Cap the consumer's flow-control credit at its prefetch count, because all consumers on a stream share a
             // fixed credit budget.
@@ -85,7 +84,7 @@ impl Channel {
             .memory(self.context.flow())
             .exclusive(exclusive)
             .priority(arguments.priority);
-        let consumer = match self.context.account.client.consume(&queue, options).await {
+        let consumer = match self.context.client().consume(&queue, options).await {
             Ok(consumer) => consumer,
             Err(Error::FailedPrecondition(_)) => return Err(in_exclusive_use(&queue)),
             Err(error) => return Err(queue_error(&queue, error)),

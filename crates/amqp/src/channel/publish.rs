@@ -46,6 +46,7 @@ impl Channel {
             self.transaction.is_none() && !matches!(delay, Some(Ok(Some(Delay::After(_) | Delay::Until(_)))))
         });
         let message = inbound::message(&exchange, &routing_key, additional_keys, content, &self.context.account.user)?;
+        let message = message.client_address(self.client_address.as_str());
         // An exchange may have been deleted since it was looked up.
         if self.transaction.as_ref().is_none_or(|transaction| transaction.publications.is_empty()) {
             self.exchanges.clear();
@@ -169,7 +170,7 @@ impl Channel {
             publications.into_iter().partition(|(info, _)| info.has_valid_destination);
         let (published, messages): (Vec<_>, Vec<_>) = publications.into_iter().unzip();
         let (acked, others) = split_atomic_acks(settled);
-        let committed = commit_atomically(&self.context.account.client, &messages, &acked).await;
+        let committed = commit_atomically(&self.context.client(), &messages, &acked).await;
         // Unroutable messages are dropped or returned, just as they would be without a transaction.
         let outcomes = match committed {
             Ok(_) => Vec::new(),

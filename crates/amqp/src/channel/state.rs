@@ -69,6 +69,8 @@ impl ChannelContext {
 #[derive(Debug)]
 pub struct Channel {
     pub(super) context: ChannelContext,
+    /// The client's address, formatted once for all of its publishes.
+    pub(super) client_address: String,
     pub(super) outbox: Outbox,
     pub(super) flow: Flow,
     /// The delivery that a background task is currently sending to the client, if any.
@@ -146,6 +148,7 @@ impl Channel {
                 .unacked_memory(context.account.client.namespace(), &context.account.user),
             unsettled: UnsettledCount::new(context.unsettled.clone()),
             sending: None,
+            client_address: context.address.map(|address| address.to_string()).unwrap_or_default(),
             context,
             outbox,
             last_queue: String::new(),

@@ -1,6 +1,5 @@
 //! Options for clients, publishers and consumers.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -221,8 +220,6 @@ pub struct ConsumeOptions {
     /// The name in [`Client::list_consumers`](crate::Client::list_consumers), truncated to 255 bytes. Defaults to
     /// `host:pid`.
     pub worker: Option<String>,
-    /// The address of the client for which a gateway consumes. Defaults to `None`.
-    pub client_address: Option<SocketAddr>,
     /// The maximum number of unacknowledged messages (the prefetch count), 1 to 10,000. Defaults to 100.
     pub credit: u32,
     /// The largest value that can be passed to [`Consumer::set_credit`](crate::Consumer::set_credit). Must not exceed
@@ -265,7 +262,6 @@ impl Default for ConsumeOptions {
         ConsumeOptions {
             consumer_id: None,
             worker: None,
-            client_address: None,
             credit: 100,
             credit_max: 0,
             session_timeout: Duration::ZERO,
@@ -290,12 +286,6 @@ impl ConsumeOptions {
     /// Sets [`ConsumeOptions::worker`].
     pub fn worker(mut self, name: impl Into<String>) -> ConsumeOptions {
         self.worker = Some(name.into());
-        self
-    }
-
-    /// Sets [`ConsumeOptions::client_address`].
-    pub fn client_address(mut self, address: Option<SocketAddr>) -> ConsumeOptions {
-        self.client_address = address;
         self
     }
 

@@ -37,7 +37,7 @@ pub(crate) struct Core {
     pub(crate) connections: Arc<Connections>,
     dialer: Dialer,
     /// The address of the gateway's client for which calls are made.
-    forwarded_for: Option<SocketAddr>,
+    pub(crate) forwarded_for: Option<SocketAddr>,
 }
 
 /// The retry policy of a call.

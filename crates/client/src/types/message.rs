@@ -54,6 +54,12 @@ impl PublishMessage {
         self
     }
 
+    /// Names the client (`ip:port`) for which a gateway sends this message through a shared publisher, for the audit log.
+    pub fn client_address(mut self, address: impl Into<String>) -> PublishMessage {
+        self.metadata.client_address = address.into();
+        self
+    }
+
     /// Makes the whole request fail with [`Error::Unroutable`](crate::Error::Unroutable) if this message is not routed
     /// to any queue.
     ///

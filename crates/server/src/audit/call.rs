@@ -1,6 +1,7 @@
 //! Collects the audit record of one call, and writes it when the call ends.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dwell_api::Payload;
@@ -20,6 +21,7 @@ const QUEUES_MAX: usize = 256;
 const SEQUENCES_MAX: usize = 100;
 
 /// The user, address, namespace and method of a call.
+#[derive(Clone)]
 pub struct Origin {
     pub user: Arc<str>,
     /// The client's address, or empty if it is unknown.
@@ -49,11 +51,25 @@ struct Record {
     effect: Effect,
     /// The number of messages that a bulk operation has changed in each queue.
     queues: BTreeMap<String, u64>,
+    /// The sequence numbers that a bulk operation has selected by handle, by queue.
+    handles: BTreeMap<String, Vec<u64>>,
 }
 
 impl CallAudit {
     pub fn new(log: Arc<AuditLog>, origin: Origin) -> CallAudit {
         CallAudit(Some(Arc::new(Call { log, class: Class::of(origin.method), origin, pending: Mutex::default() })))
+    }
+
+    /// Returns the record for one request on a stream, which a gateway may have sent for the clients at `addresses`.
+    ///
+    /// Anyone can claim to be a gateway, so the connection's address is kept. A node's own gateway has none.
+    pub fn for_clients<'a>(&self, addresses: impl IntoIterator<Item = &'a str>) -> CallAudit {
+        let mut addresses = addresses.into_iter();
+        let Some(call) = &self.0 else { return self.clone() };
+        let Some(first) = addresses.next().filter(|it| it.parse::<SocketAddr>().is_ok()) else { return self.clone() };
+        let client = fields::text(if addresses.all(|it| it == first) { first } else { "several clients" });
+        let from = if call.origin.from.is_empty() { client } else { format!("{client} via {}", call.origin.from) };
+        CallAudit::new(call.log.clone(), Origin { from: from.into(), ..call.origin.clone() })
     }
 
     /// Notes the call's arguments, if it will have a record. Of a stream, only the first request is kept.
@@ -80,6 +96,14 @@ impl CallAudit {
         let Some(call) = &self.0 else { return };
         if let Some(record) = &mut *call.pending.lock() {
             record.effect.count = Some(count);
+        }
+    }
+
+    /// Notes the validated handles of a bulk operation, of which its arguments show only the first.
+    pub fn selected(&self, handles: &BTreeMap<String, Vec<u64>>) {
+        let Some(call) = &self.0 else { return };
+        if let Some(record) = &mut *call.pending.lock() {
+            record.handles.clone_from(handles);
         }
     }
 
@@ -171,7 +195,12 @@ impl Call {
     }
 
     /// Writes a record. A call that is still running has no `outcome`.
-    fn write(&self, Record { arguments, result, effect, queues }: &Record, outcome: Option<Code>, error: &str) {
+    fn write(&self, record: &Record, outcome: Option<Code>, error: &str) {
+        let Record { arguments, result, effect, queues, handles } = record;
+        // Queues that are known to be unchanged are left out, so that invented names cannot inflate the log.
+        let is_uncertain = outcome == Some(Code::Unavailable) || queues.len() > QUEUES_MAX;
+        let handles: BTreeMap<_, _> =
+            handles.iter().filter(|(queue, _)| is_uncertain || queues.contains_key(*queue)).collect();
         let Origin { user, from, namespace, method } = &self.origin;
         // An operation on a namespace belongs to that namespace, whichever one the client has selected.
         let namespace = arguments["name"].as_str().filter(|_| method.ends_with("Namespace")).unwrap_or(namespace);
@@ -194,7 +223,7 @@ impl Call {
         let details = json!({
             "from": &**from, "namespace": fields::text(namespace), "queue": queue, "arguments": arguments,
             "count": effect.count, "queues": (!queues.is_empty()).then_some(queues), "result": result,
-            "error": fields::text(error),
+            "error": fields::text(error), "handles": (!handles.is_empty()).then_some(&handles),
         });
         self.log.record(self.limit(*effect, outcome), subject, details);
     }
@@ -240,6 +269,30 @@ mod tests {
 
     fn outline(records: Vec<Value>) -> Value {
         records.iter().map(|it| json!([it["event"], it["outcome"], it["count"]])).collect()
+    }
+
+    #[tokio::test]
+    async fn every_selected_handle_of_a_changed_queue_is_recorded() {
+        let (log, written) = AuditLog::in_memory();
+        let (audit, sequences) = (purge(&log, &[], false), Vec::from_iter(1..1000_u64));
+        audit.selected(&[("q".to_owned(), sequences.clone()), ("invented".to_owned(), vec![1])].into());
+        audit.changed("q", 999);
+        audit.progress(&v1::MutationProgress { done: true, ..Default::default() });
+        assert_eq!(written()[0]["handles"], json!({ "q": sequences }));
+    }
+
+    #[tokio::test]
+    async fn a_claimed_address_never_hides_that_of_the_connection() {
+        let (log, written) = AuditLog::in_memory();
+        let stream = call(&log, v1::PublishRequest::default());
+        for (addresses, from) in [
+            (["192.0.2.1:9", "192.0.2.1:9"], "192.0.2.1:9 via 10.0.0.7:1"),
+            (["192.0.2.1:9", "192.0.2.2:9"], "several clients via 10.0.0.7:1"),
+            (["nonsense", ""], "10.0.0.7:1"),
+        ] {
+            stream.for_clients(addresses).fail(&ErrorReason::PermissionDenied.status("no"));
+            assert_eq!(written()[0]["from"], from);
+        }
     }
 
     #[tokio::test]

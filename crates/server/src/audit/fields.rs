@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use dwell_machine::limits::MUTATE_HANDLES_MAX;
 use dwell_proto::FILE_DESCRIPTOR_SET;
 use prost::Name;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Value as Field};
@@ -61,6 +62,10 @@ fn value(field: &FieldDescriptor, content: &Field) -> Value {
             known.map_or(json!(number), |it| json!(it.name()))
         }
         Field::Message(it) => object(it),
+        // These numbers are all that identifies the affected messages.
+        Field::List(items) if field.name() == "sequences" && items.len() <= MUTATE_HANDLES_MAX => {
+            items.iter().map(|item| value(field, item)).collect()
+        }
         Field::List(items) => {
             let (shown, rest) = fitting(items.iter().map(|item| value(field, item)));
             Value::Array(shown.into_iter().chain(rest).collect())

@@ -119,6 +119,7 @@ export function encodeMessage(
     mandatory: false,
     independent: false,
     additionalRoutingKeys: [],
+    clientAddress: "",
   };
 }
 

@@ -26,9 +26,21 @@ async fn an_amqp_purge_through_a_follower_names_the_user_and_address() {
     let channel = connection.create_channel().await.unwrap();
     channel.queue_purge("jobs".into(), Default::default()).await.unwrap();
     channel.queue_delete("jobs".into(), Default::default()).await.unwrap_err();
+    let channel = connection.create_channel().await.unwrap();
+    assert!(channel.basic_consume("other".into(), "".into(), Default::default(), Default::default()).await.is_err());
+    let channel = connection.create_channel().await.unwrap();
+    let _confirm =
+        channel.basic_publish("".into(), "jobs".into(), Default::default(), b"body", Default::default()).await;
+    until("the denial closes the channel", async || !channel.status().connected()).await;
 
     let logs: String = cluster.nodes().iter().map(|node| std::fs::read_to_string(node.log_path()).unwrap()).collect();
-    for [kind, detail] in [["login", "password"], ["/RecallMatching", r#""count":1,"#], ["/DeleteQueue", "denied"]] {
+    for [kind, detail] in [
+        ["login", "password"],
+        ["/RecallMatching", r#""count":1,"#],
+        ["/DeleteQueue", "denied"],
+        ["/Consume", "denied"],
+        ["/PublishStream", "denied"],
+    ] {
         let parts = [kind, detail, r#""user":"ada""#, r#""from":"127.0.0.1:"#];
         assert!(logs.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}: {logs}");
     }

@@ -97,6 +97,9 @@ impl BulkMutator {
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let Selected { scope, filter, revoke, dry_run } = selected;
         self.check_scope(call, &scope)?;
+        if let Scope::Handles { sequences, .. } = &scope {
+            call.caller.audit().selected(sequences);
+        }
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let (mutator, call, progress) = (self.clone(), call.clone(), v1::MutationProgress::default());
         let mut run = Run { mutator, call, action, filter, revoke, dry_run, progress, unchanged: 0, responses };

@@ -23,10 +23,11 @@ impl ConsumerStream {
             let problem = format!("{number} is already attached to this stream");
             return Err(refused("consumer", problem));
         }
+        let audit = self.call.caller.audit().for_clients([attach.client_address.as_str()]);
         // Only the attach request needs authorization. A consumer's later requests can affect only the queue that it
         // attached to, and the stream is closed if the user's permissions change.
         if let Err(status) = self.call.caller.authorize(&attach) {
-            self.call.caller.audit().fail(&status);
+            audit.fail(&status);
             self.end(number, failure_of(status));
             return Ok(());
         }
@@ -44,7 +45,7 @@ impl ConsumerStream {
                 if attach.address.is_empty() { peer.to_owned() } else { format!("{} via {peer}", attach.address) };
         }
         if attach.exclusive_owner {
-            self.call.caller.audit().own_queue(&attach.queue);
+            audit.own_queue(&attach.queue);
         }
         attach.attachment = rand::random();
         attach.is_new_client = !reconnecting && attach.holding.is_empty() && started.unwrap_or(0) == 0;

@@ -19,6 +19,7 @@ use tonic::{Code, Status};
 
 use super::{PublishHandler, publish_results};
 use crate::admission::principal::fairness_key;
+use crate::audit::CallAudit;
 use crate::broker::context::CallContext;
 use crate::broker::error::{RequestError, redirected};
 use crate::status::{failure_of, unavailable};
@@ -108,12 +109,13 @@ impl PublishHandler {
                     let request_id = request.request_id;
                     let messages = request.publish.as_ref().map_or(&[][..], |publish| &publish.messages);
                     let took = estimated_cost(messages);
+                    let audit = call.caller.audit().for_clients(messages.iter().map(|it| it.client_address.as_str()));
                     since_yield += messages.len().max(1);
                     is_pipelined |= request.follows_refusal;
-                    let (confirm, pause) = match self.begin_publish(call, request, is_pipelined).await {
+                    let (confirm, pause) = match self.begin_publish(call, &audit, request, is_pipelined).await {
                         Ok((confirm, bytes)) => (Either::Left(confirm), self.admission.throttle_delay(bytes)),
                         Err(status) => {
-                            call.caller.audit().fail(&status);
+                            audit.fail(&status);
                             let pause = self.in_flight.cpu_scheduler().refused(fairness_key(), took);
                             (Either::Right(std::future::ready(Ok(refused(request_id, status)))), pause)
                         }
@@ -140,6 +142,7 @@ impl PublishHandler {
     async fn begin_publish(
         &self,
         call: &CallContext,
+        audit: &CallAudit,
         request: v1::PublishStreamRequest,
         is_pipelined: bool,
     ) -> Result<(impl Future<Output = Result<v1::PublishStreamResponse, Status>> + use<>, usize), Status> {
@@ -159,7 +162,7 @@ impl PublishHandler {
         };
         let pending = self.executor.group().proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
         let (namespace, metrics) = (self.namespace.clone(), self.published.clone());
-        let (bytes, audit) = (in_flight.bytes, call.caller.audit().clone());
+        let (bytes, audit) = (in_flight.bytes, audit.clone());
         let confirm = async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
             drop(in_flight);

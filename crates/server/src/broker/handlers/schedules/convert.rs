@@ -105,6 +105,7 @@ fn message_of(message: PublishMessage) -> v1::PublishMessage {
         additional_routing_keys: Vec::new(),
         queue: String::new(),
         on_conflict: None,
+        client_address: String::new(),
     }
 }
 
