@@ -120,8 +120,6 @@ impl Listed<4> for Binding {
         let mut value = json!(resources::Binding::from(dwell_proto::v1::Binding::from(self.clone())));
         // The HTTP API has the exchange in the request's path.
         value["exchange"] = json!(self.exchange);
-        // Removing a binding that an AMQP client made requires the types of its headers.
-        value["header_types"] = self.header_types.iter().map(|(key, kind)| (key, value_name(*kind))).collect();
         value
     }
 }

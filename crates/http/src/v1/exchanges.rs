@@ -1,5 +1,6 @@
 //! Exchanges and bindings.
 
+use dwell_proto::enums::ApiEnum as _;
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 use http::StatusCode;
@@ -158,6 +159,10 @@ pub struct Binding {
     /// The headers to match, for a headers exchange.
     #[serde(default)]
     headers: Headers,
+    /// The type that each of `headers` must have, such as `integer`. Other headers are compared as text. AMQP clients
+    /// set types, and removing their bindings requires the same ones.
+    #[serde(default)]
+    header_types: Headers,
     /// If true, one matching header is enough.
     #[serde(default)]
     match_any: bool,
@@ -165,23 +170,37 @@ pub struct Binding {
 
 impl Binding {
     fn with_source(self, exchange: String) -> Result<v1::Binding> {
-        let Binding { queue, to_exchange, routing_key, headers: Headers(headers), match_any } = self;
+        let Binding { queue, to_exchange, routing_key, headers: Headers(headers), header_types, match_any } = self;
         let destination = queue.map(Destination::Queue).xor(to_exchange.map(Destination::ToExchange));
         if destination.is_none() {
             return Err(Problem::invalid("set either `queue` or `to_exchange`"));
         }
-        Ok(v1::Binding { exchange, destination, routing_key, headers, match_any, ..Default::default() })
+        let header_types = header_types.0.into_iter().map(parse_header_type).collect::<Result<_>>()?;
+        Ok(v1::Binding { exchange, destination, routing_key, headers, header_types, match_any, ..Default::default() })
     }
 }
 
+fn parse_header_type((header, name): (String, String)) -> Result<(String, i32)> {
+    let Some(kind) = v1::HeaderType::from_public_name(&name) else {
+        let problem = format!("must contain only {}", v1::HeaderType::public_names());
+        return Err(Problem::invalid_field("header_types", problem));
+    };
+    Ok((header, kind.into()))
+}
+
+fn format_header_type((header, number): (String, i32)) -> Option<(String, String)> {
+    Some((header, v1::HeaderType::try_from(number).ok()?.public_name()?.to_owned()))
+}
+
 impl From<v1::Binding> for Binding {
-    fn from(v1::Binding { destination, routing_key, headers, match_any, .. }: v1::Binding) -> Binding {
+    fn from(v1::Binding { destination, routing_key, headers, header_types, match_any, .. }: v1::Binding) -> Binding {
         let (queue, to_exchange) = match destination {
             Some(Destination::Queue(name)) => (Some(name), None),
             Some(Destination::ToExchange(name)) => (None, Some(name)),
             None => (None, None),
         };
-        Binding { queue, to_exchange, routing_key, headers: Headers(headers), match_any }
+        let header_types = Headers(header_types.into_iter().filter_map(format_header_type).collect());
+        Binding { queue, to_exchange, routing_key, headers: Headers(headers), header_types, match_any }
     }
 }
 
