@@ -78,8 +78,9 @@ def test_totals_cover_only_the_users_queue(shared, user):
 def test_no_read_mentions_another_resource(user):
     sequence = user.items("/queues/mine/messages")[0]["sequence"]
     names = {"queue": "mine", "exchange": "mine", "schedule": "mine", "namespace": "default", "sequence": sequence}
+    user.fails(403, "permission_denied", "GET", "/connections")
     for method, path in user.operations():
-        if method == "GET":
+        if method == "GET" and path != "/connections":
             query = {"id": "mine"} if path.endswith("history") else {}
             assert "secret" not in str(user.get(path.format(**names), **query))
 

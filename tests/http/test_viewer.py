@@ -24,7 +24,8 @@ def test_only_browse_reveals_content(shared):
     viewer, browser = shared.client(shared.add_user(view=".*")), shared.client(shared.add_user(browse=".*"))
     sequence = browser.items("/queues/jobs/messages")[0]["sequence"]
     names = {"queue": "jobs", "exchange": "jobs", "schedule": "jobs", "namespace": "default", "sequence": sequence}
-    for path in [path.format(**names) for method, path in viewer.operations() if method == "GET"]:
+    browser.fails(403, "permission_denied", "GET", "/connections")
+    for path in {path.format(**names) for method, path in viewer.operations() if method == "GET"} - {"/connections"}:
         query = {"sequence": sequence} if path.endswith("history") else {}
         admins, browsers, viewers = [api.request("GET", path, params=query) for api in [shared.api, browser, viewer]]
         assert (browsers.status_code, "secret" in browsers.text) == (admins.status_code, "secret" in admins.text), path

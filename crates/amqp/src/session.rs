@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dwell_client::Error;
 use dwell_pools::DeliveryMemory;
-use dwell_transport::{CertificateName, Connection as Socket};
+use dwell_transport::{CertificateName, Connection as Socket, ConnectionLabels};
 use futures::FutureExt as _;
 use futures::future::join;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -85,6 +85,7 @@ pub struct Shared {
 struct Session {
     shared: Arc<Shared>,
     from: Option<SocketAddr>,
+    labels: ConnectionLabels,
     /// The identity in the client's certificate, if certificate authentication is enabled.
     certificate: Option<CertificateName>,
     connection: Connection,
@@ -144,7 +145,7 @@ struct OpenVhost {
 
 /// Serves a connection until either side closes it.
 pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
-    let from = socket.remote().address;
+    let (from, labels) = (socket.remote().address, socket.remote().labels.clone());
     let certificate = socket.remote().certificate.clone().filter(|_| shared.accepts_certificates);
     let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket));
     match shared.stopping.run_until_cancelled(greeting).await {
@@ -167,6 +168,7 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
         body_deadline: now,
         shared,
         from,
+        labels,
         certificate,
         connection,
         events: vec![first],
@@ -478,6 +480,7 @@ impl Session {
         let answer = match account {
             Ok(account) => {
                 let exclusive = ExclusiveQueues::new(account.client_for(self.from));
+                self.labels.set_user(&account.user);
                 let _counted = GaugeGuard::new(&self.shared.metrics.connections);
                 self.login = Some(Login { account, exclusive, entered: None, _counted });
                 self.opened = Instant::now();
@@ -501,6 +504,7 @@ impl Session {
         let answer = permit.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|permit| {
             login.exclusive = ExclusiveQueues::new(account.client_for(self.from));
             let _first_account = std::mem::replace(&mut login.account, account);
+            self.labels.set_namespace(namespace);
             login.entered = Some(OpenVhost { vhost, permit: Some(permit), _first_account });
         });
         self.connection.entered(answer, &mut self.events);

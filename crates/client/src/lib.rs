@@ -100,6 +100,7 @@ pub use dwell_proto::v1::{
     TimeZoneSource, User, binding::Destination, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_proto::v1::{CalendarUnit, GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
+pub use dwell_proto::v1::{ClientConnection, ClientProtocol};
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,
     HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,

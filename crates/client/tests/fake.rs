@@ -574,6 +574,13 @@ impl Cluster for Service {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 
+    async fn list_connections(
+        &self,
+        _: Request<v1::ListConnectionsRequest>,
+    ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn create_snapshot(
         &self,
         _request: Request<v1::CreateSnapshotRequest>,

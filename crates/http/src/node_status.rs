@@ -8,7 +8,7 @@ use futures::future::join_all;
 use crate::caller::Caller;
 
 /// The time after which a node is reported as unreachable.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+pub const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub type Report = v1::GetClusterStatusResponse;
 

@@ -25,6 +25,7 @@ mod schedules;
 mod permissions;
 mod namespaces;
 mod cluster;
+mod connections;
 mod sso;
 mod session;
 pub mod resources;
@@ -71,7 +72,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
 }
 
 fn cluster_wide() -> OpenApiRouter<AppState> {
-    namespaces::routes().merge(cluster::routes()).merge(session::routes())
+    namespaces::routes().merge(cluster::routes()).merge(connections::routes()).merge(session::routes())
 }
 
 pub fn routes(app: &AppState) -> Router<AppState> {

@@ -10,7 +10,7 @@
 //! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
 //! | `queue_health` | samples of queue statistics, and the status of queues |
-//! | `telemetry` | metrics and traces |
+//! | `telemetry` | metrics, traces and the list of open connections |
 //! | `audit` | the audit log |
 //! | `auth` | authentication and permissions |
 //! | `broker` | request validation and handlers |

@@ -24,6 +24,7 @@ use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::reclaim::bound_log;
 use dwell_consensus::peer;
+use dwell_proto::v1::ClientProtocol;
 use dwell_transport::{Incoming, KeepAlive, Transport};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryStreamExt as _};
@@ -68,6 +69,7 @@ use crate::router::admit::Router;
 use crate::router::fence::Fences;
 use crate::single_sign_on::mapping::GroupMapping;
 use crate::single_sign_on::service::SignOnService;
+use crate::telemetry::connections::OpenConnections;
 use crate::telemetry::metrics::PublishMetrics;
 use crate::telemetry::traces::Traces;
 
@@ -141,6 +143,9 @@ impl Node {
         memory_budget::register_metrics(budget.limit_bytes, &delivery_memory, &registry)?;
         let stopping = Shutdown::default();
         let amqp_incoming = amqp_gateway::listen(&config, &*environment.amqp_transport).await?;
+        let connections = OpenConnections::default();
+        let client_incoming = connections.track(client_incoming, ClientProtocol::Grpc);
+        let amqp_incoming = amqp_incoming.map(|incoming| connections.track(incoming, ClientProtocol::Amqp));
         let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
         let api = HttpApi::bind(&config, environment.api_transport.as_deref(), &registry).await?;
         let traces = Traces::start(&config, &registry)?;
@@ -161,6 +166,7 @@ impl Node {
             in_flight,
             delivery_memory,
             traces,
+            connections,
             cluster_view,
             catalog_sync,
             replica_health,

@@ -1,5 +1,6 @@
-//! Prometheus metrics and OpenTelemetry traces.
+//! Prometheus metrics, OpenTelemetry traces and the list of open connections.
 
+pub mod connections;
 pub mod metrics;
 pub mod process;
 pub mod traces;

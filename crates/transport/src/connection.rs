@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-use crate::{ConnectionSlot, NodeCertificate, PeerCertificate, VerifiedPassword, WriteGate};
+use crate::{ConnectionLabels, ConnectionSlot, NodeCertificate, PeerCertificate, VerifiedPassword, WriteGate};
 
 /// The length of the HTTP/2 client connection preface, in bytes (RFC 9113, section 3.4).
 pub(crate) const PREFACE_BYTES: usize = 24;
@@ -59,6 +59,8 @@ pub struct Remote {
     pub session_id: Option<String>,
     /// A handle for delaying or failing writes to the peer.
     pub write_gate: WriteGate,
+    /// The names under which the connection is listed.
+    pub labels: ConnectionLabels,
 }
 
 impl Remote {

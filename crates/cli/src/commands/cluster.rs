@@ -1,5 +1,6 @@
 //! `dwell cluster`: status, membership and maintenance.
 
+mod connections;
 mod digest;
 mod placement;
 mod salvage;
@@ -32,6 +33,10 @@ pub enum ClusterCommand {
     ///
     /// With --namespace, shows the replicas of that namespace.
     Status,
+    /// List the gRPC and AMQP client connections of every node
+    ///
+    /// If a node does not respond, lists the connections of the others and fails.
+    Connections,
     /// Add a node to the cluster (idempotent)
     ///
     /// Start the node with `dwell server --join` first. It becomes a voting member once it has caught up.
@@ -109,6 +114,7 @@ pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::R
     };
     match command {
         ClusterCommand::Status => status::run(global).await,
+        ClusterCommand::Connections => connections::run(&global.without_namespace()).await,
         ClusterCommand::Add { node_id, peer_address, client_address, wait } => {
             let changed =
                 global.without_namespace().client()?.add_member(node_id, peer_address, client_address, wait).await?;

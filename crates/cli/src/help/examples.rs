@@ -163,6 +163,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Show replica moves in progress", "dwell cluster moves"),
     ("Remove node 4", "dwell cluster remove 4"),
     ("Make node 2 the leader", "dwell cluster transfer-leader 2"),
+    ("Find out which clients are connected", "dwell cluster connections"),
     ("Take a snapshot on every node", "dwell cluster snapshot"),
     ("Check that all replicas have the same state", "dwell cluster digest"),
     ("Check node 2 for corruption", "dwell cluster scrub 2"),

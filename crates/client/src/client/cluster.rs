@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::client::Client;
+use crate::client::{Client, PAGE};
 use crate::connection::attempt_error::AttemptError;
 use crate::connection::channel::Channel;
 use crate::connection::retry::Policy;
@@ -266,6 +266,26 @@ impl Client {
     /// Creates a snapshot on the node at `address` and waits for it to complete. Does not retry or fail over.
     pub async fn create_snapshot(&self, address: &str) -> Result<v1::CreateSnapshotResponse, Error> {
         self.call_node(address, SNAPSHOT_TIMEOUT, |channel| channel.call(v1::CreateSnapshotRequest {})).await
+    }
+
+    /// Returns the gRPC and AMQP client connections of the node at `address`, oldest first. Does not retry.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::PermissionDenied`] unless the user is an administrator.
+    pub async fn list_connections(&self, address: &str) -> Result<Vec<v1::ClientConnection>, Error> {
+        let max_wait = self.core.options.attempt_timeout + self.core.login_wait();
+        let (mut connections, mut page_token) = (Vec::new(), 0);
+        loop {
+            let request = v1::ListConnectionsRequest { page_size: PAGE, page_token, ..Default::default() };
+            let page: v1::ListConnectionsResponse =
+                self.call_node(address, max_wait, |channel| channel.call(request)).await?;
+            connections.extend(page.connections);
+            page_token = page.next_page_token;
+            if page_token == 0 {
+                return Ok(connections);
+            }
+        }
     }
 
     /// Makes a potentially long-running call to one node, directly or through another node, without retries.

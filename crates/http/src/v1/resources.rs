@@ -2,6 +2,7 @@
 //!
 //! `dwell --output json` prints the same types, so that a script can read either source.
 
+pub use super::connections::ClientConnection;
 pub use super::exchanges::{Binding, Exchange};
 pub use super::failures::{ErrorGroup, JobHistory};
 pub use super::message::Message;

@@ -164,6 +164,10 @@ operations! {
         // Any user may read the cluster status, because clients need it to find the leader.
         GetClusterStatusRequest => cluster.get_cluster_status, |_| vec![User];
     }
+    Profile::new(Scope::Replica, Size::Small) => {
+        // Connections reveal the users and addresses of every namespace.
+        ListConnectionsRequest => cluster.list_connections, |_| vec![Administrator];
+    }
     Profile { is_diagnostic: true, uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
         // Computing a state digest is restricted, because it reads all of a replica's data.
         GetStateDigestRequest => cluster.get_state_digest, |_| vec![Administrator];

@@ -22,6 +22,7 @@ use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::restore::Restorer;
 use crate::namespaces::scrubber::Scrubber;
 use crate::queue_health::QueueMonitor;
+use crate::telemetry::connections::OpenConnections;
 use crate::telemetry::metrics::PublishMetrics;
 use crate::telemetry::traces::Traces;
 
@@ -56,6 +57,8 @@ pub struct Resources {
     pub delivery_memory: DeliveryMemory,
     /// Records tracing spans for messages.
     pub traces: Traces,
+    /// This node's open client connections.
+    pub connections: OpenConnections,
     /// This node's view of the namespaces and their placement.
     pub cluster_view: ClusterView,
     /// The state of this node's copy of the namespaces and users.

@@ -100,7 +100,7 @@ fn optional_name(field: &str, text: &str) -> Checked<()> {
 }
 
 /// Checks that a string is not too long. An empty string is allowed.
-fn text(field: &str, text: &str) -> Checked<()> {
+pub fn text(field: &str, text: &str) -> Checked<()> {
     size_at_most(field, text.len(), NAME_BYTES_MAX)
 }
 

@@ -100,6 +100,7 @@ impl Router {
         let login = if call.is_public() { None } else { self.authenticate(&mut call).await? };
         let slot = self.in_flight.open_call(call.principal(), call.is_public())?;
         let (mut target, catalog) = self.targets.resolve(&mut call).await?;
+        call.label_connection();
         if call.returns_leases()
             && let Some(remote) = call.head.extensions().get::<Remote>()
         {

@@ -3,6 +3,7 @@
 use dwell_machine::limits::HEADERS_BYTES_MAX;
 use dwell_proto::v1::ErrorReason;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
+use dwell_transport::Remote;
 use http::{HeaderMap, HeaderValue, Method, Request, header};
 use tonic::Status;
 use tonic::body::Body;
@@ -34,7 +35,7 @@ impl Visitor<Profile> for ProfileOf {
 
 impl Call {
     /// Creates a call from a request head. The head must contain the RPC path, the metadata, and a
-    /// [`dwell_transport::Remote`] extension that identifies the client.
+    /// [`Remote`] extension that identifies the client.
     pub fn new(head: Request<()>) -> Call {
         let path = head.uri().path();
         // An unknown operation is forwarded, because the leader may run a newer version.
@@ -55,6 +56,17 @@ impl Call {
     /// Returns the user or source address whose resource limits apply to the call.
     pub fn principal(&self) -> Principal {
         Principal::of(&self.head)
+    }
+
+    /// Records the call's user and namespace on its connection. Both must have been verified.
+    pub(super) fn label_connection(&self) {
+        let Some(Remote { labels, .. }) = self.head.extensions().get::<Remote>() else { return };
+        if let Some(user) = self.metadata().get(metadata::CALLER).and_then(|user| user.to_str().ok()) {
+            labels.set_user(user);
+        }
+        if self.scope() == Some(Scope::Namespace) {
+            labels.set_namespace(self.named_namespace().as_deref().unwrap_or(DEFAULT_NAMESPACE));
+        }
     }
 
     /// Converts the call to a gRPC request.

@@ -321,6 +321,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         // Request the digest at a log index that has already been applied. An idle cluster may never write another
         // entry, so waiting for a later index could hang.
         ("Cluster/GetStateDigest", v1::GetStateDigestRequest { at_index: Some(1) }.encode_to_vec(), "a"),
+        ("Cluster/ListConnections", list(), "a"),
         ("Cluster/Scrub", list(), "a"),
         ("Cluster/CreateSnapshot", list(), "a"),
         ("Backups/CreateBackup", list(), "a"),

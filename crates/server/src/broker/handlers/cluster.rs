@@ -1,4 +1,4 @@
-//! Status, digest, scrub and snapshot operations on this replica.
+//! Status, connection, digest, scrub and snapshot operations on this replica.
 
 mod scrub;
 
@@ -17,11 +17,14 @@ use crate::admission::watermarks::{DiskSpace, Watermarks};
 use crate::broker::context::{AbsentReplica, CallContext};
 use crate::broker::error::{NamespaceError, RequestError};
 use crate::broker::executor::Executor;
+use crate::broker::page::Page;
 use crate::broker::resources::Resources;
+use crate::broker::validate;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::scrubber::Scrubber;
+use crate::telemetry::connections::OpenConnections;
 
 /// The maximum time that a digest request waits for the log to reach the requested index.
 const DIGEST_REACH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,6 +46,7 @@ pub struct ClusterHandler {
     replica_health: ReplicaHealth,
     watermarks: Watermarks,
     scrubber: Scrubber,
+    connections: OpenConnections,
     stopping: Shutdown,
 }
 
@@ -56,6 +60,7 @@ impl ClusterHandler {
             replica_health: resources.replica_health.clone(),
             watermarks: resources.watermarks.clone(),
             scrubber: resources.scrubber.clone(),
+            connections: resources.connections.clone(),
             stopping: resources.stopping.clone(),
         }
     }
@@ -143,6 +148,27 @@ impl ClusterHandler {
             rows: digest.rows,
             row_bytes: digest.bytes,
         })
+    }
+
+    pub async fn list_connections(
+        &self,
+        _: &CallContext,
+        request: v1::ListConnectionsRequest,
+    ) -> Result<v1::ListConnectionsResponse, RequestError> {
+        validate::text("contains", &request.contains)?;
+        let page_size = validate::page_size(request.page_size)?;
+        let page = Page::new(self.connections.list(&request.contains, request.page_token, page_size + 1), page_size);
+        let (next_page_token, now_ms) = (page.last().map_or(0, |last| last.id), self.clock.now_ms());
+        let connections = page.items.into_iter().map(|open| v1::ClientConnection {
+            node_id: self.executor.group().node_id,
+            id: open.id,
+            protocol: open.protocol.into(),
+            address: open.address,
+            user: open.labels.user(),
+            namespace: open.labels.namespace(),
+            connected_at_ms: now_ms.saturating_sub(open.accepted_at.elapsed().as_millis() as u64) as i64,
+        });
+        Ok(v1::ListConnectionsResponse { connections: connections.collect(), next_page_token })
     }
 
     pub async fn scrub(
