@@ -5,7 +5,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -91,18 +91,27 @@ struct ExchangePage {
     next_page_token: Option<String>,
 }
 
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct ExchangeSearch {
+    /// The text with which the name must start.
+    prefix: String,
+}
+
 /// List exchanges
 ///
 /// Returns the exchanges on which the user has a permission, ordered by name.
 #[utoipa::path(
-    get, path = "/exchanges", tag = "Exchanges", params(Paging),
+    get, path = "/exchanges", tag = "Exchanges", params(ExchangeSearch, Paging),
     responses((status = 200, body = ExchangePage))
 )]
 async fn list_exchanges(
     caller: Caller,
+    Query(ExchangeSearch { prefix }): Query<ExchangeSearch>,
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<ExchangePage>> {
-    let page = caller.read(v1::ListExchangesRequest { page_size, page_token, ..Default::default() }).await?;
+    let page = caller.read(v1::ListExchangesRequest { prefix, page_size, page_token, exact: false }).await?;
     Ok(Json(ExchangePage { exchanges: convert_all(page.exchanges), next_page_token: present(page.next_page_token) }))
 }
 
