@@ -83,6 +83,39 @@ fn a_replacement_waits_for_the_running_version() {
 }
 
 #[test]
+fn a_suspect_is_the_obstacle_until_a_consumer_is_idle() {
+    let mut node = Node::new(QueueSettings { attempts_max: 6, ..Default::default() });
+    node.attach(1, 1);
+    node.publish([job("poison")]);
+    node.attach(2, 3);
+    node.publish([job("other")]);
+    node.crash(1);
+    assert_eq!(obstacle(&node), Some(Obstacle::Suspect));
+    node.ack(1);
+    assert_eq!(obstacle(&node), None);
+}
+
+#[test]
+fn only_an_amqp_delay_queue_awaits_expiry() {
+    let amqp = Some(AmqpSettings::default());
+    for (amqp, message_ttl_ms, was_consumed, expected) in [
+        (amqp, HOUR_MS, false, Obstacle::AwaitingExpiry),
+        (amqp, HOUR_MS, true, Obstacle::NoConsumers),
+        (amqp, 0, false, Obstacle::NoConsumers),
+        (None, HOUR_MS, false, Obstacle::NoConsumers),
+    ] {
+        let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("work".into()) });
+        let mut node = Node::new(QueueSettings { amqp, message_ttl_ms, dead_letter, ..Default::default() });
+        node.publish([job("a"), job("b")]);
+        if was_consumed {
+            node.receive(1);
+            node.ack(0);
+        }
+        assert_eq!(obstacle(&node), Some(expected));
+    }
+}
+
+#[test]
 fn a_dead_letter_needs_no_consumer() {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
     let mut node = Node::new(QueueSettings { dead_letter, ..Default::default() });

@@ -96,6 +96,18 @@ fn a_delayed_exchange_waits_while_the_disk_is_critically_low() {
 }
 
 #[test]
+fn a_low_disk_is_the_obstacle_of_a_holding_queue_until_routing_resumes() {
+    let mut fixture = with_delayed_backlog(10);
+    for (limits, expected) in [(CRITICAL, Some(Obstacle::LowDisk)), (StorageLimits::default(), None)] {
+        fixture.run(Command::SetStorageLimits(limits));
+        due_at(&mut fixture, 100);
+        let vitals = fixture.machine.vitals(&fixture.store, "later@delayed").unwrap().unwrap();
+        assert_eq!(vitals.waiting_since_ms.is_some(), expected.is_some());
+        assert_eq!(vitals.obstacle, expected);
+    }
+}
+
+#[test]
 fn rescheduling_a_delayed_backlog_does_not_bypass_the_pause() {
     let mut fixture = with_delayed_backlog(1_000_000);
     fixture.run(Command::SetStorageLimits(CRITICAL));

@@ -202,8 +202,16 @@ mod tests {
     #[test]
     fn waiting_becomes_late_unless_the_queue_is_meant_for_it() {
         assert_eq!(waiting(Obstacle::NoConsumers, LATE_AFTER_MS - 1).status(), QueueStatus::Waiting);
-        assert_eq!(waiting(Obstacle::NoConsumers, LATE_AFTER_MS).status(), QueueStatus::Late);
-        assert_eq!(waiting(Obstacle::DeadLetter, LATE_AFTER_MS).status(), QueueStatus::Waiting);
+        for (obstacle, status, cause) in [
+            (Obstacle::NoConsumers, QueueStatus::Late, WaitCause::NoConsumers),
+            (Obstacle::LowDisk, QueueStatus::Late, WaitCause::LowDisk),
+            (Obstacle::Suspect, QueueStatus::Late, WaitCause::Suspect),
+            (Obstacle::DeadLetter, QueueStatus::Waiting, WaitCause::DeadLetters),
+            (Obstacle::AwaitingExpiry, QueueStatus::Waiting, WaitCause::AwaitingExpiry),
+        ] {
+            let queue = waiting(obstacle, LATE_AFTER_MS);
+            assert_eq!((queue.status(), queue.cause()), (status, cause));
+        }
     }
 
     #[test]
