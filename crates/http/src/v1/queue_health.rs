@@ -42,6 +42,10 @@ pub struct QueueHealth {
     explanation: String,
     /// The sequence number of the message that a blocked group waits for.
     blocking_sequence: Option<u64>,
+    /// The number of delivery attempts that ended in about the last 5 minutes.
+    recent_attempts: u64,
+    /// The number of those attempts that failed, even if their messages were then retried or dead-lettered.
+    recent_failures: u64,
 }
 
 impl From<v1::QueueHealth> for QueueHealth {
@@ -51,6 +55,8 @@ impl From<v1::QueueHealth> for QueueHealth {
             cause: WaitCause::from_proto(health.cause),
             explanation: health.explanation,
             blocking_sequence: present(health.blocking_sequence),
+            recent_attempts: health.recent_attempts,
+            recent_failures: health.recent_failures,
         }
     }
 }

@@ -64,7 +64,14 @@ impl Assessment {
             _ => 0,
         };
         let explanation = self.explain(may_browse);
-        v1::QueueHealth { status: self.status().into(), cause: self.cause().into(), explanation, blocking_sequence }
+        v1::QueueHealth {
+            status: self.status().into(),
+            cause: self.cause().into(),
+            explanation,
+            blocking_sequence,
+            recent_attempts: self.activity.attempts,
+            recent_failures: self.activity.failures,
+        }
     }
 
     fn lateness_ms(&self) -> u64 {
@@ -218,7 +225,8 @@ mod tests {
     fn rare_failures_do_not_make_a_queue_failing() {
         for (attempts, status) in [(10, QueueStatus::Failing), (11, QueueStatus::Healthy)] {
             let activity = Activity { rates: None, attempts, failures: 1 };
-            assert_eq!(Assessment { vitals: Vitals::default(), activity, now_ms: 0 }.status(), status);
+            let health = Assessment { vitals: Vitals::default(), activity, now_ms: 0 }.to_api(false);
+            assert_eq!((health.status(), health.recent_failures, health.recent_attempts), (status, 1, attempts));
         }
     }
 

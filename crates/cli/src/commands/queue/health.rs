@@ -21,6 +21,9 @@ pub fn status_text(health: &QueueHealth) -> String {
         (status @ (QueueStatus::Late | QueueStatus::Waiting), cause) => {
             format!("{}: {}", value_name(status), value_name(cause).replace('_', " "))
         }
+        (QueueStatus::Failing, _) if health.recent_failures > 0 => {
+            format!("failing: {}/{} attempts", health.recent_failures, health.recent_attempts)
+        }
         (status, _) => value_name(status).to_owned(),
     }
 }
