@@ -5,9 +5,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange, get,
-    import, man, mutate, namespace, permission, pod, policy, publish, queue, receive, schedule, search, server,
-    session, test_server, time_zones, timeline, user, version,
+    amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange,
+    finished, get, import, man, mutate, namespace, permission, pod, policy, publish, queue, receive, schedule, search,
+    server, session, test_server, time_zones, timeline, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -98,6 +98,8 @@ pub enum Command {
     Get(get::GetArguments),
     /// Show every attempt of a job with its error, across dead-letter queues
     Attempts(attempts::AttemptsArguments),
+    /// List the jobs that have left a queue, most recent first
+    Finished(finished::FinishedArguments),
     /// Group dead letters, failed messages and retries by error
     Errors(error_groups::ErrorsArguments),
     /// List the messages in a queue without consuming them
@@ -178,6 +180,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Retry(arguments) => Box::pin(mutate::retry(global, arguments)),
         Command::Redrive(arguments) => Box::pin(mutate::redrive(global, arguments)),
         Command::Attempts(arguments) => Box::pin(attempts::run(global, arguments)),
+        Command::Finished(arguments) => Box::pin(finished::run(global, arguments)),
         Command::Errors(arguments) => Box::pin(error_groups::run(global, arguments)),
         Command::Get(arguments) => Box::pin(get::run(global, arguments)),
         Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),

@@ -12,6 +12,7 @@ pub mod consume;
 pub mod dev;
 pub mod error_groups;
 pub mod exchange;
+pub mod finished;
 pub mod get;
 pub mod import;
 pub mod man;

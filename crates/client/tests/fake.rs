@@ -471,6 +471,13 @@ impl Inventory for Service {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 
+    async fn list_finished_jobs(
+        &self,
+        _: Request<v1::ListFinishedJobsRequest>,
+    ) -> Result<Response<v1::ListFinishedJobsResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn list_error_groups(
         &self,
         _: Request<v1::ListErrorGroupsRequest>,

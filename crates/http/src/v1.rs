@@ -17,6 +17,7 @@ mod queues;
 mod search;
 mod dead_letters;
 mod failures;
+mod finished_jobs;
 mod timeline;
 mod exchanges;
 mod protocol_data;
@@ -65,6 +66,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(queue_health::routes())
         .merge(dead_letters::routes())
         .merge(failures::routes())
+        .merge(finished_jobs::routes())
         .merge(timeline::routes())
         .merge(exchanges::routes())
         .merge(schedules::routes())

@@ -11,6 +11,7 @@ pub(crate) mod error_groups;
 pub(crate) mod search;
 
 pub(crate) mod history;
+pub(crate) mod finished_jobs;
 mod dry_run;
 pub(crate) mod growth;
 pub(crate) mod authorization;

@@ -5,6 +5,7 @@ mod demand;
 mod error_groups;
 mod failed;
 mod failure_details;
+mod finished;
 mod fixture;
 mod groups;
 mod group_order;

@@ -48,6 +48,9 @@ async fn get_shows_errors_snoozes_and_endings_of_a_reused_id() {
     let messages = shell.query("get jobs --message-id a").await;
     let states: Vec<_> = messages.iter().map(|message| message["state"].as_str().unwrap()).collect();
     assert_eq!(states, ["recalled", "acknowledged"]);
+    let finished = shell.query("finished jobs --outcome acknowledged --limit 1").await;
+    assert_eq!(finished[0]["id"], "a");
+    shell.run_failing("finished jobs --outcome delivered", "must end a job").await;
     shell.run_failing("recall jobs --message-id a", "already acknowledged").await;
 }
 
@@ -89,6 +92,7 @@ async fn an_update_keeps_the_rest_of_a_limit_and_can_clear_it() {
     shell.run_ok("queue update jobs --rate-limit none --history none").await;
     assert!(shell.query("queue describe jobs").await[0]["settings"]["rate_limit"].is_null());
     shell.run_failing("get jobs --message-id a", "history is disabled").await;
+    shell.run_failing("finished jobs", "records no history").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,6 +27,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("history.retention_ms", "--history-retention"),
     ("horizons_ms", "--within"),
     ("message_id", "--id"),
+    ("outcomes", "--outcome"),
     ("rate_limit.burst", "--rate-burst"),
     ("routing_key", "--key"),
     ("routing_key", "--queue"),

@@ -86,6 +86,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Show a message by sequence number", "dwell get orders 7"),
     ("Show what happened to the messages with an ID", "dwell get orders --message-id order-42"),
     ("Find out why a job failed", "dwell attempts orders --message-id order-42"),
+    ("List the last jobs that succeeded", "dwell finished orders --outcome acknowledged"),
     ("List the most common errors in a dead-letter queue", "dwell errors orders.dead"),
     ("List the errors of all jobs that await a retry", "dwell errors --retrying"),
     ("Search all queues for an ID", "dwell get --message-id order-42"),

@@ -108,7 +108,10 @@ fn list_item(argument: &Arg) -> String {
     let mut lines = vec![format!("- `{argument}`: {}", parts.join(" "))];
     for value in argument.get_possible_values() {
         // Boolean options already show their values in the placeholder.
-        if !value.is_hide_set() && !matches!(value.get_name(), "true" | "false") {
+        if !argument.is_hide_possible_values_set()
+            && !value.is_hide_set()
+            && !matches!(value.get_name(), "true" | "false")
+        {
             let help = value.get_help().map(|help| format!(": {help}")).unwrap_or_default();
             lines.push(format!("  - `{}`{help}", value.get_name()));
         }

@@ -36,6 +36,7 @@ fn json_name(name: &str) -> &str {
         "message_id" => "id",
         "message_id_prefix" => "id_prefix",
         "months" => "every_months",
+        "outcomes" => "outcome",
         name => name.strip_suffix("_ms").unwrap_or(name),
     }
 }

@@ -5,6 +5,7 @@
 pub use super::connections::ClientConnection;
 pub use super::exchanges::{Binding, Exchange};
 pub use super::failures::{ErrorGroup, JobHistory};
+pub use super::finished_jobs::FinishedJob;
 pub use super::message::Message;
 pub use super::namespaces::Namespace;
 pub use super::queue_health::{QueueConsumer, QueueSample};

@@ -3,6 +3,7 @@
 use super::core::Machine;
 use crate::limits::{HISTORY_EVENTS_MAX, QUERY_READ_BYTES_MAX};
 use crate::record::HistoryEvent;
+use crate::state::Queue;
 use crate::store::{StoreRead, StoreResult, key};
 
 /// The maximum number of index rows that one call reads.
@@ -24,6 +25,19 @@ pub struct HistoryLink {
     pub sequence: u64,
     /// The queue's name, or `None` if it has been deleted.
     pub queue: Option<String>,
+}
+
+/// The messages and the period that a queue's history covers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HistoryCoverage {
+    /// Whether the queue records history.
+    pub enabled: bool,
+    /// Whether it also records messages without an ID that have never failed.
+    pub all_messages: bool,
+    /// Whether the history covers the queue's whole lifetime.
+    pub complete: bool,
+    /// The cluster time after which no events are missing.
+    pub since_ms: u64,
 }
 
 /// One part of a message's history.
@@ -65,23 +79,29 @@ impl Machine {
             if before <= row.first_page || events.len() >= HISTORY_EVENTS_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
                 break;
             }
-            before = queue.history.search_segment(store, wanted, before, &mut events, &mut bytes_read)?;
+            before =
+                queue.history.search_segment(store, |it| it == wanted as u32, before, &mut events, &mut bytes_read)?;
         }
         events.retain(|event| field(event) == wanted);
         let links = events.extract_if(.., |event| event.linked_queue != 0);
         let links = links.map(|link| self.history_link(link.linked_queue, link.linked_sequence)).collect();
-        let enabled = !queue.history_settings().disabled;
+        let HistoryCoverage { enabled, complete, since_ms, .. } = self.history_coverage(queue);
+        let next = (before > row.first_page).then_some(before);
+        Ok(Some(HistoryPage { events, links, next, enabled, complete, since_ms }))
+    }
+
+    pub(super) fn history_coverage(&self, queue: &Queue) -> HistoryCoverage {
+        let (row, settings) = (queue.history.row(), queue.history_settings());
+        let enabled = !settings.disabled;
         // The time of the last deleted event would suggest that the history still covers that event.
-        let retained_from_ms = self.now_ms().saturating_sub(queue.history_settings().effective_retention_ms());
+        let retained_from_ms = self.now_ms().saturating_sub(settings.effective_retention_ms());
         let since_ms = if row.is_complete { row.since_ms } else { row.since_ms.max(retained_from_ms) };
-        Ok(Some(HistoryPage {
-            events,
-            links,
-            next: (before > row.first_page).then_some(before),
+        HistoryCoverage {
             enabled,
+            all_messages: settings.all_messages,
             complete: enabled && row.is_complete,
             since_ms: if enabled && row.since_ms != 0 { since_ms } else { self.now_ms() },
-        }))
+        }
     }
 
     /// Returns the link to the message with this queue ID and sequence number.

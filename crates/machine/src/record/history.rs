@@ -46,9 +46,20 @@ pub struct HistoryEvent {
     /// The user who recalled, replaced, rescheduled, expired or redrove the message. May be empty.
     #[prost(string, tag = "15")]
     pub user: String,
+    /// The message ID. To save space, only the publish has it, and the ending of a message that may have outlived that
+    /// event.
+    #[prost(string, tag = "16")]
+    pub message_id: String,
 }
 
 impl HistoryEvent {
+    /// Returns whether the event removed the message from its queue.
+    pub fn is_final(&self) -> bool {
+        let only_ends_lease = self.kind() == HistoryEventKind::Revoked && self.attempt != 0;
+        let is_kept = matches!(self.disposition(), Disposition::Retained | Disposition::Failed);
+        self.kind() >= HistoryEventKind::Acknowledged && !only_ends_lease && !is_kept
+    }
+
     /// Returns the total size of the error, the stack trace and the worker's name.
     pub fn failure_bytes(&self) -> usize {
         self.error.len() + self.stack_trace.len() + self.worker.len()

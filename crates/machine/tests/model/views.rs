@@ -144,7 +144,11 @@ impl Pair {
             let page = self.machine.history(&self.store, &queue.name, HistorySubject::MessageId(id), None);
             let Some(page) = page.map_err(fault)? else { return Err(TestCaseError::fail("no history")) };
             let (missing, newest) = expected.split_at(expected.len().saturating_sub(page.events.len()));
-            let events = page.events.into_iter().rev().map(|event| HistoryEvent { message_id_hash: 0, ..event });
+            let events = page.events.into_iter().rev().map(|event| HistoryEvent {
+                message_id_hash: 0,
+                message_id: String::new(),
+                ..event
+            });
             // Only the order of one message's events is specified.
             let [events, newest] = [events.collect(), newest.to_vec()].map(|mut events: Vec<HistoryEvent>| {
                 events.sort_by_key(|event| event.sequence);

@@ -148,6 +148,7 @@ operations! {
         GetMessageRequest => inventory.get_message, |it| vec![Browse(&it.queue)];
         GetHistoryRequest => inventory.get_history, |it| vec![Browse(&it.queue)];
         GetJobHistoryRequest => inventory.get_job_history, |it| vec![Browse(&it.queue)];
+        ListFinishedJobsRequest => inventory.list_finished_jobs, |it| vec![Browse(&it.queue)];
         ListErrorGroupsRequest => inventory.list_error_groups,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
         BrowseMessagesRequest => inventory.browse_messages, |it| vec![Browse(&it.queue)];

@@ -32,7 +32,7 @@ mod timeline;
 pub use consume::{attach, demand, receive, set_credit};
 pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
-pub use history::history_subject;
+pub use history::{history_subject, job_outcomes};
 pub use inventory::{
     Named, Scope, Selected, Wanted, browse, forecast, new_time, redrive, search, selection, target, wanted,
 };

@@ -296,6 +296,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "b",
         ),
         ("Inventory/GetHistory", v1::GetHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
+        (
+            "Inventory/ListFinishedJobs",
+            v1::ListFinishedJobsRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            "b",
+        ),
         ("Inventory/GetJobHistory", v1::GetJobHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),
         (
             "Inventory/ListErrorGroups",

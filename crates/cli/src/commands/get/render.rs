@@ -149,7 +149,7 @@ fn coverage(history: &History) -> String {
     format!("history covers the time since {since} (by default, for messages with an ID)")
 }
 
-fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
+pub fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
     match event.disposition() {
         Disposition::Unspecified => None,
         Disposition::DeadLettered => Some("dead-lettered"),

@@ -2,7 +2,7 @@
 
 use dwell_proto::v1;
 
-use crate::client::Client;
+use crate::client::{Client, PAGE};
 use crate::types::error::Error;
 
 /// Message history.
@@ -34,5 +34,33 @@ impl Client {
         self.core.scope.check_handle(&handle.namespace)?;
         let (queue, sequence) = (handle.queue.clone(), handle.sequence);
         self.read(v1::GetHistoryRequest { queue, message_id: String::new(), sequence }).await
+    }
+
+    /// Returns the last `limit` jobs that left a queue with one of `outcomes`, or in any way if it is empty, most recent
+    /// first. The result says which jobs the queue's history covers. If it has a page token, there may be older jobs.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::InvalidArgument`] if one of `outcomes` does not end a job.
+    pub async fn finished_jobs(
+        &self,
+        queue: &str,
+        outcomes: &[v1::HistoryEventKind],
+        limit: usize,
+    ) -> Result<v1::ListFinishedJobsResponse, Error> {
+        let (mut jobs, mut page_token) = (Vec::<v1::FinishedJob>::new(), String::new());
+        loop {
+            let outcomes = outcomes.iter().map(|&outcome| i32::from(outcome)).collect();
+            let page_size = u32::try_from(limit - jobs.len()).unwrap_or(PAGE).clamp(1, PAGE);
+            let request = v1::ListFinishedJobsRequest { queue: queue.into(), outcomes, page_size, page_token };
+            let mut page = self.read(request).await?;
+            jobs.append(&mut page.jobs);
+            if jobs.len() >= limit || page.next_page_token.is_empty() {
+                jobs.truncate(limit);
+                return Ok(v1::ListFinishedJobsResponse { jobs, ..page });
+            }
+            page_token = page.next_page_token;
+        }
     }
 }

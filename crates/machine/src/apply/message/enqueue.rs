@@ -212,7 +212,11 @@ fn register(
     };
     queue.record_activity(step.clock);
     queue.totals.published += 1;
-    let event = || HistoryEvent { due_at_ms: row.due_at_ms, ..HistoryEventKind::Published.into() };
+    let event = || HistoryEvent {
+        due_at_ms: row.due_at_ms,
+        message_id: row.content.message_id.clone(),
+        ..HistoryEventKind::Published.into()
+    };
     queue.record_event(sequence, &ticket, event);
     queue.charge(&ticket);
     // The retry of a rejected message must not be mistaken for a duplicate.

@@ -124,8 +124,9 @@ pub fn store_batch(
             let queue = step.queues.modify(*target);
             queue.totals.deduplicated += 1;
             let ticket = Ticket { message_id: key::hash(&copy.row.content.message_id), ..Ticket::default() };
-            queue
-                .record_event(copy.row.version, &ticket, || HistoryEvent { user, ..HistoryEventKind::Replaced.into() });
+            let message_id = copy.row.content.message_id.clone();
+            let event = || HistoryEvent { message_id, user, ..HistoryEventKind::Replaced.into() };
+            queue.record_event(copy.row.version, &ticket, event);
             continue;
         }
         let lookups_before = step.budget.publish_cost();

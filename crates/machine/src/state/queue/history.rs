@@ -50,6 +50,11 @@ impl History {
         self.pending.push(event);
     }
 
+    /// Returns whether old events are missing although the history is far from its size limit.
+    pub fn is_limited_by_age(&self, settings: HistorySettings) -> bool {
+        !settings.disabled && !self.row.is_complete && self.row.bytes < settings.effective_bytes_max() / 2
+    }
+
     /// Records that events up to `now_ms` may be missing.
     pub fn mark_incomplete(&mut self, now_ms: u64) {
         (self.row.since_ms, self.row.is_complete) = (self.row.since_ms.max(now_ms), false);
@@ -115,26 +120,31 @@ impl History {
         Ok(deleted)
     }
 
-    /// Searches the segment that contains the page before `before`, for a sequence number or a message ID hash. Adds
-    /// the events of the pages that may match to `found`, newest first, and the size of the rows to `bytes_read`. Returns
-    /// the first page of the segment.
+    /// Returns the events of a stored page, oldest first.
+    pub fn events(&self, store: &impl StoreRead, page: u64) -> StoreResult<Vec<HistoryEvent>> {
+        decode_events(self.read(store, page)?)
+    }
+
+    /// Searches the segment that contains the page before `before`, for sequence numbers or message ID hashes whose low
+    /// 32 bits pass `is_wanted`. Adds the events of the pages that may match to `found`, newest first, and the size of
+    /// the rows to `bytes_read`. Returns the first page of the segment.
     pub fn search_segment(
         &self,
         store: &impl StoreRead,
-        wanted: u64,
+        is_wanted: impl Fn(u32) -> bool,
         before: u64,
         found: &mut Vec<HistoryEvent>,
         bytes_read: &mut u64,
     ) -> StoreResult<u64> {
         let segment = (before - 1) / PAGES_PER_SEGMENT;
-        let (pages, wanted) = (self.pages_of(segment), fingerprint(wanted));
+        let pages = self.pages_of(segment);
         let index = match store.get_record(Table::HistoryIndex, &key::message(self.queue_id, segment))? {
             Some(index) => index,
             None => self.build_index(store, segment)?,
         };
         *bytes_read += index.encoded_len() as u64;
         for (number, fingerprints) in pages.clone().rev().zip(index.pages.iter().rev()) {
-            if number < before && fingerprints.as_chunks().0.contains(&wanted) {
+            if number < before && fingerprints.as_chunks::<4>().0.iter().any(|it| is_wanted(u32::from_le_bytes(*it))) {
                 let page = self.read(store, number)?;
                 *bytes_read += page.events.len() as u64;
                 found.extend(decode_events(page)?.into_iter().rev());
@@ -195,7 +205,7 @@ impl History {
 fn page_len(events: &[HistoryEvent], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fitting = events.iter().take_while(|event| {
-        bytes += EVENT_BYTES + event.failure_bytes() + event.user.len();
+        bytes += EVENT_BYTES + event.failure_bytes() + event.user.len() + event.message_id.len();
         bytes <= bytes_max
     });
     fitting.count().max(1)

@@ -1,6 +1,7 @@
 //! Operations that inspect and mutate stored messages.
 
 mod error_groups;
+mod finished_jobs;
 mod history;
 mod job_history;
 mod search;
@@ -173,6 +174,17 @@ impl InventoryHandler {
         let start = job_history::find_start(&self.executor, call, &request).await?;
         let start = start.ok_or_else(|| message_not_found(&request.queue, &format!("ID `{}`", request.message_id)))?;
         job_history::read(&self.executor, call, &self.namespace, start).await
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn list_finished_jobs(
+        &self,
+        call: &CallContext,
+        request: v1::ListFinishedJobsRequest,
+    ) -> Result<v1::ListFinishedJobsResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        finished_jobs::list(&self.executor, permit, &request).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

@@ -1,12 +1,16 @@
 //! Validates history settings and lookups.
 
+use std::collections::BTreeSet;
+
 use dwell_machine::limits::{HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS};
-use dwell_machine::{HistorySettings, HistorySubject};
+use dwell_machine::{HistoryEventKind, HistorySettings, HistorySubject};
+use dwell_proto::enums::ApiEnum as _;
 use dwell_proto::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, HISTORY_RETENTION_MS_MIN};
 use dwell_proto::v1;
 
-use super::{Checked, invalid, name, text, within};
+use super::{Checked, enums, invalid, name, text, within};
 use crate::admission::units::format_bytes;
+use crate::broker::convert::MachineEnum as _;
 
 /// Validates a history lookup, which specifies either a sequence number or a message ID.
 pub fn history_subject(request: &v1::GetHistoryRequest) -> Checked<HistorySubject<'_>> {
@@ -18,6 +22,23 @@ pub fn history_subject(request: &v1::GetHistoryRequest) -> Checked<HistorySubjec
         (0, message_id) => Ok(HistorySubject::MessageId(message_id)),
         _ => invalid("message_id", "cannot be combined with `sequence`; set only one of them"),
     }
+}
+
+/// Validates the kinds of event by which finished jobs are selected.
+pub fn job_outcomes(numbers: &[i32]) -> Checked<BTreeSet<HistoryEventKind>> {
+    let mut outcomes = BTreeSet::new();
+    for &number in numbers {
+        let kind: HistoryEventKind = enums::required("outcomes", number)?;
+        if kind < HistoryEventKind::Acknowledged {
+            let got = kind.to_api().public_name().unwrap_or_default();
+            return invalid(
+                "outcomes",
+                format!("must end a job, such as acknowledged, exhausted or recalled (got {got})"),
+            );
+        }
+        outcomes.insert(kind);
+    }
+    Ok(outcomes)
 }
 
 /// Validates history settings. Defaults are normalized to unset, so that a queue can be redeclared with either form.
