@@ -26,7 +26,8 @@ const (
 type StoredMessage struct {
 	Handle        Handle
 	State         State
-	Body          []byte // nil if the message was browsed without WithBodies
+	Body          []byte // nil if the message was browsed without WithBodies, or if a search fetched only BodyPreview
+	BodyPreview   []byte // the first 256 bytes of the body; set only by a search
 	BodyBytes     int    // the size of the body, even if it was not fetched
 	ID            string
 	Headers       map[string]string

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -51,6 +52,37 @@ type caller struct {
 func (c caller) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	return c.retry(ctx, method, request, func(ctx context.Context, conn *conn, more []grpc.CallOption) error {
 		return conn.Invoke(c.outgoing(ctx, conn.address), method, request, response, append(more, opts...)...)
+	})
+}
+
+// follow makes a call that streams its progress, and fails unless handle reports that it is done. The client's timeout
+// limits only the wait for the first response. After a retry, first is true again.
+func follow[R any](ctx context.Context, c caller, method string, request any, handle func(r *R, first bool) (done bool)) error {
+	c.repeated = new(bool)
+	return c.retry(ctx, method, request, func(attempt context.Context, conn *conn, opts []grpc.CallOption) error {
+		streaming, cancel := c.bind(c.outgoing(ctx, conn.address))
+		defer cancel()
+		liftTimeout := context.AfterFunc(attempt, cancel)
+		defer liftTimeout()
+		stream, err := conn.NewStream(streaming, &grpc.StreamDesc{ServerStreams: true}, method, opts...)
+		if err == nil {
+			err = stream.SendMsg(request)
+		}
+		done := false
+		for first := true; err == nil; first = false {
+			next := new(R)
+			if err = stream.RecvMsg(next); err == nil {
+				liftTimeout()
+				*c.repeated = c.policy != readOnly
+				done = handle(next, first)
+			}
+		}
+		if done {
+			return nil
+		} else if err == io.EOF {
+			return io.ErrUnexpectedEOF
+		}
+		return err
 	})
 }
 

@@ -177,15 +177,21 @@ func (q *Queue) History(ctx context.Context, target Target) (History, error) {
 	if err != nil {
 		return History{}, err
 	}
-	history := History{Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceMs)}
-	for _, e := range r.Events {
-		history.Events = append(history.Events, Event{
+	return History{
+		Events: eventsFrom(r.Events), Truncated: r.Truncated, Enabled: r.Enabled, Complete: r.Complete, Since: fromMillis(r.SinceMs),
+	}, nil
+}
+
+func eventsFrom(recorded []*pb.HistoryEvent) []Event {
+	var events []Event
+	for _, e := range recorded {
+		events = append(events, Event{
 			Kind: enumName(e.Kind, "HISTORY_EVENT_KIND_"), At: fromMillis(e.AtMs), Sequence: e.Sequence,
 			Attempt: int(e.Attempt), DueAt: fromMillis(e.DueAtMs), Disposition: enumName(e.Disposition, "DISPOSITION_"),
 			Error: e.Error, StackTrace: e.StackTrace, Worker: e.Worker, User: e.User,
 		})
 	}
-	return history, nil
+	return events
 }
 
 // Forecast is the work that becomes due within a period.

@@ -2,6 +2,7 @@ package dwell_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -57,6 +58,50 @@ func TestCancelledBulkOperationReportsItsProgress(t *testing.T) {
 		wantError(t, err, dwell.ErrOutcomeUnknown, "")
 	}
 	equal(t, progress.Examined > 0, true)
+}
+
+func TestSearchAndBulkOperationsCoverAllQueues(t *testing.T) {
+	ctx, server, jobs := setup(t)
+	client, mails := server.Client, server.Client.Queue("mails")
+	check(t, mails.Declare(ctx))
+	must(jobs.Publish(ctx, make([]byte, 300), dwell.ID("42/a")))
+	must(jobs.Publish(ctx, nil, dwell.ID("43/a")))
+	must(mails.Publish(ctx, []byte("short"), dwell.ID("42/b"), dwell.Delay(time.Hour)))
+	customer := dwell.Filter{IDPrefix: "42/"}
+	found := must(client.Search(ctx, &dwell.SearchOptions{Filter: customer, Limit: 1}))
+	equal(t, [3]int{len(found.Messages), found.Matched, found.Counts[dwell.StateScheduled]}, [3]int{1, 2, 1})
+	equal(t, string(must(mails.Search(ctx, nil)).Messages[0].Body), "short")
+	large := must(jobs.Search(ctx, &dwell.SearchOptions{Filter: customer})).Messages[0]
+	equal(t, [2]int{len(large.Body), len(large.BodyPreview)}, [2]int{0, 256})
+
+	selection := dwell.Selection{Filter: customer}
+	_, err := client.Queue("").Search(ctx, nil)
+	wantError(t, err, dwell.ErrInvalidArgument, "")
+	_, err = client.Queue("").RecallMatching(ctx, selection)
+	wantError(t, err, dwell.ErrInvalidArgument, "")
+	equal(t, must(client.RescheduleMatching(ctx, selection, dwell.Delay(2*time.Hour))).Mutated, 2)
+	equal(t, must(client.RecallMatching(ctx, selection)).Mutated, 2)
+	equal(t, must(client.ExpireMatching(ctx, dwell.Selection{Filter: dwell.Filter{IDPrefix: "4"}})).Mutated, 1)
+}
+
+func TestErrorGroupLeadsToAttemptsAndARedrive(t *testing.T) {
+	ctx, server, jobs := setup(t, dwell.DeadLetter("dead"))
+	client, dead := server.Client, server.Client.Queue("dead")
+	check(t, dead.Declare(ctx))
+	for _, id := range []dwell.ID{"1", "2"} {
+		must(jobs.Publish(ctx, nil, id))
+		check(t, must(jobs.Receive(ctx, 0)).Reject(ctx, fmt.Errorf("order %s declined", id)))
+	}
+	group := must(client.ErrorGroups(ctx, nil)).Groups[0]
+	equal(t, group.Pattern, "order * declined")
+	equal(t, group.Messages, 2)
+	equal(t, len(must(jobs.ErrorGroups(ctx, nil)).Groups), 0)
+	stages := must(dead.JobHistory(ctx, group.LatestHandle)).Stages
+	failed := slices.IndexFunc(stages[0].Events, func(e dwell.Event) bool { return e.Kind == "failed" })
+	equal(t, stages[0].Events[failed].Error, group.Latest.Error)
+	equal(t, stages[1].LastFailure, group.Latest)
+	equal(t, must(client.Redrive(ctx, dwell.Selection{Filter: dwell.Filter{ErrorGroup: group.Latest.ErrorGroup}})).Mutated, 2)
+	equal(t, len(must(jobs.JobHistory(ctx, dwell.ID("1"))).Stages), 3)
 }
 
 func TestPausedScheduleDoesNotFire(t *testing.T) {

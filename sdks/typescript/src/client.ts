@@ -2,9 +2,13 @@ import { type Config, type ConnectOptions, resolveConfig } from "./config.js";
 import { Context } from "./context.js";
 import { text } from "./convert.js";
 import { Exchange } from "./exchange.js";
+import { type ErrorGroupOptions, type ErrorGroups, errorGroups } from "./failures.js";
+import { InventoryService } from "./generated/dwell/v1/inventory.js";
+import { ALL_QUEUES, type DueTime, type MatchingOptions, mutateMatching, newTime, type Progress } from "./matching.js";
 import type { Published } from "./publish/outgoing.js";
 import { Queue } from "./queue.js";
 import { Schedule } from "./schedule.js";
+import { type SearchOptions, type SearchResult, search } from "./search.js";
 import { Transaction } from "./transaction.js";
 import type { UnaryMethod } from "./transport/connection.js";
 import type { CallOptions } from "./transport/transport.js";
@@ -54,6 +58,37 @@ export class Client implements AsyncDisposable {
    */
   transaction(build: (transaction: Transaction) => unknown, { signal }: CallOptions = {}): Promise<Published[]> {
     return new Transaction(this.#context).run(build, signal);
+  }
+
+  /** Counts the matching messages in all queues that the user may browse, and returns the first of them. */
+  search(options: SearchOptions = {}): Promise<SearchResult> {
+    return search(this.#context, ALL_QUEUES, options);
+  }
+
+  /** Like `Queue.errorGroups`, for all queues that the user may browse. */
+  errorGroups(options: ErrorGroupOptions = {}): Promise<ErrorGroups> {
+    return errorGroups(this.#context, ALL_QUEUES, options);
+  }
+
+  /** Like `Queue.recallMatching`, for all queues. Check `queuesDenied` and `mayBeIncomplete` in the result. */
+  recallMatching(options: Omit<MatchingOptions, "all">): Promise<Progress> {
+    return mutateMatching(this.#context, ALL_QUEUES, InventoryService.recallMatching, {}, options);
+  }
+
+  /** Changes the due time of matching messages in all queues. See `recallMatching`. */
+  async rescheduleMatching({ delay, dueAt, ...options }: Omit<MatchingOptions, "all"> & DueTime): Promise<Progress> {
+    const time = newTime(delay, dueAt);
+    return mutateMatching(this.#context, ALL_QUEUES, InventoryService.rescheduleMatching, { time }, options);
+  }
+
+  /** Expires matching messages in all queues. See `recallMatching`. */
+  expireMatching(options: Omit<MatchingOptions, "all">): Promise<Progress> {
+    return mutateMatching(this.#context, ALL_QUEUES, InventoryService.expireMatching, {}, options);
+  }
+
+  /** Retries matching dead letters and failed messages in all queues. See `recallMatching`. */
+  redrive(options: Omit<MatchingOptions, "all" | "revoke">): Promise<Progress> {
+    return mutateMatching(this.#context, ALL_QUEUES, InventoryService.redriveMatching, { toQueue: "" }, options);
   }
 
   /**

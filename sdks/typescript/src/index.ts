@@ -10,16 +10,16 @@ export { Retry, runUntilSignal, Snooze, Worker } from "./consume/worker.js";
 export { type Death, MessageContent } from "./content.js";
 export * from "./errors.js";
 export { type BindOptions, Exchange, type ExchangeOptions, type ExchangePublishOptions } from "./exchange.js";
+export type { ErrorGroup, ErrorGroupOptions, ErrorGroups, JobHistory, JobStage, LastFailure } from "./failures.js";
 export type { Backoff, RateLimit } from "./generated/settings.js";
 export type { History, HistoryEvent, MessageRef, Mutation, Outcome } from "./inventory.js";
 export { type Handlers, Jobs } from "./jobs.js";
-export type { Filter, MatchingOptions, Progress } from "./matching.js";
+export type { DueTime, Filter, MatchingOptions, Progress } from "./matching.js";
 export { PublishAllError } from "./publish/bulk.js";
 export type { Handle, MessageOptions, Published, PublishOptions } from "./publish/outgoing.js";
 export type {
   DeclareOptions,
   DeleteOptions,
-  DueTime,
   Forecast,
   QueueInfo,
   RecallOptions,
@@ -29,6 +29,7 @@ export type {
 } from "./queue.js";
 export { Queue } from "./queue.js";
 export { type DeclaredSchedule, type Recurrence, Schedule, type ScheduleOptions, type Triggered } from "./schedule.js";
+export type { SearchOptions, SearchResult } from "./search.js";
 export type { QueueSettings } from "./settings.js";
 export { type BrowseOptions, StoredMessage } from "./stored.js";
 export type { Duration } from "./time.js";

@@ -10,6 +10,7 @@ import {
   MutationOutcome,
   type MutationResponse,
   type MutationResult,
+  type HistoryEvent as ProtoEvent,
   Target,
 } from "./generated/dwell/v1/inventory.js";
 import type { ProducerSequence } from "./generated/dwell/v1/messages.js";
@@ -117,7 +118,12 @@ export async function history(
   const { messageId = "", sequence = 0n } = select(context, queue, ref);
   const request = { queue, messageId, sequence };
   const response = await context.transport.invoke(InventoryService.getHistory, request, "read", { signal });
-  const events = response.events.map((event) => ({
+  const events = response.events.map(decodeEvent);
+  return { events, enabled: response.enabled, complete: response.complete, truncated: response.truncated };
+}
+
+export function decodeEvent(event: ProtoEvent): HistoryEvent {
+  return {
     kind: enumName(HistoryEventKind, event.kind),
     at: toDate(event.atMs),
     sequence: Number(event.sequence),
@@ -128,6 +134,5 @@ export async function history(
     worker: event.worker,
     user: event.user,
     disposition: event.disposition ? enumName(Disposition, event.disposition) : undefined,
-  }));
-  return { events, enabled: response.enabled, complete: response.complete, truncated: response.truncated };
+  };
 }

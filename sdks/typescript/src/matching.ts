@@ -6,9 +6,14 @@ import { InvalidArgument } from "./errors.js";
 import * as proto from "./generated/dwell/v1/inventory.js";
 import { MessageState } from "./generated/dwell/v1/message.js";
 import { encodeHeaders } from "./publish/outgoing.js";
-import { epochMilliseconds, invalid } from "./time.js";
+import { type Duration, epochMilliseconds, invalid, optionalMilliseconds } from "./time.js";
 import type { Method } from "./transport/connection.js";
 import type { CallOptions } from "./transport/transport.js";
+
+export const ALL_QUEUES = Symbol("all queues");
+
+/** The name of a queue, or all queues that the user may access. */
+export type Scope = string | typeof ALL_QUEUES;
 
 /** The conditions that a message must all meet. */
 export interface Filter {
@@ -34,11 +39,16 @@ export interface Filter {
   retrying?: boolean;
 }
 
-/** The server sets these only for a list of handles or for all queues, which this client does not select. */
-type UnusedField = "notFound" | "queuesDenied" | "mayBeIncomplete";
+type Count = Exclude<keyof proto.MutationProgress, "done" | "notFound" | "mayBeIncomplete">;
 
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
-export type Progress = { [Count in keyof Omit<proto.MutationProgress, "done" | UnusedField>]: number };
+export type Progress = { [Name in keyof Pick<proto.MutationProgress, Count>]: number } & Pick<
+  proto.MutationProgress,
+  "mayBeIncomplete"
+>;
+
+/** The new due time, as either `delay` or `dueAt`. */
+export type DueTime = { delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never };
 
 export interface MatchingOptions extends Filter, CallOptions {
   /** Selects all messages. Without it, at least one condition is required. */
@@ -70,18 +80,26 @@ export function encodeFilter({ id, idPrefix, errorGroup, retrying = false, ...fi
   });
 }
 
+/** Returns the `queue` field of a scan, in which the server takes an empty name to mean all queues. */
+export function scannedQueue(scope: Scope): string {
+  if (scope === "") throw new InvalidArgument("the queue name must not be empty");
+  return scope === ALL_QUEUES ? "" : scope;
+}
+
 /** Runs a bulk operation, whose request has `fields` in addition to the selection. */
 export async function mutateMatching<Fields>(
   context: Context,
-  queue: string,
+  scope: Scope,
   method: Method<NoInfer<Fields> & proto.RecallMatchingRequest, proto.MutationProgress>,
   fields: Fields,
   { all = false, dryRun = false, revoke = false, onProgress, signal, ...filter }: MatchingOptions,
 ): Promise<Progress> {
   if (!all && Object.values(filter).every((condition) => condition === undefined)) {
-    throw new InvalidArgument("set a condition such as `headers`, or `all`", { reason: "INVALID_FIELD" });
+    const alternative = scope === ALL_QUEUES ? "" : ", or `all`";
+    throw new InvalidArgument(`set a condition such as \`headers\`${alternative}`, { reason: "INVALID_FIELD" });
   }
-  const selection = { queue, filter: encodeFilter(filter), all, revoke, dryRun };
+  const queues = scope === ALL_QUEUES ? { allQueues: true } : { queue: scope };
+  const selection = { ...queues, filter: encodeFilter(filter), all, revoke, dryRun };
   const request = { ...fields, ...proto.RecallMatchingRequest.create({ selection }) };
   let progress = decodeProgress(proto.MutationProgress.create());
   const onResponse = (response: proto.MutationProgress) => {
@@ -92,12 +110,13 @@ export async function mutateMatching<Fields>(
   return progress;
 }
 
-function decodeProgress({
-  done: _,
-  notFound: _handles,
-  queuesDenied: _queues,
-  mayBeIncomplete: _incomplete,
-  ...counts
-}: proto.MutationProgress): Progress {
-  return toNumbers(counts);
+function decodeProgress({ done: _, notFound: _handles, mayBeIncomplete, ...counts }: proto.MutationProgress): Progress {
+  return { ...toNumbers(counts), mayBeIncomplete };
+}
+
+export function newTime(delay: Duration | undefined, dueAt: Date | undefined): proto.NewTime {
+  if ((delay === undefined) === (dueAt === undefined)) {
+    throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
+  }
+  return { delayMs: optionalMilliseconds(delay, "delay"), dueAtMs: epochMilliseconds(dueAt, "dueAt") };
 }

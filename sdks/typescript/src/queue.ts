@@ -7,13 +7,13 @@ import { Worker, type WorkerOptions } from "./consume/worker.js";
 import { MessageContent } from "./content.js";
 import type { Context } from "./context.js";
 import { type EnumName, enumName, integer, record, rejectUnknown, text, toNumbers } from "./convert.js";
-import { InvalidArgument } from "./errors.js";
-import { Due, InventoryService, type NewTime } from "./generated/dwell/v1/inventory.js";
+import { type ErrorGroupOptions, type ErrorGroups, errorGroups, type JobHistory, jobHistory } from "./failures.js";
+import { Due, InventoryService } from "./generated/dwell/v1/inventory.js";
 import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
 import { QueueHealth, QueueStatus, WaitCause } from "./generated/dwell/v1/queue_health.js";
 import { Queue as ProtoQueue, QueuesService, QueueTotals } from "./generated/dwell/v1/queues.js";
 import { type History, history, type MessageRef, type Mutation, mutate } from "./inventory.js";
-import { type MatchingOptions, mutateMatching, type Progress } from "./matching.js";
+import { type DueTime, type MatchingOptions, mutateMatching, newTime, type Progress } from "./matching.js";
 import { publishAll } from "./publish/bulk.js";
 import {
   decodeResult,
@@ -22,9 +22,10 @@ import {
   type Published,
   type PublishOptions,
 } from "./publish/outgoing.js";
+import { type SearchOptions, type SearchResult, search } from "./search.js";
 import { encodeSettings, type QueueSettings } from "./settings.js";
 import { type BrowseOptions, browse, get, type StoredMessage } from "./stored.js";
-import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds, timerDelay } from "./time.js";
+import { type Duration, milliseconds, timerDelay } from "./time.js";
 import type { CallOptions } from "./transport/transport.js";
 
 export interface DeclareOptions extends QueueSettings, CallOptions {
@@ -49,9 +50,6 @@ export interface RecallOptions extends CallOptions {
   /** Also applies to a leased message, and aborts its `signal`. The outcome is then `"revoked"`. */
   revoke?: boolean;
 }
-
-/** The new due time, as either `delay` or `dueAt`. */
-export type DueTime = { delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never };
 
 export type RescheduleOptions = RecallOptions & DueTime;
 
@@ -289,6 +287,24 @@ export class Queue<T = unknown> {
     return history(this.#context, this.name, message, signal);
   }
 
+  /**
+   * Returns a job's attempts in every queue that it was dead-lettered or redriven through. An ID selects the newest
+   * message that has it. Throws `NotFound` if the queue or the ID is unknown.
+   */
+  jobHistory(message: MessageRef, { signal }: CallOptions = {}): Promise<JobHistory> {
+    return jobHistory(this.#context, this.name, message, signal);
+  }
+
+  /** Counts the matching messages, and returns the first of them. */
+  search(options: SearchOptions<T> = {}): Promise<SearchResult<T>> {
+    return search(this.#context, this.name, options);
+  }
+
+  /** Groups dead letters, failed messages and retries by their last error, ignoring numbers and IDs. */
+  errorGroups(options: ErrorGroupOptions = {}): Promise<ErrorGroups> {
+    return errorGroups(this.#context, this.name, options);
+  }
+
   /** Counts the scheduled messages that become due `within` the given time from now. */
   async forecast(within: Duration, { signal }: CallOptions = {}): Promise<Forecast> {
     const request = { queue: this.name, horizonsMs: [milliseconds(within, "within")] };
@@ -304,11 +320,4 @@ export class Queue<T = unknown> {
   #warn({ warnings }: { warnings: string[] }): void {
     for (const text of warnings) this.#context.transport.config.logger.warn(`dwell: queue \`${this.name}\`: ${text}`);
   }
-}
-
-function newTime(delay: Duration | undefined, dueAt: Date | undefined): NewTime {
-  if ((delay === undefined) === (dueAt === undefined)) {
-    throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
-  }
-  return { delayMs: optionalMilliseconds(delay, "delay"), dueAtMs: epochMilliseconds(dueAt, "dueAt") };
 }

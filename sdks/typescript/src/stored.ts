@@ -22,6 +22,8 @@ export interface BrowseOptions extends Filter, CallOptions {
 export class StoredMessage<T = unknown> extends MessageContent<T> {
   readonly state: EnumName<typeof MessageState>;
   readonly bodyBytes: number;
+  /** The first 256 bytes of the body, which is all that `search` fetches. Empty if none were fetched. */
+  readonly bodyPreview: Buffer;
   readonly expiresAt: Date | undefined;
   /** The first 256 bytes of the last failure's error, or empty if there is none. */
   readonly lastError: string;
@@ -33,6 +35,7 @@ export class StoredMessage<T = unknown> extends MessageContent<T> {
     super(stored);
     this.state = enumName(MessageState, stored.state);
     this.bodyBytes = Number(stored.bodyBytes);
+    this.bodyPreview = this.body.subarray(0, 256);
     this.expiresAt = stored.expiresAtMs ? toDate(stored.expiresAtMs) : undefined;
     this.lastError = stored.lastFailure?.error ?? "";
     this.errorGroup = stored.lastFailure?.errorGroup ?? "";
@@ -41,7 +44,7 @@ export class StoredMessage<T = unknown> extends MessageContent<T> {
 }
 
 function missingBody(): never {
-  throw new FailedPrecondition("the body was not fetched; browse with `withBodies`");
+  throw new FailedPrecondition("the body was not fetched; call `get`, or browse with `withBodies`");
 }
 
 export async function get<T>(

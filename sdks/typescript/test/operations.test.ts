@@ -92,3 +92,42 @@ test("reads and bulk operations cover more than one page", async () => {
   await assert.rejects(queue.recallMatching({ dueFrom: new Date(0) }), /InvalidArgument: `dueFrom`/);
   assert.equal((await queue.expireMatching({ state: "ready" })).mutated, 1);
 });
+
+test("search and bulk operations cover all queues", async () => {
+  const { client } = await namespace();
+  const [jobs, mails] = [await client.queue("jobs").declare(), await client.queue("mails").declare()];
+  await jobs.publish("x".repeat(300), { id: "42/a" });
+  await jobs.publish("other", { id: "43/a" });
+  await mails.publish("short", { id: "42/b", delay: "1h" });
+  const customer = { idPrefix: "42/" };
+  const found = await client.search({ ...customer, limit: 1 });
+  assert.deepEqual([found.messages.length, found.matched, found.counts.scheduled], [1, 2, 1]);
+  assert.equal((await mails.search()).messages[0]?.data, "short");
+  const [large] = (await jobs.search(customer)).messages;
+  assert.equal(large?.bodyPreview.length, 256);
+  assert.throws(() => large?.data, FailedPrecondition);
+  await assert.rejects(client.queue("").search(), InvalidArgument);
+  await assert.rejects(client.queue("").recallMatching(customer), InvalidArgument);
+  assert.equal((await client.rescheduleMatching({ ...customer, delay: "2h" })).mutated, 2);
+  assert.equal((await client.recallMatching(customer)).mutated, 2);
+  assert.equal((await client.expireMatching({ idPrefix: "4" })).mutated, 1);
+});
+
+test("an error group leads to attempts and a redrive", async () => {
+  const { client } = await namespace();
+  const dead = await client.queue("dead").declare();
+  const jobs = await client.queue("jobs").declare({ deadLetter: "dead" });
+  for (const id of ["1", "2"]) {
+    await jobs.publish("x", { id });
+    await (await jobs.receive())?.reject({ error: `order ${id} declined` });
+  }
+  const [group] = (await client.errorGroups()).groups;
+  assert.ok(group);
+  assert.deepEqual([group.queue, group.pattern, group.messages], ["dead", "order * declined", 2]);
+  assert.deepEqual((await jobs.errorGroups()).groups, []);
+  const [first, last] = (await dead.jobHistory(group.latestHandle)).stages;
+  assert.equal(first?.events.find(({ kind }) => kind === "failed")?.error, group.latest.error);
+  assert.deepEqual(last?.lastFailure, group.latest);
+  assert.equal((await client.redrive({ errorGroup: group.latest.errorGroup })).mutated, 2);
+  assert.equal((await jobs.jobHistory("1")).stages.length, 3);
+});

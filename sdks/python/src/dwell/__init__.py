@@ -19,6 +19,7 @@ from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
 from dwell.blocking.worker import Worker, run, worker
 from dwell.dispositions import Reject, Retry, Snooze
+from dwell.error_groups import ErrorGroup, ErrorGroups
 from dwell.errors import (
     AlreadyExists,
     Displaced,
@@ -37,13 +38,14 @@ from dwell.errors import (
     Unavailable,
     Unroutable,
 )
-from dwell.history import History, HistoryEvent
+from dwell.history import History, HistoryEvent, JobHistory, JobStage, LastFailure
 from dwell.outcomes import ConflictResult, Mutation, Progress, Published
 from dwell.outgoing import MessageOptions
 from dwell.policies import PolicyInfo
 from dwell.rate_limits import RateLimit
 from dwell.received import Death, Handle, Received, StoredMessage
 from dwell.schedules import Firing, ScheduleInfo, SchedulePreview, cron, dates, every
+from dwell.search import SearchResult
 from dwell.selection import Filter
 from dwell.settings import (
     Backoff,
@@ -69,6 +71,8 @@ __all__ = [
     "Death",
     "Displaced",
     "DwellError",
+    "ErrorGroup",
+    "ErrorGroups",
     "Exchange",
     "FailedPrecondition",
     "FailedSettings",
@@ -80,6 +84,9 @@ __all__ = [
     "HistoryEvent",
     "HistorySettings",
     "InvalidArgument",
+    "JobHistory",
+    "JobStage",
+    "LastFailure",
     "LeaseLost",
     "Message",
     "MessageOptions",
@@ -104,6 +111,7 @@ __all__ = [
     "Schedule",
     "ScheduleInfo",
     "SchedulePreview",
+    "SearchResult",
     "ServerError",
     "Snooze",
     "StoredMessage",

@@ -173,6 +173,10 @@ class Progress:
     """The number of messages that were dropped in favor of a newer message with the same ID."""
     revoked: int = 0
     """The number of `mutated` messages that were leased. Their handlers may have started."""
+    queues_denied: int = 0
+    """The number of non-empty queues that an operation on all queues skipped for lack of permission."""
+    may_be_incomplete: bool = False
+    """True if an operation on all queues may have missed messages that moved between queues."""
 
 
 def progress(step: inventory_pb2.MutationProgress) -> Progress:

@@ -162,7 +162,7 @@ class Received(Content):
 
 
 class StoredMessage(Content):
-    """A view of a message that is still in its queue, returned by `Queue.browse` and `Queue.get`."""
+    """A view of a message that is still in its queue, returned by `browse`, `get` and `search`."""
 
     __slots__ = ("_has_body", "_stored")
 
@@ -176,10 +176,17 @@ class StoredMessage(Content):
 
     @property
     def body(self) -> bytes:
-        """The payload as it was published. Raises `FailedPrecondition` if `browse` did not fetch it."""
+        """The payload as it was published. Raises `FailedPrecondition` if it was not fetched in full."""
         if not self._has_body:
-            raise FailedPrecondition("the message body was not fetched; call `browse` with `with_bodies=True`")
+            raise FailedPrecondition(
+                "the message body was not fetched; call `get`, or `browse` with `with_bodies=True`"
+            )
         return self._content.body
+
+    @property
+    def body_preview(self) -> bytes:
+        """The first 256 bytes of the payload, which is all that `search` fetches. Empty if none were fetched."""
+        return self._content.body[:256]
 
     @property
     def handle(self) -> Handle:

@@ -11,7 +11,7 @@ from dwell.errors import InvalidArgument
 from dwell.outcomes import Published
 from dwell.outgoing import checked, require_text
 from dwell.received import Handle, Received, StoredMessage
-from dwell.times import epoch_milliseconds
+from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, message_pb2
 
 State: TypeAlias = Literal["scheduled", "ready", "leased", "retained", "failed"]
@@ -109,3 +109,13 @@ def target(
     if not sequences:
         raise InvalidArgument(f"the message belongs to queue {', '.join(one.queue for one in located)}, not {queue}")
     return inventory_pb2.Target(queue=queue, sequences=inventory_pb2.Sequences(sequences=sequences), revoke=revoke)
+
+
+def new_time(delay: Duration | None, due_at: datetime | None) -> inventory_pb2.NewTime:
+    """Builds a protobuf due time. Raises `InvalidArgument` unless exactly one argument is given."""
+    if (delay is None) == (due_at is None):
+        raise InvalidArgument("specify exactly one of `delay` and `due_at`")
+    if delay is not None:
+        return inventory_pb2.NewTime(delay_ms=milliseconds(delay, "delay"))
+    assert due_at is not None
+    return inventory_pb2.NewTime(due_at_ms=epoch_milliseconds(due_at, "due_at"))

@@ -62,26 +62,28 @@ export class Transport {
   /**
    * Makes a call that streams its progress. The client's timeout applies to each response. Unless the call is a read, it
    * is not retried after the first response, because its counts would start again.
+   * `isFirst` marks the first response of each attempt.
    */
   follow<Request, Response>(
     method: Method<Request, Response>,
     request: Request,
     effect: Effect,
-    onResponse: (response: Response) => void,
+    onResponse: (response: Response, isFirst: boolean) => void,
     signal?: AbortSignal,
   ): Promise<void> {
     return this.#retry(effect, { signal }, (connection) => {
       const call = connection.read(method, request);
       const timer = setTimeout(() => call.cancel(), this.config.timeoutMs);
       const unregister = onAbort(signal, () => call.cancel());
-      let [live, applied] = [true, false];
+      let [live, applied, isFirst] = [true, false, true];
       return new Promise<void>((resolve, reject) => {
         call.on("data", (response: Response) => {
           if (!live) return;
           applied = effect !== "read";
           timer.refresh();
           try {
-            onResponse(response);
+            onResponse(response, isFirst);
+            isFirst = false;
           } catch (error) {
             reject(error);
           }

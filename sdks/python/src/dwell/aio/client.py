@@ -11,6 +11,7 @@ from typing import Any, Literal
 from typing_extensions import Self
 
 from dwell.aio.exchange import Exchange
+from dwell.aio.inventory import Inventory
 from dwell.aio.policy import Policy
 from dwell.aio.queue import Queue
 from dwell.aio.schedule import Schedule
@@ -33,12 +34,13 @@ from dwell.wire.session import Session
 _PAGE_SIZE = 1000
 
 
-class Client:
+class Client(Inventory):
     """A client for one namespace, created by `connect`. It connects on first use and is bound to one event loop."""
 
     def __init__(self, options: Options) -> None:
         self.session = Session(options)
         """Internal state shared with objects such as `Queue` and `Exchange`. Not part of the public API."""
+        super().__init__(self.session, None)
 
     def queue(self, name: str) -> Queue:
         """Returns a handle to the named queue without contacting the server."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -11,15 +11,15 @@ from typing import Any
 from typing_extensions import Self, Unpack
 
 from dwell.aio.consumer import Consumer
+from dwell.aio.inventory import Inventory
 from dwell.aio.message import Message
-from dwell.errors import InvalidArgument
-from dwell.history import History, history_from_proto
-from dwell.outcomes import Mutation, Progress, Published, mutation, progress, published
-from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing, require_integer
+from dwell.history import History, JobHistory, history_from_proto, job_history_from_proto
+from dwell.outcomes import Mutation, Published, mutation, published
+from dwell.outgoing import Body, MessageOptions, chunks, outgoing, require_integer
 from dwell.received import Received, StoredMessage
-from dwell.selection import Filter, MessageRef, message_filter, target
+from dwell.selection import Filter, MessageRef, message_filter, new_time, target
 from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
-from dwell.times import Duration, epoch_milliseconds, milliseconds
+from dwell.times import Duration, milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2, methods, queues_pb2
 from dwell.wire.cluster import Idempotency
 from dwell.wire.leased import LeasedDelivery
@@ -42,7 +42,7 @@ class Forecast:
     """Whether the counts are exact. They are partly estimated if there are too many messages to count."""
 
 
-class Queue:
+class Queue(Inventory):
     """A handle to a queue, which may not exist yet. Created by `Client.queue`.
 
     Calls are retried across failovers for up to the client's `timeout` and take effect at most once. Any call can raise
@@ -50,7 +50,7 @@ class Queue:
     """
 
     def __init__(self, session: Session, name: str) -> None:
-        self._session = session
+        super().__init__(session, name)
         self.name = name
 
     def __repr__(self) -> str:
@@ -218,7 +218,7 @@ class Queue:
 
         Specify either `delay` (from now) or `due_at`. The result is truthy only on success.
         """
-        return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, due_at))
+        return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=new_time(delay, due_at))
 
     async def retry(self, id: str) -> Mutation:
         """Makes the failed messages with the given `id` ready again, with all their attempts.
@@ -228,7 +228,7 @@ class Queue:
         """
         failed = self._target(None, id, False)
         failed.only_failed = True
-        return await self._mutate(methods.RESCHEDULE, failed, time=_new_time(0, None))
+        return await self._mutate(methods.RESCHEDULE, failed, time=new_time(0, None))
 
     async def expire(
         self, message: MessageRef | None = None, *, id: str | None = None, revoke: bool = False
@@ -256,94 +256,6 @@ class Queue:
             if not response.has_more:
                 return mutation(mutated)
             target.after = response.mutated[-1].handle.sequence
-
-    async def recall_matching(
-        self,
-        *,
-        all: bool = False,
-        dry_run: bool = False,
-        revoke: bool = False,
-        on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Filter],
-    ) -> Progress:
-        """Recalls all messages that match the conditions, or all messages if `all` is set.
-
-        With `dry_run`, the messages are only counted. The operation runs in batches and calls `on_progress` after each
-        batch.
-
-        Raises `InvalidArgument` if no condition is given, `NotFound` if the queue does not exist, and `OutcomeUnknown`
-        if the operation is interrupted. Completed batches are not rolled back, so call this method again to process the
-        remaining messages.
-        """
-        return await self._mutate_matching(methods.RECALL_MATCHING, all, dry_run, revoke, on_progress, conditions)
-
-    async def reschedule_matching(
-        self,
-        *,
-        delay: Duration | None = None,
-        due_at: datetime | None = None,
-        all: bool = False,
-        dry_run: bool = False,
-        revoke: bool = False,
-        on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Filter],
-    ) -> Progress:
-        """Reschedules all messages that match the conditions. See `recall_matching`."""
-        time = _new_time(delay, due_at)
-        return await self._mutate_matching(
-            methods.RESCHEDULE_MATCHING, all, dry_run, revoke, on_progress, conditions, time=time
-        )
-
-    async def expire_matching(
-        self,
-        *,
-        all: bool = False,
-        dry_run: bool = False,
-        revoke: bool = False,
-        on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Filter],
-    ) -> Progress:
-        """Immediately expires all messages that match the conditions. See `recall_matching`."""
-        return await self._mutate_matching(methods.EXPIRE_MATCHING, all, dry_run, revoke, on_progress, conditions)
-
-    async def redrive(
-        self,
-        *,
-        to_queue: str | Named = "",
-        all: bool = False,
-        dry_run: bool = False,
-        on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Filter],
-    ) -> Progress:
-        """Moves matching dead letters back to their original queues, or to `to_queue`, for another try.
-
-        Messages that cannot be moved stay in place and are counted in the result. See `recall_matching` for the other
-        arguments and the errors.
-        """
-        return await self._mutate_matching(
-            methods.REDRIVE_MATCHING, all, dry_run, False, on_progress, conditions, to_queue=name_of(to_queue)
-        )
-
-    async def _mutate_matching(
-        self,
-        method: Any,
-        all: bool,
-        dry_run: bool,
-        revoke: bool,
-        on_progress: Callable[[Progress], object] | None,
-        conditions: Filter,
-        **more: Any,
-    ) -> Progress:
-        selection = inventory_pb2.Selection(
-            queue=self.name, filter=message_filter(**conditions), all=all, revoke=revoke, dry_run=dry_run
-        )
-        request = method.request(selection=selection, **more)
-        last = Progress()
-        async for step in self._session.cluster.read(method, request):
-            last = progress(step)
-            if on_progress:
-                on_progress(last)
-        return last
 
     async def browse(self, *, with_bodies: bool = False, **conditions: Unpack[Filter]) -> AsyncIterator[StoredMessage]:
         """Yields the messages that match the conditions (all by default) without consuming them.
@@ -397,6 +309,17 @@ class Queue:
         result = await self._session.cluster.call(methods.GET_HISTORY, request, Idempotency.READ_ONLY)
         return history_from_proto(result.response)
 
+    async def job_history(self, message: MessageRef | None = None, *, id: str | None = None) -> JobHistory:
+        """Returns a job's attempts in every queue that it was dead-lettered or redriven through.
+
+        `id` selects the newest message that has it. Raises `NotFound` if the queue or the ID is unknown.
+        """
+        wanted = self._target(message, id, False)
+        sequence = wanted.sequences.sequences[0] if wanted.HasField("sequences") else 0
+        request = inventory_pb2.GetJobHistoryRequest(queue=self.name, sequence=sequence, message_id=wanted.message_id)
+        result = await self._session.cluster.call(methods.GET_JOB_HISTORY, request, Idempotency.READ_ONLY)
+        return job_history_from_proto(result.response)
+
     async def forecast(self, within: Duration) -> Forecast:
         """Counts the messages that become ready `within` the given time.
 
@@ -405,12 +328,3 @@ class Queue:
         request = inventory_pb2.ForecastRequest(queue=self.name, horizons_ms=[milliseconds(within, "within")])
         due = (await self._session.cluster.call(methods.FORECAST, request, Idempotency.READ_ONLY)).response.due[0]
         return Forecast(due=due.messages, firings=due.firings, exact=due.exact)
-
-
-def _new_time(delay: Duration | None, due_at: datetime | None) -> inventory_pb2.NewTime:
-    if (delay is None) == (due_at is None):
-        raise InvalidArgument("specify exactly one of `delay` and `due_at`")
-    if delay is not None:
-        return inventory_pb2.NewTime(delay_ms=milliseconds(delay, "delay"))
-    assert due_at is not None
-    return inventory_pb2.NewTime(due_at_ms=epoch_milliseconds(due_at, "due_at"))

@@ -94,4 +94,7 @@ class Queue:
     browse = blocking_iterator(aio.Queue.browse)
     get = blocking(aio.Queue.get)
     history = blocking(aio.Queue.history)
+    job_history = blocking(aio.Queue.job_history)
+    search = blocking(aio.Queue.search)
+    error_groups = blocking(aio.Queue.error_groups)
     forecast = blocking(aio.Queue.forecast)

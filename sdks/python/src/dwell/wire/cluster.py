@@ -6,7 +6,7 @@ import asyncio
 import logging
 import random
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Generic
@@ -218,10 +218,13 @@ class Cluster:
         if leader := values.get("dwell-leader"):
             self.directory.update_leader(leader)
 
-    async def read(self, method: Method[Request, Response], request: Request) -> AsyncIterator[Response]:
+    async def read(
+        self, method: Method[Request, Response], request: Request, *, on_restart: Callable[[], None] | None = None
+    ) -> AsyncIterator[Response]:
         """Yields the responses of a server-streaming call, retrying only until the first response arrives.
 
         Retrying later would be unsafe, because each response may report changes that the server has already made.
+        A read-only call passes `on_restart`, which discards the responses so far, and is retried at any point.
 
         Raises the same errors as `call`, and `OutcomeUnknown` if the stream is interrupted.
         """
@@ -238,7 +241,7 @@ class Cluster:
                     return
                 except grpc.aio.AioRpcError as error:
                     failure = self.failed(connection, error, wait_for_capacity=True)
-                    if received_any and isinstance(failure, Failure):
+                    if received_any and not on_restart and isinstance(failure, Failure):
                         raise OutcomeUnknown(
                             f"request interrupted: {failure}; retry to process the remaining messages"
                         ) from None
@@ -248,5 +251,7 @@ class Cluster:
             except Failure as failure:
                 pause_s, now = backoff.next_s(failure.hint_s), time.monotonic()
                 if now + pause_s >= started + self.timeout_s:
-                    raise deadline_error(failure, failure.sent, now - started) from None
+                    raise deadline_error(failure, failure.sent and not on_restart, now - started) from None
+            if on_restart:
+                on_restart()
             await asyncio.sleep(pause_s)
