@@ -5,6 +5,7 @@ import { expect, test } from "./support/fixtures";
 test("a queue is created with a backoff and a rate limit", async ({ page, ui }) => {
   await page.goto("/queues");
   await ui.button("Create queue").click();
+  await ui.expand();
   await ui.field("Backoff").selectOption("exponential");
   await ui.fill({ Name: "emails", "First retry delay": "5s", "Maximum retry delay": "1h", "Rate limit": "20" });
   await ui.expectAccessible();
@@ -13,7 +14,7 @@ test("a queue is created with a backoff and a rate limit", async ({ page, ui }) 
   await expect(ui.value("Limits")).toHaveText("20 per 1s");
 });
 
-test("editing a queue keeps hidden settings and concurrent changes", async ({ page, broker, ui }) => {
+test("editing a queue keeps untouched settings and concurrent changes", async ({ page, broker, ui }) => {
   const dead_letter = { exchange: "failures", routing_key: "emails" };
   await broker.createQueue("emails", [], {
     dead_letter,
@@ -22,9 +23,11 @@ test("editing a queue keeps hidden settings and concurrent changes", async ({ pa
   });
   await page.goto("/queues/emails");
   await ui.button("Edit").click();
+  await ui.expand();
   await broker.call("PATCH", "/queues/emails", { attempts_max: 7 });
   await ui.fill({ "Maximum concurrency": "", "First retry delay": "soon" });
-  await ui.submit();
+  await page.keyboard.press("Enter");
+  await expect(ui.dialog.getByRole("alert")).toBeInViewport();
   await expect(ui.dialog.getByRole("alert")).toContainText("soon");
   await ui.fill({ "First retry delay": "2s" });
   await ui.submit();
@@ -36,6 +39,42 @@ test("editing a queue keeps hidden settings and concurrent changes", async ({ pa
     concurrency_max: null,
     backoff: { base: "2s", jitter_percent: 20 },
   });
+});
+
+test("each kind of setting can be set and cleared, unless it is immutable", async ({ page, broker, ui }) => {
+  const settings = async () => (await broker.call<Queue>("GET", "/queues/emails")).settings;
+  await broker.createQueue("emails", [], { priority_max: 9, single_active_consumer: true });
+  const original = await settings();
+  async function edit(isSet: boolean) {
+    const fields = {
+      "Group rate limit": "5",
+      "History retention": "2d",
+      "Message TTL": "1h",
+      "Dead-letter queue": "dead",
+    };
+    await page.goto("/queues/emails");
+    await ui.button("Edit").click();
+    await ui.expand();
+    await expect(ui.field("Maximum priority")).toBeDisabled();
+    await ui.field("Let groups take turns").setChecked(isSet);
+    await ui.field("Overflow").selectOption(isSet ? "drop_head" : "");
+    for (const [label, value] of Object.entries(fields)) await ui.field(label).fill(isSet ? value : "");
+    await ui.submit();
+    await ui.expectText("The settings were saved");
+  }
+
+  await edit(true);
+  expect(await settings()).toMatchObject({
+    ...original,
+    group_rate_limit: { count: 5, interval: "1s" },
+    history: { retention: "2d" },
+    message_ttl: "1h",
+    dead_letter: { routing_key: "dead" },
+    round_robin: true,
+    overflow: "drop_head",
+  });
+  await edit(false);
+  expect(await settings()).toEqual(original);
 });
 
 test("deleting a queue requires its name, and a warning about its messages", async ({ page, broker, ui }) => {

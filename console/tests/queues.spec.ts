@@ -3,7 +3,10 @@ import { expect, test } from "./support/fixtures";
 test("a queue is created, published to, paused and purged", async ({ page, broker, ui }) => {
   await page.goto("/queues");
   await ui.expectText("No queues yet");
-  await ui.act("Create queue", { Name: "emails", "Maximum messages": "100" });
+  await ui.button("Create queue").click();
+  await ui.expand();
+  await ui.fill({ Name: "emails", "Maximum messages": "100" });
+  await ui.submit();
   await expect(ui.value("Limits")).toHaveText("100 messages");
   await ui.act("Publish message", { Body: "hello", Headers: "a=1\nb=2" });
   expect(await broker.receive("emails")).toMatchObject({ body: "hello", headers: { a: "1", b: "2" } });

@@ -39,6 +39,25 @@ export function Field({ label, hint, children }: { label: string; hint?: string;
   );
 }
 
+interface CheckboxProps {
+  name: string;
+  label: string;
+  hint?: string;
+  defaultChecked?: boolean;
+  disabled?: boolean;
+}
+
+export function Checkbox({ label, hint, ...attributes }: CheckboxProps) {
+  return (
+    <label class="checkbox">
+      <input {...attributes} type="checkbox" />
+      <span>
+        {label} {hint && <span class="muted small">{hint}</span>}
+      </span>
+    </label>
+  );
+}
+
 /** A select element whose `options` map values to labels. */
 export function Select({ options, ...attributes }: { options: Record<string, string> } & SelectHTMLAttributes) {
   return (

@@ -113,6 +113,10 @@ export function ActionDialog({
   ...rest
 }: RenderableProps<ActionDialogProps>) {
   const { mutate, isPending, isInDoubt, error } = useAction(run);
+  // Enter submits a long form while its end, where the error appears, is out of view.
+  useLayoutEffect(() => {
+    if (error) document.querySelector("dialog footer")?.scrollIntoView({ block: "nearest" });
+  }, [error]);
   return (
     <Dialog
       {...rest}

@@ -46,6 +46,13 @@ export class ConsoleUi {
     for (const [label, value] of Object.entries(fields)) await this.field(label).fill(value);
   }
 
+  /** Expands every section of the dialog. */
+  async expand() {
+    await expect(this.dialog).toBeVisible();
+    const closed = this.dialog.locator("details:not([open]) > summary");
+    while (await closed.count()) await closed.first().click();
+  }
+
   async submit() {
     await this.dialog.locator("[type=submit]").click();
   }

@@ -12,7 +12,7 @@ export function CreateQueueDialog() {
   const { route } = useLocation();
 
   async function create({ queue = "", ...values }: FormValues) {
-    const body = changedSettings(values, {});
+    const body = changedSettings(values);
     const { created } = await write(api.PUT("/api/v1/queues/{queue}", { params: { path: { queue } }, body }));
     showToast("success", created ? "The queue was created." : "The queue already exists with these settings.");
     route(queueHref(queue));
@@ -23,7 +23,7 @@ export function CreateQueueDialog() {
       <Field label="Name">
         <input name="queue" autocomplete="off" required />
       </Field>
-      <SettingsFields settings={{}} />
+      <SettingsFields />
     </ActionDialog>
   );
 }

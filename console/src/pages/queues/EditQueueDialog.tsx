@@ -21,9 +21,6 @@ export function EditQueueDialog({ queue: { name, settings, policy, operator_poli
         <Notice tone="info">A policy applies to this queue, and can override these settings.</Notice>
       )}
       <SettingsFields settings={settings} />
-      <p class="muted small">
-        For other settings, use <code>dwell queue update</code>.
-      </p>
     </ActionDialog>
   );
 }

@@ -1,63 +1,65 @@
 import { useState } from "preact/hooks";
 import type { QueueSettings } from "../../api/schema";
-import { Field, Select } from "../../ui/controls";
+import { Checkbox, Field, Select } from "../../ui/controls";
 import { QueuePicker } from "../../ui/QueuePicker";
-import { routesDeadLetters, toForm } from "./form";
+import { SECTIONS, type SettingField } from "./fields";
+import { toForm } from "./form";
 
-const BACKOFF_KINDS = { "": "None", fixed: "Fixed", linear: "Linear", exponential: "Exponential" };
-
-/** The fields for a queue's most common settings. */
-export function SettingsFields({ settings }: { settings: QueueSettings }) {
-  const values = toForm(settings);
-  const [backoff, setBackoff] = useState(values.backoff_kind ?? "");
-  const limit = (name: string) => (
-    <input name={name} defaultValue={values[name]} type="number" min={1} placeholder="No limit" />
-  );
-  const duration = (name: string, placeholder: string, required = false) => (
-    <input name={name} defaultValue={values[name]} placeholder={placeholder} required={required} autocomplete="off" />
-  );
+/** The fields for all settings of a queue. Without `settings`, the queue is new. */
+export function SettingsFields({ settings }: { settings?: QueueSettings }) {
+  const [values, setValues] = useState(() => toForm(settings ?? {}));
+  function remember({ target }: Event) {
+    const { name, type, checked, value } = target as HTMLInputElement;
+    setValues((values) => ({ ...values, [name]: type === "checkbox" && !checked ? "" : value }));
+  }
   return (
-    <>
-      <div class="fields">
-        <Field label="Maximum attempts">{limit("attempts_max")}</Field>
-        <Field label="Backoff">
-          <Select
-            name="backoff_kind"
-            options={BACKOFF_KINDS}
-            value={backoff}
-            onChange={(event) => setBackoff(event.currentTarget.value)}
-          />
-        </Field>
-      </div>
-      {backoff && (
-        <div class="fields">
-          <Field label="First retry delay">{duration("backoff_base", "For example, 10s", true)}</Field>
-          <Field label="Maximum retry delay">{duration("backoff_cap", "No limit")}</Field>
-        </div>
+    <div class="sections" onInput={remember}>
+      {Object.entries(SECTIONS).map(([title, fields], index) => (
+        // A browser cannot point out an invalid field that is hidden.
+        <details
+          key={title}
+          open={index === 0}
+          onInvalidCapture={(event) => event.currentTarget.toggleAttribute("open", true)}
+        >
+          <summary>{title}</summary>
+          <div class="fields">
+            {Object.entries(fields)
+              .filter(([, { needs }]) => !needs || values[needs])
+              .map(([name, field]) => (
+                <Setting key={name} name={name} field={field} value={values[name]} isNew={!settings} />
+              ))}
+          </div>
+        </details>
+      ))}
+    </div>
+  );
+}
+
+interface SettingProps {
+  name: string;
+  field: SettingField;
+  value?: string;
+  isNew: boolean;
+}
+
+function Setting({ name, field, value = field.initial ?? "", isNew }: SettingProps) {
+  const { label, control, empty, immutable } = field;
+  const hint = immutable ? "Fixed once the queue exists." : field.hint;
+  const shared = { name, disabled: immutable && !isNew };
+  if (control === "checkbox") return <Checkbox {...shared} label={label} hint={hint} defaultChecked={Boolean(value)} />;
+  const typed = { ...shared, value, placeholder: empty, required: !empty, autocomplete: "off" };
+  const inputs = {
+    text: <input {...typed} />,
+    number: <input {...typed} type="number" min={0} />,
+    queue: <QueuePicker name={name} queue={value} placeholder={empty} />,
+  };
+  return (
+    <Field label={label} hint={hint}>
+      {typeof control === "string" ? (
+        inputs[control]
+      ) : (
+        <Select {...shared} value={value} options={{ "": empty ?? "", ...control }} />
       )}
-      {!routesDeadLetters(settings) && (
-        <Field label="Dead-letter queue" hint="Receives the messages that fail for good, expire or are evicted.">
-          <QueuePicker name="dead_letter" queue={values.dead_letter} placeholder="None" />
-        </Field>
-      )}
-      <div class="fields">
-        <Field label="Maximum messages">{limit("messages_max")}</Field>
-        <Field label="Maximum concurrency">{limit("concurrency_max")}</Field>
-      </div>
-      <div class="fields">
-        <Field label="Rate limit" hint="Deliveries per interval.">
-          {limit("rate_count")}
-        </Field>
-        <Field label="Rate limit interval">{duration("rate_interval", "1s")}</Field>
-      </div>
-      <div class="fields">
-        <Field label="Work timeout" hint="For streaming consumers.">
-          {duration("work_timeout", "No limit")}
-        </Field>
-        <Field label="Lease timeout" hint="For polling consumers.">
-          {duration("lease_timeout", "30s")}
-        </Field>
-      </div>
-    </>
+    </Field>
   );
 }

@@ -1,0 +1,139 @@
+// The form field for each queue setting. A setting or enum value that the API gains is a type error until it is here.
+
+import type { QueueSettings } from "../../api/schema";
+
+/** Pairs the dotted path of each scalar in `T` with its type. */
+type Leaves<T, Prefix extends string = ""> = {
+  [Name in keyof T & string]: NonNullable<T[Name]> extends object
+    ? Leaves<NonNullable<T[Name]>, `${Prefix}${Name}.`>
+    : { path: `${Prefix}${Name}`; value: NonNullable<T[Name]> };
+}[keyof T & string];
+
+export type Path = Leaves<QueueSettings>["path"];
+
+/** The control for a value. An enum has a label for each option. */
+type Control<Value> = [Value] extends [boolean]
+  ? "checkbox"
+  : [Value] extends [number]
+    ? "number"
+    : string extends Value
+      ? "text" | "queue"
+      : Record<Value & string, string>;
+
+export interface SettingField<Kind = "checkbox" | "number" | "text" | "queue" | Record<string, string>> {
+  label: string;
+  control: Kind;
+  /** What leaving the field empty means. A field without this, other than a checkbox, is required. */
+  empty?: string;
+  hint?: string;
+  /** The value with which the field starts. */
+  initial?: string;
+  /** The field that must be filled in for this one to apply. */
+  needs?: Path;
+  /** Whether the setting is fixed once the queue exists. */
+  immutable?: boolean;
+}
+
+type Details = Omit<SettingField, "label" | "control" | "empty">;
+
+function field<const Kind>(label: string, control: Kind, empty?: string, details?: Details): SettingField<Kind> {
+  return { label, control, empty, ...details };
+}
+
+const limit = (label: string, details?: Details) => field(label, "number", "No limit", details);
+const flag = (label: string, details?: Details) => field(label, "checkbox", undefined, details);
+const required = (label: string, initial: string, needs: Path) => field(label, "text", undefined, { initial, needs });
+
+const BACKOFF_KINDS = { fixed: "Fixed", linear: "Linear", exponential: "Exponential" };
+const OVERFLOWS = {
+  reject: "Reject new messages",
+  drop_head: "Drop the oldest",
+  dead_letter_head: "Dead-letter the oldest",
+};
+const STRATEGIES = { at_least_once: "Retain", at_most_once: "Drop" };
+
+const RETRIES = {
+  attempts_max: limit("Maximum attempts"),
+  "backoff.kind": field("Backoff", BACKOFF_KINDS, "None"),
+  "backoff.base": required("First retry delay", "10s", "backoff.kind"),
+  "backoff.cap": field("Maximum retry delay", "text", "No limit", { needs: "backoff.kind" }),
+  "backoff.jitter_percent": field("Jitter (percent)", "number", "0", { needs: "backoff.kind" }),
+  work_timeout: field("Work timeout", "text", "No limit", { hint: "For streaming consumers." }),
+  lease_timeout: field("Lease timeout", "text", "30s", { hint: "For polling consumers." }),
+};
+
+const FAILURES = {
+  "dead_letter.routing_key": field("Dead-letter queue", "queue", "None", {
+    hint: "With an exchange, the routing key.",
+  }),
+  "dead_letter.exchange": field("Dead-letter exchange", "text", "None"),
+  "failed.retention": field("Failed retention", "text", "7d", { hint: "Only without dead-lettering." }),
+  "failed.bytes_max": field("Failed size limit (bytes)", "number", "256 MiB"),
+  dead_letter_strategy: field("Unroutable dead letters", STRATEGIES, "Default"),
+  "failed.discard": flag("Discard failed messages"),
+};
+
+const DELIVERY = {
+  concurrency_max: limit("Maximum concurrency"),
+  "rate_limit.count": limit("Rate limit", { hint: "Deliveries per interval." }),
+  "rate_limit.interval": required("Rate limit interval", "1s", "rate_limit.count"),
+  "rate_limit.burst": field("Burst", "number", "1", { needs: "rate_limit.count" }),
+  default_delay: field("Default delay", "text", "None"),
+  dedupe_window: field("Dedupe window", "text", "5m"),
+  single_active_consumer: flag("Single active consumer", { immutable: true }),
+  paused: flag("Pause deliveries"),
+};
+
+const SIZE = {
+  messages_max: limit("Maximum messages"),
+  bytes_max: limit("Maximum size (bytes)"),
+  ready_bytes_max: limit("Maximum ready size (bytes)"),
+  overflow: field("Overflow", OVERFLOWS, "Default"),
+  limits_ready: flag("Count only ready messages toward the maximum"),
+};
+
+const ORDER = {
+  group_concurrency_max: field("Maximum group concurrency", "number", "1", { hint: "Only 1 keeps a group in order." }),
+  "group_rate_limit.count": limit("Group rate limit", { hint: "Deliveries per interval." }),
+  "group_rate_limit.interval": required("Group rate limit interval", "1s", "group_rate_limit.count"),
+  "group_rate_limit.burst": field("Group burst", "number", "1", { needs: "group_rate_limit.count" }),
+  priority_max: field("Maximum priority", "number", "255", { immutable: true }),
+  aging: field("Priority aging", "text", "None", { hint: "The wait that is worth one level." }),
+  round_robin: flag("Let groups take turns"),
+};
+
+const EXPIRY = {
+  message_ttl: field("Message TTL", "text", "No limit", { hint: "Expires ready messages." }),
+  idle_ttl: field("Idle TTL", "text", "No limit", { hint: "Deletes an empty, unused queue." }),
+  idle_discards: flag("Delete an idle queue even if it has messages"),
+  auto_delete: flag("Delete the queue and its messages when the last consumer leaves"),
+};
+
+const HISTORY = {
+  "history.retention": field("History retention", "text", "7d"),
+  "history.bytes_max": field("History size limit (bytes)", "number", "16 MiB"),
+  "history.all_messages": flag("Also record messages without an ID"),
+  "history.disabled": flag("Record no history"),
+};
+
+export const SECTIONS: Record<string, Record<string, SettingField>> = {
+  Retries: RETRIES,
+  "Dead letters and failed messages": FAILURES,
+  Delivery: DELIVERY,
+  "Size limits": SIZE,
+  "Groups and priorities": ORDER,
+  Expiry: EXPIRY,
+  History: HISTORY,
+};
+
+type AllFields = { [Leaf in Leaves<QueueSettings> as Leaf["path"]]: SettingField<Control<Leaf["value"]>> };
+
+export const FIELDS: Record<string, SettingField> = {
+  ...RETRIES,
+  ...FAILURES,
+  ...DELIVERY,
+  ...SIZE,
+  ...ORDER,
+  ...EXPIRY,
+  ...HISTORY,
+} satisfies AllFields;
