@@ -28,7 +28,11 @@ test("every page passes axe in both themes, and fits a phone", async ({ page, br
     link("Schedules"),
     link("digest"),
     button("Edit"),
+    link("Exchanges"),
+    button("Create exchange"),
+    link("Connections"),
     link("Cluster"),
+    button("Create namespace"),
   ];
   for (const step of steps) {
     await page.setViewportSize({ width: 1280, height: 720 });

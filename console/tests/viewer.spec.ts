@@ -3,7 +3,7 @@ import { expect, test } from "./support/fixtures";
 
 test.use({ clusterOptions: { users: true } });
 
-const ACTIONS = /^(Create|Edit|Delete|Pause|Purge|Publish|Trigger|Run|Retry|Redrive|Reschedule|Recall)\b/;
+const ACTIONS = /^(Add|Remove|Create|Edit|Delete|Pause|Purge|Publish|Trigger|Run|Retry|Redrive|Reschedule|Recall)\b/;
 const PAGES = [
   "/",
   "/queues",
@@ -11,6 +11,10 @@ const PAGES = [
   "/messages?queue=emails",
   "/dead-letters?queue=dead",
   "/retrying",
+  "/exchanges",
+  "/exchanges/events",
+  "/connections",
+  "/cluster",
   "/schedules/digest",
 ];
 
@@ -23,6 +27,8 @@ test.beforeEach(async ({ broker }) => {
     dead_letter: { routing_key: "dead" },
   });
   await broker.deadLetter("emails", ["secret"]);
+  await broker.call("PUT", "/exchanges/events", {});
+  for (const queue of ["emails", "dead"]) await broker.call("POST", "/exchanges/events/bindings", { queue });
   await broker.createSchedule("digest", { every: "1h", message: { queue: "emails", body: "secret" } });
 });
 
@@ -36,6 +42,7 @@ test("a viewer sees no content, actions or errors", async ({ page, cluster, ui }
     await expect(actions(page).or(ui.button("Try again")), path).toHaveCount(0);
   }
   await ui.expectText("You need the browse permission");
+  await expect(ui.link("Connections")).toHaveCount(0);
 });
 
 test("a viewer who may browse sees content, but no actions", async ({ page, cluster, ui }) => {
@@ -57,4 +64,13 @@ test("actions follow the permissions on each queue", async ({ page, cluster }) =
   await expect(actions(page)).toHaveText(["Pause", "Edit", "Delete"]);
   await page.goto("/queues/dead");
   await expect(actions(page)).toHaveText(["Purge"]);
+});
+
+test("a binding can be removed only with write on its destination", async ({ page, cluster, ui }) => {
+  cluster.addUser("ada", "ada-password", ["--view", ".*", "--read", "events", "--write", "emails"]);
+  await logIn(page);
+  await page.goto("/exchanges/events", { waitUntil: "networkidle" });
+  await expect(ui.row("emails").getByRole("button")).toBeVisible();
+  await expect(ui.row("dead").getByRole("button")).toHaveCount(0);
+  await ui.act("Remove binding");
 });

@@ -34,6 +34,10 @@ export function getQueue(queue: string) {
   return read(api.GET("/api/v1/queues/{queue}", { params: { path: { queue } } }));
 }
 
+export function listExchanges(query: QueryOf<"list_exchanges">) {
+  return skipEmptyPages("exchanges", query, (query) => read(api.GET("/api/v1/exchanges", { params: { query } })));
+}
+
 export function listSchedules(query: QueryOf<"list_schedules">) {
   return skipEmptyPages("schedules", query, (query) => read(api.GET("/api/v1/schedules", { params: { query } })));
 }

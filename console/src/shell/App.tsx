@@ -5,7 +5,10 @@ import { nullIf } from "../api/errors";
 import { useResource } from "../api/queries";
 import { href } from "../lib/navigation";
 import { ClusterPage } from "../pages/cluster/ClusterPage";
+import { ConnectionsPage } from "../pages/connections/ConnectionsPage";
 import { DeadLettersPage } from "../pages/dead-letters/DeadLettersPage";
+import { ExchangePage } from "../pages/exchanges/ExchangePage";
+import { ExchangesPage } from "../pages/exchanges/ExchangesPage";
 import { MessagePage } from "../pages/messages/MessagePage";
 import { MessagesPage } from "../pages/messages/MessagesPage";
 import { QueuePage } from "../pages/queues/QueuePage";
@@ -61,6 +64,9 @@ function Routes() {
       <Route path="/dead-letters" component={DeadLettersPage} />
       <Route path="/schedules" component={SchedulesPage} />
       <Route path="/schedules/:name" component={SchedulePage} />
+      <Route path="/exchanges" component={ExchangesPage} />
+      <Route path="/exchanges/:name" component={ExchangePage} />
+      <Route path="/connections" component={ConnectionsPage} />
       <Route path="/cluster" component={ClusterPage} />
       <Route default component={NotFoundPage} />
     </Router>

@@ -1,4 +1,4 @@
-import { CalendarClock, ChartColumn, Layers, Mail, MailX, RotateCcw, Server } from "lucide-preact";
+import { CalendarClock, ChartColumn, Layers, Mail, MailX, Plug, RotateCcw, Server, Split } from "lucide-preact";
 import type { RenderableProps } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 import { useLocation } from "preact-iso/router";
@@ -6,6 +6,7 @@ import { isStale } from "../api/queries";
 import { href } from "../lib/navigation";
 import { closeDialog, DialogOutlet } from "../ui/dialog";
 import { Notice } from "../ui/feedback";
+import { isAdministrator } from "../ui/Permitted";
 import { dismissToast, ToastOutlet } from "../ui/toast";
 import { TopBar } from "./TopBar";
 
@@ -16,6 +17,8 @@ const SECTIONS = [
   { path: "/retrying", title: "Retrying", Icon: RotateCcw },
   { path: "/dead-letters", title: "Dead letters", Icon: MailX },
   { path: "/schedules", title: "Schedules", Icon: CalendarClock },
+  { path: "/exchanges", title: "Exchanges", Icon: Split },
+  { path: "/connections", title: "Connections", Icon: Plug, isRestricted: true },
   { path: "/cluster", title: "Cluster", Icon: Server },
 ];
 
@@ -39,7 +42,7 @@ export function Shell({ user, children }: RenderableProps<{ user?: string | null
           <img src="/favicon.svg" alt="" width={26} height={26} />
           Dwell
         </div>
-        {SECTIONS.map(({ path, title, Icon }) => (
+        {SECTIONS.filter(({ isRestricted }) => !isRestricted || isAdministrator()).map(({ path, title, Icon }) => (
           <a key={path} href={href(path)} aria-current={path === section && "page"}>
             <Icon />
             {title}

@@ -13,6 +13,9 @@ export function usePermissions(name?: string): Permissions | undefined {
   return user ? data : ALL;
 }
 
+/** Returns whether the user is an administrator, as everyone is if authentication is disabled. */
+export const isAdministrator = () => typeof session.value === "object" && session.value.administrator;
+
 /** Hides actions that the server would deny. */
 export function Permitted({ to, on, children }: RenderableProps<{ to: keyof Permissions; on?: string }>) {
   return <>{usePermissions(on)?.[to] && children}</>;

@@ -53,8 +53,12 @@ export class Cluster {
   }
 
   url(node = 1): string {
+    return `http://127.0.0.1:${this.port(node, "api")}`;
+  }
+
+  port(node: number, listener: "api" | "amqp"): number {
     const manifest = JSON.parse(readFileSync(join(this.directory, "cluster.json"), "utf8"));
-    return `http://127.0.0.1:${manifest.nodes[node - 1].api}`;
+    return manifest.nodes[node - 1][listener];
   }
 
   get adminPassword(): string {

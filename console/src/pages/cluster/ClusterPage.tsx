@@ -1,11 +1,15 @@
+import { Plus } from "lucide-preact";
 import { POLL_MS, SLOW_POLL_MS, useResource } from "../../api/queries";
 import { getCluster, listNamespaces, PAGE_SIZE } from "../../api/resources";
 import type { Cluster, Namespace, Node, Usage } from "../../api/schema";
 import { formatBytes, formatCount, NONE } from "../../lib/format";
 import { href, useParams } from "../../lib/navigation";
+import { DialogButton } from "../../ui/dialog";
 import { Badge, Loaded, Warnings } from "../../ui/feedback";
 import { Card, Page, Stat, Stats } from "../../ui/layout";
+import { isAdministrator } from "../../ui/Permitted";
 import { type Column, Pager, Table } from "../../ui/table";
+import { CreateNamespaceDialog } from "./CreateNamespaceDialog";
 import { HealthBadge } from "./HealthBadge";
 
 export function ClusterPage() {
@@ -103,8 +107,9 @@ function Namespaces({ cluster }: { cluster?: Cluster }) {
   const polling = cluster?.health === "healthy" ? { pollMs: SLOW_POLL_MS } : { pollMs: POLL_MS, backOff: false };
   const resource = useResource(["namespaces", query], () => listNamespaces(query), polling);
   const toRow = (namespace: Namespace) => ({ ...namespace, leader_id: ifReachable(cluster, namespace.leader_id) });
+  const create = <DialogButton label="Create namespace" icon={Plus} dialog={<CreateNamespaceDialog />} />;
   return (
-    <Card title="Namespaces">
+    <Card title="Namespaces" actions={isAdministrator() && create}>
       <Loaded resource={resource}>
         {({ namespaces }) => (
           <Table rows={namespaces.map(toRow)} columns={NAMESPACE_COLUMNS} rowKey={({ name }) => name} />

@@ -2,19 +2,14 @@ import { api, read } from "../../api/client";
 import { SLOW_POLL_MS, useResource } from "../../api/queries";
 import { PAGE_SIZE } from "../../api/resources";
 import type { QueueBinding } from "../../api/schema";
-import { useParams } from "../../lib/navigation";
+import { exchangeHref, useParams } from "../../lib/navigation";
 import { Loaded } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { type Column, Pager, Table } from "../../ui/table";
-
-function describeHeaders({ headers, match_any }: QueueBinding) {
-  return Object.entries(headers)
-    .map(([name, value]) => `${name}=${value}`)
-    .join(match_any ? " or " : " and ");
-}
+import { describeHeaders } from "../exchanges/summary";
 
 const COLUMNS: Column<QueueBinding>[] = [
-  { title: "Exchange", cell: ({ exchange }) => exchange },
+  { title: "Exchange", cell: ({ exchange }) => <a href={exchangeHref(exchange)}>{exchange}</a> },
   { title: "Routing key", cell: ({ routing_key }) => routing_key && <code>{routing_key}</code> },
   { title: "Headers", layout: "text", cell: describeHeaders },
 ];
