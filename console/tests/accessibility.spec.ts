@@ -43,3 +43,16 @@ test("every page passes axe in both themes, and fits a phone", async ({ page, br
     await page.keyboard.press("Escape");
   }
 });
+
+test("on a phone, the menu leads to a message whose body can be copied", async ({ page, context, broker, ui }) => {
+  await broker.createQueue("emails", [{ id: "welcome", body: "hello", delay: "1h" }]);
+  await context.grantPermissions(["clipboard-read", "clipboard-write"]);
+  await page.setViewportSize({ width: 375, height: 720 });
+  await page.goto("/cluster");
+  await ui.button("Menu").click();
+  for (const name of ["Messages", "emails", "welcome"]) await ui.link(name).click();
+  await expect(ui.link("Schedules")).toBeHidden();
+  await ui.button("Copy body").click();
+  await ui.expectText("The body was copied");
+  expect(await page.evaluate(() => navigator.clipboard.readText())).toBe("hello");
+});

@@ -1,6 +1,6 @@
-import { CalendarClock, ChartColumn, Layers, Mail, MailX, Plug, RotateCcw, Server, Split } from "lucide-preact";
+import { CalendarClock, ChartColumn, Layers, Mail, MailX, Menu, Plug, RotateCcw, Server, Split } from "lucide-preact";
 import type { RenderableProps } from "preact";
-import { useLayoutEffect } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { useLocation } from "preact-iso/router";
 import { isStale } from "../api/queries";
 import { href } from "../lib/navigation";
@@ -24,6 +24,7 @@ const SECTIONS = [
 
 export function Shell({ user, children }: RenderableProps<{ user?: string | null }>) {
   const section = `/${useLocation().path.split("/")[1]}`;
+  const [isMenuOpen, setMenuOpen] = useState(false);
   // The next user to log in must not see this user's dialog or toast.
   useLayoutEffect(
     () => () => {
@@ -33,7 +34,7 @@ export function Shell({ user, children }: RenderableProps<{ user?: string | null
     [],
   );
   return (
-    <div class="shell">
+    <div class="shell" data-menu={isMenuOpen ? "open" : "closed"}>
       <nav class="sidebar" aria-label="Main">
         <a class="skip-link" href="#content">
           Skip to content
@@ -41,9 +42,13 @@ export function Shell({ user, children }: RenderableProps<{ user?: string | null
         <div class="brand">
           <img src="/favicon.svg" alt="" width={26} height={26} />
           Dwell
+          <button type="button" aria-expanded={isMenuOpen} onClick={() => setMenuOpen(!isMenuOpen)}>
+            <Menu />
+            Menu
+          </button>
         </div>
         {SECTIONS.filter(({ isRestricted }) => !isRestricted || isAdministrator()).map(({ path, title, Icon }) => (
-          <a key={path} href={href(path)} aria-current={path === section && "page"}>
+          <a key={path} href={href(path)} aria-current={path === section && "page"} onClick={() => setMenuOpen(false)}>
             <Icon />
             {title}
           </a>

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import type { NewMessage } from "../../api/schema";
 import { formatCount } from "../../lib/format";
 import { indentJson, isJson } from "../../lib/json";
+import { CopyButton } from "../../ui/CopyButton";
 import { Notice } from "../../ui/feedback";
 import { Card, Properties, Scrollable } from "../../ui/layout";
 
@@ -22,11 +23,14 @@ export function Content({ message }: { message: Pick<NewMessage, "body" | "encod
         title="Body"
         subtitle={[message.content_type, isBinary && "Binary data, shown as Base64"].filter(Boolean).join(" · ")}
         actions={
-          canIndent && (
-            <button type="button" onClick={() => setRaw(!isRaw)}>
-              Show {isRaw ? "formatted" : "raw"}
-            </button>
-          )
+          <>
+            {canIndent && (
+              <button type="button" onClick={() => setRaw(!isRaw)}>
+                Show {isRaw ? "formatted" : "raw"}
+              </button>
+            )}
+            {body && <CopyButton noun="body" text={body} />}
+          </>
         }
       >
         {isTruncated && (
