@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dwell_client::Error;
+use dwell_client::{DEFAULT_NAMESPACE, Error};
 use dwell_pools::DeliveryMemory;
 use dwell_transport::{CertificateName, Connection as Socket, ConnectionLabels};
 use futures::FutureExt as _;
@@ -481,6 +481,8 @@ impl Session {
             Ok(account) => {
                 let exclusive = ExclusiveQueues::new(account.client_for(self.from));
                 self.labels.set_user(&account.user);
+                // Only other virtual hosts are opened through `enter`.
+                self.labels.set_namespace(DEFAULT_NAMESPACE);
                 let _counted = GaugeGuard::new(&self.shared.metrics.connections);
                 self.login = Some(Login { account, exclusive, entered: None, _counted });
                 self.opened = Instant::now();

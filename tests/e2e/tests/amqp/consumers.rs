@@ -199,4 +199,11 @@ async fn consumers_that_share_a_stream_are_listed_with_their_own_tags_and_addres
         assert_eq!(listed.worker, consumer.tag().as_str());
         assert!(listed.address.parse::<std::net::SocketAddr>().is_ok(), "{listed:?}");
     }
+
+    let mut connections = Vec::new();
+    for member in cluster.client().discover().await.unwrap().members {
+        connections.extend(cluster.client().list_connections(&member.client_address).await.unwrap());
+    }
+    let connection = connections.iter().find(|connection| connection.address == listed[0].address).unwrap();
+    assert_eq!(connection.namespace, "default");
 }
