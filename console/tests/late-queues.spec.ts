@@ -14,7 +14,7 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
   const { lease } = await broker.receive("orders");
   await broker.call("POST", "/queues/orders/nack", { leases: [lease], delay: "1h" });
   await broker.createQueue("reports", [{}], { paused: true });
-  await broker.createQueue("videos", repeat(5, {}));
+  await broker.createQueue("videos", [...repeat(5, {}), ...repeat(4, { delay: "1h" })]);
   cluster.startStuckWorker("videos");
 
   await page.goto("/queues");
@@ -24,7 +24,7 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
     /orders.*Late: blocked group/,
     /reports.*Late: paused/,
     /videos.*Late: slow handlers/,
-    /charges.*Failing/,
+    /charges.*Failing.*1 in 5 min/,
     /archive.*Dead letters/,
   ]);
   await page.setViewportSize({ width: 390, height: 844 });
@@ -41,6 +41,7 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
   await expect(ui.card("Consumers")).toContainText(/.+:\d+Busy2 of 2127\.0\.0\.1:\d+/);
   await expect(page.getByRole("figure")).toContainText([
     /Ready 3.*Leased 2/,
+    "Scheduled 4",
     "Acked 0/s",
     /Oldest ready message [1-9]/,
   ]);

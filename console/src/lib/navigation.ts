@@ -14,6 +14,7 @@ export function href(path: string, params: Params = {}): string {
 
 export const queueHref = (name: string) => href(`/queues/${encodeURIComponent(name)}`);
 export const exchangeHref = (name: string) => href(`/exchanges/${encodeURIComponent(name)}`);
+export const finishedHref = (queue: string) => href(`/queues/${encodeURIComponent(queue)}/finished`);
 export const scheduleHref = (name: string) => href(`/schedules/${encodeURIComponent(name)}`);
 export const messageHref = (queue: string, sequence: number) =>
   href(`/messages/${encodeURIComponent(queue)}/${sequence}`);

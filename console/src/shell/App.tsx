@@ -9,6 +9,7 @@ import { ConnectionsPage } from "../pages/connections/ConnectionsPage";
 import { DeadLettersPage } from "../pages/dead-letters/DeadLettersPage";
 import { ExchangePage } from "../pages/exchanges/ExchangePage";
 import { ExchangesPage } from "../pages/exchanges/ExchangesPage";
+import { FinishedPage } from "../pages/messages/FinishedPage";
 import { MessagePage } from "../pages/messages/MessagePage";
 import { MessagesPage } from "../pages/messages/MessagesPage";
 import { QueuePage } from "../pages/queues/QueuePage";
@@ -60,6 +61,7 @@ function Routes() {
       <Route path="/messages/:queue/:sequence" component={MessagePage} />
       <Route path="/queues" component={QueuesPage} />
       <Route path="/queues/:name" component={QueuePage} />
+      <Route path="/queues/:queue/finished" component={FinishedPage} />
       <Route path="/retrying" component={RetryingPage} />
       <Route path="/dead-letters" component={DeadLettersPage} />
       <Route path="/schedules" component={SchedulesPage} />

@@ -5,7 +5,7 @@ import { formatTime } from "../../lib/time";
 import { Badge, Empty, type Tone } from "../../ui/feedback";
 import { Time } from "../../ui/time";
 
-const TONES: Partial<Record<HistoryEventKind, Tone>> = {
+export const TONES: Partial<Record<HistoryEventKind, Tone>> = {
   acknowledged: "success",
   consumer_lost: "warning",
   dropped: "warning",
@@ -18,7 +18,7 @@ const TONES: Partial<Record<HistoryEventKind, Tone>> = {
   unroutable: "danger",
 };
 
-const DISPOSITIONS: Record<Disposition, string> = {
+export const DISPOSITIONS: Record<Disposition, string> = {
   dead_lettered: "Dead-lettered",
   failed: "Kept as failed",
   lost: "Lost: reached no queue",

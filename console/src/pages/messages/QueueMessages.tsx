@@ -4,7 +4,7 @@ import { useResource } from "../../api/queries";
 import { getQueue } from "../../api/resources";
 import type { MessageState } from "../../api/schema";
 import { humanize } from "../../lib/format";
-import { useParams } from "../../lib/navigation";
+import { finishedHref, useParams } from "../../lib/navigation";
 import { Loaded } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { BulkActions } from "./BulkActions";
@@ -32,7 +32,10 @@ export function QueueMessages({ queue, state, hint }: QueueMessagesProps) {
   const canRetry = state !== "ready" || health?.cause === "dead_letters";
   return (
     <>
-      <StateTabs current={state} counts={counts} />
+      <div class="row spread">
+        <StateTabs current={state} counts={counts} />
+        <a href={finishedHref(queue)}>Finished jobs</a>
+      </div>
       <Card
         title={`${humanize(state)} messages`}
         actions={hint || <BulkActions queue={queue} search={{ state }} canRetry={canRetry} />}

@@ -14,11 +14,17 @@ const times = (unit: number, counts: number[]) => counts.map((count) => count * 
 const CHARTS: Chart<QueueSample>[] = [
   {
     title: "Depth",
-    // Scheduled messages are left out, because they can outnumber a backlog by far.
     lines: [
       { label: "Ready", tone: "info", value: ({ ready }) => ready },
       { label: "Leased", tone: "success", value: ({ leased }) => leased },
     ],
+    format: formatCompact,
+    steps: [1, ...ROUND_NUMBERS],
+  },
+  {
+    // These need their own scale, because they can outnumber a backlog by far.
+    title: "Not yet due",
+    lines: [{ label: "Scheduled", tone: "info", value: ({ scheduled }) => scheduled }],
     format: formatCompact,
     steps: [1, ...ROUND_NUMBERS],
   },

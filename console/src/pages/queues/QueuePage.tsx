@@ -1,8 +1,8 @@
 import { POLL_MS, useResource } from "../../api/queries";
 import { getQueue } from "../../api/resources";
-import type { DeadLetter, Queue } from "../../api/schema";
-import { formatBytes, formatRate, humanize, NONE } from "../../lib/format";
-import { href } from "../../lib/navigation";
+import type { DeadLetter, MessageState, Queue } from "../../api/schema";
+import { formatBytes, formatCount, formatRate, humanize, NONE } from "../../lib/format";
+import { finishedHref, href } from "../../lib/navigation";
 import { Loaded, Notice, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties, Stat, Stats } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
@@ -48,19 +48,36 @@ export function QueuePage({ name }: { name: string }) {
   );
 }
 
+const STATE_LABELS: Partial<Record<MessageState, string>> = {
+  failed: "Kept as failed",
+  retained: "Retained (no route)",
+};
+
 function Depth({ queue }: { queue: Queue }) {
   return (
-    <Stats>
-      {STATES.map((state) => (
+    <div class="queue-stats">
+      <Stats>
+        {STATES.map((state) => (
+          <Stat
+            key={state}
+            label={STATE_LABELS[state] ?? humanize(state)}
+            value={queue.counts[state]}
+            hint={<a href={href("/messages", { queue: queue.name, state })}>Browse {state}</a>}
+          />
+        ))}
+        <Stat label="Lateness" value={lateness(queue) ?? NONE} hint="oldest ready message" />
         <Stat
-          key={state}
-          label={state === "retained" ? "Retained (no route)" : humanize(state)}
-          value={queue.counts[state]}
-          hint={<a href={href("/messages", { queue: queue.name, state })}>Browse {state}</a>}
+          label="Failed attempts"
+          value={queue.health.recent_failures}
+          hint={`of ${formatCount(queue.health.recent_attempts)} in the last 5 minutes`}
         />
-      ))}
-      <Stat label="Lateness" value={lateness(queue) ?? NONE} hint="oldest ready message" />
-    </Stats>
+        <Stat
+          label="Acknowledged"
+          value={queue.totals.acknowledged}
+          hint={<a href={finishedHref(queue.name)}>Browse finished</a>}
+        />
+      </Stats>
+    </div>
   );
 }
 

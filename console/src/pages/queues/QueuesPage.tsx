@@ -12,7 +12,7 @@ import { Page } from "../../ui/layout";
 import { Permitted } from "../../ui/Permitted";
 import { type Column, Pager, Table } from "../../ui/table";
 import { CreateQueueDialog } from "./CreateQueueDialog";
-import { lateness, QueueStatus } from "./summary";
+import { failures, lateness, QueueStatus } from "./summary";
 
 const COLUMNS: Column<Queue>[] = [
   { title: "Name", layout: "text", cell: ({ name }) => <a href={queueHref(name)}>{name}</a> },
@@ -21,7 +21,7 @@ const COLUMNS: Column<Queue>[] = [
   { title: "Lateness", layout: "end", cell: lateness },
   { title: "Scheduled", secondary: true, layout: "end", cell: ({ counts }) => counts.scheduled },
   { title: "Leased", secondary: true, layout: "end", cell: ({ counts }) => counts.leased },
-  { title: "Failed", secondary: true, layout: "end", cell: ({ counts }) => counts.failed },
+  { title: "Failures", secondary: true, layout: "end", cell: failures },
   { title: "Published", secondary: true, layout: "end", cell: ({ rates }) => rates && formatRate(rates.published) },
   { title: "Acked", secondary: true, layout: "end", cell: ({ rates }) => rates && formatRate(rates.acknowledged) },
   { title: "Consumers", secondary: true, layout: "end", cell: ({ consumers }) => consumers },

@@ -36,6 +36,16 @@ export function lateness({ oldest_due_at, health }: Queue) {
   );
 }
 
+/** Returns each count that can make a queue failing. */
+export function failures({ counts, health }: Queue) {
+  const lines = [
+    health.recent_failures && `${formatCount(health.recent_failures)} in 5 min`,
+    counts.failed && `${formatCount(counts.failed)} kept`,
+    counts.retained && `${formatCount(counts.retained)} retained`,
+  ].filter(Boolean);
+  return lines.length && lines.map((line) => <div key={line}>{line}</div>);
+}
+
 const formatRateLimit = ({ count, interval }: RateLimit) => `${formatCount(count)} per ${interval}`;
 
 export function describeLimits(settings: QueueSettings): string {
