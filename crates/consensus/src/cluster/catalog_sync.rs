@@ -204,19 +204,6 @@ impl CatalogSync {
         }
     }
 
-    async fn propose_at_leader(&self, command: Command) -> Result<LogId, Status> {
-        let SystemReplica { raft, network, leadership, .. } = &self.0.system;
-        let leader = leadership.borrow().leader.clone();
-        let (node_id, address) = leader.ok_or_else(|| Status::unavailable("there is no leader at the moment"))?;
-        if node_id == *raft.node_id() {
-            return self.propose(command).await;
-        }
-        let request =
-            wire::ProposeRequest { route: Some(network.route_to(node_id)), payload: Batch::encode(0_u64, [command]) };
-        let response = network.links().calls(&address.peer)?.propose(request).await?.into_inner();
-        optional_log_id(response.entry, "entry")?.ok_or_else(|| Status::unavailable("`entry` is missing"))
-    }
-
     /// Asks the members that match `is_asked` to load every change that this node has applied. Returns those that have
     /// not confirmed within 3 seconds, in ascending order. They load the changes as soon as a leader reaches them.
     pub async fn confirm(&self, is_asked: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
@@ -268,5 +255,18 @@ impl CatalogService for CatalogSync {
         }
         let applied = with_state(raft, |state_machine| state_machine.last_applied()).await.map_err(stopped)?;
         applied.ok_or_else(|| Status::unavailable("no log entry has been applied"))
+    }
+
+    async fn propose_at_leader(&self, command: Command) -> Result<LogId, Status> {
+        let SystemReplica { raft, network, leadership, .. } = &self.0.system;
+        let leader = leadership.borrow().leader.clone();
+        let (node_id, address) = leader.ok_or_else(|| Status::unavailable("there is no leader at the moment"))?;
+        if node_id == *raft.node_id() {
+            return self.propose(command).await;
+        }
+        let request =
+            wire::ProposeRequest { route: Some(network.route_to(node_id)), payload: Batch::encode(0_u64, [command]) };
+        let response = network.links().calls(&address.peer)?.propose(request).await?.into_inner();
+        optional_log_id(response.entry, "entry")?.ok_or_else(|| Status::unavailable("`entry` is missing"))
     }
 }

@@ -46,6 +46,13 @@ pub trait CatalogService: Send + Sync {
     ///
     /// Fails if this node is not the leader, or if the command is refused.
     async fn propose(&self, command: Command) -> Result<LogId, Status>;
+
+    /// Like [`Self::propose`], but a follower forwards the command to its leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no leader can be reached, or if the command is refused.
+    async fn propose_at_leader(&self, command: Command) -> Result<LogId, Status>;
 }
 
 /// Returns whether this node's copy of the catalog says that a group is deleted.
@@ -84,7 +91,7 @@ pub(crate) struct PeerGroup {
     pub(super) history: HistoryCheck,
     pub(super) gate: RecoveryGate,
     pub(super) timers: RaftTimers,
-    identity: ClusterIdentity,
+    pub(super) identity: ClusterIdentity,
     announcer: Announcer,
     announcements: Announcements,
     commit_watch: parking_lot::Mutex<CommitWatch>,

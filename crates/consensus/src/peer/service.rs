@@ -140,11 +140,15 @@ impl RaftService for PeerService {
 
     async fn propose(&self, request: Request<wire::ProposeRequest>) -> Result<Response<wire::ProposeResponse>, Status> {
         let wire::ProposeRequest { route, payload } = request.into_inner();
-        self.groups.route(route.as_ref(), Purpose::Other)?;
+        let group = self.groups.route(route.as_ref(), Purpose::Other)?;
         let (_, commands) = Batch::decode(payload).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let [command] =
             <[_; 1]>::try_from(commands).map_err(|_| Status::invalid_argument("`payload` must contain one command"))?;
-        let entry = self.groups.catalog()?.propose(command).await?;
+        // A fenced node knows only the initial members, and the leader may have joined later. The forwarded call
+        // carries the cluster ID, so it is not forwarded again.
+        let forwards = route.is_some_and(|route| route.cluster_id == 0) && group.identity.id().is_some();
+        let catalog = self.groups.catalog()?;
+        let entry = if forwards { catalog.propose_at_leader(command).await? } else { catalog.propose(command).await? };
         Ok(Response::new(wire::ProposeResponse { entry: Some(log_id_to_wire(&entry)) }))
     }
 

@@ -12,7 +12,7 @@ use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
 use dwell_proto::peer::append_request::Part;
 use dwell_proto::peer::raft_client::RaftClient;
-use dwell_proto::peer::{AppendRequest, Route};
+use dwell_proto::peer::{AppendRequest, ProposeRequest, Route};
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{DescribeQueueRequest, DescribeQueueResponse};
 use dwell_test_support::environment::{
@@ -200,6 +200,27 @@ fn emptied(cluster: &TestCluster) -> impl Iterator<Item = &LocalNode> {
 /// Returns the reason that the node reports for not being ready, if any.
 async fn unready(node: &LocalNode) -> Option<String> {
     node.http_get("/readyz").await.ok().filter(|(status, _)| *status == 503).map(|(_, reason)| reason)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fenced_node_can_commit_its_barrier_through_any_member() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    for node in cluster.nodes() {
+        let commits = async || {
+            let route = Route {
+                group_id: 1,
+                from_node_id: node.id() % 3 + 1,
+                to_node_id: node.id(),
+                command_format: dwell_machine::COMMAND_FORMAT,
+                ..Route::default()
+            };
+            let barrier = dwell_machine::Command::Identify(dwell_machine::Identify::default());
+            let payload = dwell_machine::Batch::encode(0_u64, [barrier]);
+            let mut peer = RaftClient::connect(format!("http://{}", node.peer_address())).await.unwrap();
+            peer.propose(ProposeRequest { route: Some(route), payload }).await.is_ok()
+        };
+        until("the member commits the barrier", commits).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
