@@ -127,6 +127,14 @@ impl Config {
             let problem = "must list the members' hosts, so that a node with `join` knows whose certificates to trust";
             problems.push(Problem::new("join_hosts", problem));
         }
+        // Such an entry matches no certificate, so the node would reject its leader.
+        let is_malformed = |host: &str| host.contains([':', ',', ' ']) && host.parse::<IpAddr>().is_err();
+        for (field, hosts) in [("join_hosts", &self.join_hosts), ("peer_tls_extra_hosts", &self.peer_tls_extra_hosts)] {
+            if let Some(host) = hosts.iter().find(|host| is_malformed(host.as_str())) {
+                problems
+                    .push(Problem::new(field, format!("must have one host per entry, without a port (got `{host}`)")));
+            }
+        }
         if self.members.is_empty() {
             return;
         }

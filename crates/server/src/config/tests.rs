@@ -122,7 +122,8 @@ fn incomplete_tls_settings_are_rejected() {
     assert_eq!(check(peer.clone()), "");
     let joining = Config { join: true, ..peer };
     assert!(check(joining.clone()).starts_with("`join_hosts`"));
-    assert_eq!(check(Config { join_hosts: vec!["dwell-1".into()], ..joining }), "");
+    assert!(check(Config { join_hosts: vec!["dwell-1:7601".into()], ..joining.clone() }).contains("without a port"));
+    assert_eq!(check(Config { join_hosts: vec!["dwell-1".into(), "::1".into()], ..joining }), "");
 }
 
 #[test]
