@@ -23,6 +23,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The protocol of a client connection.
+type ClientProtocol int32
+
+const (
+	// Not used.
+	ClientProtocol_CLIENT_PROTOCOL_UNSPECIFIED ClientProtocol = 0
+	// The gRPC API, which the SDKs and the CLI use.
+	ClientProtocol_CLIENT_PROTOCOL_GRPC ClientProtocol = 1
+	// AMQP 0-9-1.
+	ClientProtocol_CLIENT_PROTOCOL_AMQP ClientProtocol = 2
+)
+
+// Enum value maps for ClientProtocol.
+var (
+	ClientProtocol_name = map[int32]string{
+		0: "CLIENT_PROTOCOL_UNSPECIFIED",
+		1: "CLIENT_PROTOCOL_GRPC",
+		2: "CLIENT_PROTOCOL_AMQP",
+	}
+	ClientProtocol_value = map[string]int32{
+		"CLIENT_PROTOCOL_UNSPECIFIED": 0,
+		"CLIENT_PROTOCOL_GRPC":        1,
+		"CLIENT_PROTOCOL_AMQP":        2,
+	}
+)
+
+func (x ClientProtocol) Enum() *ClientProtocol {
+	p := new(ClientProtocol)
+	*p = x
+	return p
+}
+
+func (x ClientProtocol) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ClientProtocol) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_cluster_proto_enumTypes[0].Descriptor()
+}
+
+func (ClientProtocol) Type() protoreflect.EnumType {
+	return &file_dwell_v1_cluster_proto_enumTypes[0]
+}
+
+func (x ClientProtocol) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ClientProtocol.Descriptor instead.
+func (ClientProtocol) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{0}
+}
+
 // The synchronization state of cluster time.
 type ClockStatus_Mode int32
 
@@ -69,11 +122,11 @@ func (x ClockStatus_Mode) String() string {
 }
 
 func (ClockStatus_Mode) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_cluster_proto_enumTypes[0].Descriptor()
+	return file_dwell_v1_cluster_proto_enumTypes[1].Descriptor()
 }
 
 func (ClockStatus_Mode) Type() protoreflect.EnumType {
-	return &file_dwell_v1_cluster_proto_enumTypes[0]
+	return &file_dwell_v1_cluster_proto_enumTypes[1]
 }
 
 func (x ClockStatus_Mode) Number() protoreflect.EnumNumber {
@@ -82,7 +135,7 @@ func (x ClockStatus_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClockStatus_Mode.Descriptor instead.
 func (ClockStatus_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{16, 0}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // Request message for `Membership.AddMember`.
@@ -628,6 +681,225 @@ func (x *CreateSnapshotResponse) GetSnapshotIndex() uint64 {
 	return 0
 }
 
+// Request message for `Cluster.ListConnections`.
+type ListConnectionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The maximum number of connections to return. Defaults to 100. At most 1,000.
+	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The `next_page_token` of the previous page. Only connections with a greater `id` are returned.
+	PageToken uint64 `protobuf:"varint,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// If set, only connections whose address, user or namespace contains this text are returned. At most 255 bytes.
+	Contains      string `protobuf:"bytes,3,opt,name=contains,proto3" json:"contains,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConnectionsRequest) Reset() {
+	*x = ListConnectionsRequest{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConnectionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConnectionsRequest) ProtoMessage() {}
+
+func (x *ListConnectionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConnectionsRequest.ProtoReflect.Descriptor instead.
+func (*ListConnectionsRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListConnectionsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListConnectionsRequest) GetPageToken() uint64 {
+	if x != nil {
+		return x.PageToken
+	}
+	return 0
+}
+
+func (x *ListConnectionsRequest) GetContains() string {
+	if x != nil {
+		return x.Contains
+	}
+	return ""
+}
+
+// Response message for `Cluster.ListConnections`.
+type ListConnectionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The connections, ordered by `id`.
+	Connections []*ClientConnection `protobuf:"bytes,1,rep,name=connections,proto3" json:"connections,omitempty"`
+	// The token for the next page, or 0 if this is the last page.
+	NextPageToken uint64 `protobuf:"varint,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListConnectionsResponse) Reset() {
+	*x = ListConnectionsResponse{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListConnectionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListConnectionsResponse) ProtoMessage() {}
+
+func (x *ListConnectionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListConnectionsResponse.ProtoReflect.Descriptor instead.
+func (*ListConnectionsResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListConnectionsResponse) GetConnections() []*ClientConnection {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
+func (x *ListConnectionsResponse) GetNextPageToken() uint64 {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return 0
+}
+
+// An open connection from a client to a node.
+type ClientConnection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node that accepted the connection.
+	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The connection's number on that node. Numbers start again at 1 when the node restarts.
+	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	// The protocol of the port that accepted the connection.
+	Protocol ClientProtocol `protobuf:"varint,3,opt,name=protocol,proto3,enum=dwell.v1.ClientProtocol" json:"protocol,omitempty"`
+	// The IP address and port of the client, or of its proxy.
+	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	// The user who last authenticated on the connection, if any.
+	User string `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
+	// The namespace that the connection last used, if any.
+	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// When the connection was accepted, in milliseconds since the Unix epoch.
+	ConnectedAtMs int64 `protobuf:"varint,7,opt,name=connected_at_ms,json=connectedAtMs,proto3" json:"connected_at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientConnection) Reset() {
+	*x = ClientConnection{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientConnection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientConnection) ProtoMessage() {}
+
+func (x *ClientConnection) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientConnection.ProtoReflect.Descriptor instead.
+func (*ClientConnection) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ClientConnection) GetNodeId() uint64 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *ClientConnection) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ClientConnection) GetProtocol() ClientProtocol {
+	if x != nil {
+		return x.Protocol
+	}
+	return ClientProtocol_CLIENT_PROTOCOL_UNSPECIFIED
+}
+
+func (x *ClientConnection) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ClientConnection) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ClientConnection) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ClientConnection) GetConnectedAtMs() int64 {
+	if x != nil {
+		return x.ConnectedAtMs
+	}
+	return 0
+}
+
 // Request message for `Cluster.Scrub`.
 type ScrubRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -637,7 +909,7 @@ type ScrubRequest struct {
 
 func (x *ScrubRequest) Reset() {
 	*x = ScrubRequest{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[10]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -649,7 +921,7 @@ func (x *ScrubRequest) String() string {
 func (*ScrubRequest) ProtoMessage() {}
 
 func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[10]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -662,7 +934,7 @@ func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
 func (*ScrubRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 // The progress of a scrub (checksum verification). The totals are computed when the scrub starts. Data that is deleted
@@ -690,7 +962,7 @@ type ScrubProgress struct {
 
 func (x *ScrubProgress) Reset() {
 	*x = ScrubProgress{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[11]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +974,7 @@ func (x *ScrubProgress) String() string {
 func (*ScrubProgress) ProtoMessage() {}
 
 func (x *ScrubProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[11]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +987,7 @@ func (x *ScrubProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubProgress.ProtoReflect.Descriptor instead.
 func (*ScrubProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ScrubProgress) GetFileBytesDone() uint64 {
@@ -776,7 +1048,7 @@ type GetClusterStatusRequest struct {
 
 func (x *GetClusterStatusRequest) Reset() {
 	*x = GetClusterStatusRequest{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[12]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +1060,7 @@ func (x *GetClusterStatusRequest) String() string {
 func (*GetClusterStatusRequest) ProtoMessage() {}
 
 func (x *GetClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[12]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +1073,7 @@ func (x *GetClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 // Response message for `Cluster.GetClusterStatus`.
@@ -858,7 +1130,7 @@ type GetClusterStatusResponse struct {
 
 func (x *GetClusterStatusResponse) Reset() {
 	*x = GetClusterStatusResponse{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -870,7 +1142,7 @@ func (x *GetClusterStatusResponse) String() string {
 func (*GetClusterStatusResponse) ProtoMessage() {}
 
 func (x *GetClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -883,7 +1155,7 @@ func (x *GetClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetClusterStatusResponse) GetNodeId() uint64 {
@@ -1046,7 +1318,7 @@ type DegradedNamespace struct {
 
 func (x *DegradedNamespace) Reset() {
 	*x = DegradedNamespace{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1330,7 @@ func (x *DegradedNamespace) String() string {
 func (*DegradedNamespace) ProtoMessage() {}
 
 func (x *DegradedNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1343,7 @@ func (x *DegradedNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DegradedNamespace.ProtoReflect.Descriptor instead.
 func (*DegradedNamespace) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DegradedNamespace) GetName() string {
@@ -1109,7 +1381,7 @@ type DiskSpace struct {
 
 func (x *DiskSpace) Reset() {
 	*x = DiskSpace{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1393,7 @@ func (x *DiskSpace) String() string {
 func (*DiskSpace) ProtoMessage() {}
 
 func (x *DiskSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1406,7 @@ func (x *DiskSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpace.ProtoReflect.Descriptor instead.
 func (*DiskSpace) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DiskSpace) GetFreeBytes() uint64 {
@@ -1197,7 +1469,7 @@ type ClockStatus struct {
 
 func (x *ClockStatus) Reset() {
 	*x = ClockStatus{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1481,7 @@ func (x *ClockStatus) String() string {
 func (*ClockStatus) ProtoMessage() {}
 
 func (x *ClockStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1494,7 @@ func (x *ClockStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockStatus.ProtoReflect.Descriptor instead.
 func (*ClockStatus) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClockStatus) GetMode() ClockStatus_Mode {
@@ -1284,7 +1556,7 @@ type NodeClock struct {
 
 func (x *NodeClock) Reset() {
 	*x = NodeClock{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1568,7 @@ func (x *NodeClock) String() string {
 func (*NodeClock) ProtoMessage() {}
 
 func (x *NodeClock) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1581,7 @@ func (x *NodeClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeClock.ProtoReflect.Descriptor instead.
 func (*NodeClock) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeClock) GetNodeId() uint64 {
@@ -1359,7 +1631,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +1643,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +1656,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Member) GetNodeId() uint64 {
@@ -1461,7 +1733,23 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\x15CreateSnapshotRequest\"X\n" +
 	"\x16CreateSnapshotResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12%\n" +
-	"\x0esnapshot_index\x18\x02 \x01(\x04R\rsnapshotIndex\"\x0e\n" +
+	"\x0esnapshot_index\x18\x02 \x01(\x04R\rsnapshotIndex\"p\n" +
+	"\x16ListConnectionsRequest\x12\x1b\n" +
+	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\x04R\tpageToken\x12\x1a\n" +
+	"\bcontains\x18\x03 \x01(\tR\bcontains\"\x7f\n" +
+	"\x17ListConnectionsResponse\x12<\n" +
+	"\vconnections\x18\x01 \x03(\v2\x1a.dwell.v1.ClientConnectionR\vconnections\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\xe5\x01\n" +
+	"\x10ClientConnection\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\x124\n" +
+	"\bprotocol\x18\x03 \x01(\x0e2\x18.dwell.v1.ClientProtocolR\bprotocol\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04user\x18\x05 \x01(\tR\x04user\x12\x1c\n" +
+	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12&\n" +
+	"\x0fconnected_at_ms\x18\a \x01(\x03R\rconnectedAtMs\"\x0e\n" +
 	"\fScrubRequest\"\x8f\x02\n" +
 	"\rScrubProgress\x12&\n" +
 	"\x0ffile_bytes_done\x18\x01 \x01(\x04R\rfileBytesDone\x12(\n" +
@@ -1538,12 +1826,17 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\x12\x14\n" +
 	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x1d\n" +
 	"\n" +
-	"holds_data\x18\x05 \x01(\bR\tholdsData2\xca\x02\n" +
+	"holds_data\x18\x05 \x01(\bR\tholdsData*e\n" +
+	"\x0eClientProtocol\x12\x1f\n" +
+	"\x1bCLIENT_PROTOCOL_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14CLIENT_PROTOCOL_GRPC\x10\x01\x12\x18\n" +
+	"\x14CLIENT_PROTOCOL_AMQP\x10\x022\xa2\x03\n" +
 	"\aCluster\x12Y\n" +
 	"\x10GetClusterStatus\x12!.dwell.v1.GetClusterStatusRequest\x1a\".dwell.v1.GetClusterStatusResponse\x12S\n" +
 	"\x0eGetStateDigest\x12\x1f.dwell.v1.GetStateDigestRequest\x1a .dwell.v1.GetStateDigestResponse\x12S\n" +
 	"\x0eCreateSnapshot\x12\x1f.dwell.v1.CreateSnapshotRequest\x1a .dwell.v1.CreateSnapshotResponse\x12:\n" +
-	"\x05Scrub\x12\x16.dwell.v1.ScrubRequest\x1a\x17.dwell.v1.ScrubProgress0\x012\xf6\x01\n" +
+	"\x05Scrub\x12\x16.dwell.v1.ScrubRequest\x1a\x17.dwell.v1.ScrubProgress0\x01\x12V\n" +
+	"\x0fListConnections\x12 .dwell.v1.ListConnectionsRequest\x1a!.dwell.v1.ListConnectionsResponse2\xf6\x01\n" +
 	"\n" +
 	"Membership\x12D\n" +
 	"\tAddMember\x12\x1a.dwell.v1.AddMemberRequest\x1a\x1b.dwell.v1.AddMemberResponse\x12M\n" +
@@ -1563,56 +1856,64 @@ func file_dwell_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_cluster_proto_rawDescData
 }
 
-var file_dwell_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dwell_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_dwell_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_dwell_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_dwell_v1_cluster_proto_goTypes = []any{
-	(ClockStatus_Mode)(0),            // 0: dwell.v1.ClockStatus.Mode
-	(*AddMemberRequest)(nil),         // 1: dwell.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),        // 2: dwell.v1.AddMemberResponse
-	(*RemoveMemberRequest)(nil),      // 3: dwell.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),     // 4: dwell.v1.RemoveMemberResponse
-	(*TransferLeaderRequest)(nil),    // 5: dwell.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),   // 6: dwell.v1.TransferLeaderResponse
-	(*GetStateDigestRequest)(nil),    // 7: dwell.v1.GetStateDigestRequest
-	(*GetStateDigestResponse)(nil),   // 8: dwell.v1.GetStateDigestResponse
-	(*CreateSnapshotRequest)(nil),    // 9: dwell.v1.CreateSnapshotRequest
-	(*CreateSnapshotResponse)(nil),   // 10: dwell.v1.CreateSnapshotResponse
-	(*ScrubRequest)(nil),             // 11: dwell.v1.ScrubRequest
-	(*ScrubProgress)(nil),            // 12: dwell.v1.ScrubProgress
-	(*GetClusterStatusRequest)(nil),  // 13: dwell.v1.GetClusterStatusRequest
-	(*GetClusterStatusResponse)(nil), // 14: dwell.v1.GetClusterStatusResponse
-	(*DegradedNamespace)(nil),        // 15: dwell.v1.DegradedNamespace
-	(*DiskSpace)(nil),                // 16: dwell.v1.DiskSpace
-	(*ClockStatus)(nil),              // 17: dwell.v1.ClockStatus
-	(*NodeClock)(nil),                // 18: dwell.v1.NodeClock
-	(*Member)(nil),                   // 19: dwell.v1.Member
+	(ClientProtocol)(0),              // 0: dwell.v1.ClientProtocol
+	(ClockStatus_Mode)(0),            // 1: dwell.v1.ClockStatus.Mode
+	(*AddMemberRequest)(nil),         // 2: dwell.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),        // 3: dwell.v1.AddMemberResponse
+	(*RemoveMemberRequest)(nil),      // 4: dwell.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),     // 5: dwell.v1.RemoveMemberResponse
+	(*TransferLeaderRequest)(nil),    // 6: dwell.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),   // 7: dwell.v1.TransferLeaderResponse
+	(*GetStateDigestRequest)(nil),    // 8: dwell.v1.GetStateDigestRequest
+	(*GetStateDigestResponse)(nil),   // 9: dwell.v1.GetStateDigestResponse
+	(*CreateSnapshotRequest)(nil),    // 10: dwell.v1.CreateSnapshotRequest
+	(*CreateSnapshotResponse)(nil),   // 11: dwell.v1.CreateSnapshotResponse
+	(*ListConnectionsRequest)(nil),   // 12: dwell.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),  // 13: dwell.v1.ListConnectionsResponse
+	(*ClientConnection)(nil),         // 14: dwell.v1.ClientConnection
+	(*ScrubRequest)(nil),             // 15: dwell.v1.ScrubRequest
+	(*ScrubProgress)(nil),            // 16: dwell.v1.ScrubProgress
+	(*GetClusterStatusRequest)(nil),  // 17: dwell.v1.GetClusterStatusRequest
+	(*GetClusterStatusResponse)(nil), // 18: dwell.v1.GetClusterStatusResponse
+	(*DegradedNamespace)(nil),        // 19: dwell.v1.DegradedNamespace
+	(*DiskSpace)(nil),                // 20: dwell.v1.DiskSpace
+	(*ClockStatus)(nil),              // 21: dwell.v1.ClockStatus
+	(*NodeClock)(nil),                // 22: dwell.v1.NodeClock
+	(*Member)(nil),                   // 23: dwell.v1.Member
 }
 var file_dwell_v1_cluster_proto_depIdxs = []int32{
-	19, // 0: dwell.v1.GetClusterStatusResponse.members:type_name -> dwell.v1.Member
-	17, // 1: dwell.v1.GetClusterStatusResponse.clock:type_name -> dwell.v1.ClockStatus
-	16, // 2: dwell.v1.GetClusterStatusResponse.disk:type_name -> dwell.v1.DiskSpace
-	15, // 3: dwell.v1.GetClusterStatusResponse.degraded_namespaces:type_name -> dwell.v1.DegradedNamespace
-	0,  // 4: dwell.v1.ClockStatus.mode:type_name -> dwell.v1.ClockStatus.Mode
-	18, // 5: dwell.v1.ClockStatus.nodes:type_name -> dwell.v1.NodeClock
-	13, // 6: dwell.v1.Cluster.GetClusterStatus:input_type -> dwell.v1.GetClusterStatusRequest
-	7,  // 7: dwell.v1.Cluster.GetStateDigest:input_type -> dwell.v1.GetStateDigestRequest
-	9,  // 8: dwell.v1.Cluster.CreateSnapshot:input_type -> dwell.v1.CreateSnapshotRequest
-	11, // 9: dwell.v1.Cluster.Scrub:input_type -> dwell.v1.ScrubRequest
-	1,  // 10: dwell.v1.Membership.AddMember:input_type -> dwell.v1.AddMemberRequest
-	3,  // 11: dwell.v1.Membership.RemoveMember:input_type -> dwell.v1.RemoveMemberRequest
-	5,  // 12: dwell.v1.Membership.TransferLeader:input_type -> dwell.v1.TransferLeaderRequest
-	14, // 13: dwell.v1.Cluster.GetClusterStatus:output_type -> dwell.v1.GetClusterStatusResponse
-	8,  // 14: dwell.v1.Cluster.GetStateDigest:output_type -> dwell.v1.GetStateDigestResponse
-	10, // 15: dwell.v1.Cluster.CreateSnapshot:output_type -> dwell.v1.CreateSnapshotResponse
-	12, // 16: dwell.v1.Cluster.Scrub:output_type -> dwell.v1.ScrubProgress
-	2,  // 17: dwell.v1.Membership.AddMember:output_type -> dwell.v1.AddMemberResponse
-	4,  // 18: dwell.v1.Membership.RemoveMember:output_type -> dwell.v1.RemoveMemberResponse
-	6,  // 19: dwell.v1.Membership.TransferLeader:output_type -> dwell.v1.TransferLeaderResponse
-	13, // [13:20] is the sub-list for method output_type
-	6,  // [6:13] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	14, // 0: dwell.v1.ListConnectionsResponse.connections:type_name -> dwell.v1.ClientConnection
+	0,  // 1: dwell.v1.ClientConnection.protocol:type_name -> dwell.v1.ClientProtocol
+	23, // 2: dwell.v1.GetClusterStatusResponse.members:type_name -> dwell.v1.Member
+	21, // 3: dwell.v1.GetClusterStatusResponse.clock:type_name -> dwell.v1.ClockStatus
+	20, // 4: dwell.v1.GetClusterStatusResponse.disk:type_name -> dwell.v1.DiskSpace
+	19, // 5: dwell.v1.GetClusterStatusResponse.degraded_namespaces:type_name -> dwell.v1.DegradedNamespace
+	1,  // 6: dwell.v1.ClockStatus.mode:type_name -> dwell.v1.ClockStatus.Mode
+	22, // 7: dwell.v1.ClockStatus.nodes:type_name -> dwell.v1.NodeClock
+	17, // 8: dwell.v1.Cluster.GetClusterStatus:input_type -> dwell.v1.GetClusterStatusRequest
+	8,  // 9: dwell.v1.Cluster.GetStateDigest:input_type -> dwell.v1.GetStateDigestRequest
+	10, // 10: dwell.v1.Cluster.CreateSnapshot:input_type -> dwell.v1.CreateSnapshotRequest
+	15, // 11: dwell.v1.Cluster.Scrub:input_type -> dwell.v1.ScrubRequest
+	12, // 12: dwell.v1.Cluster.ListConnections:input_type -> dwell.v1.ListConnectionsRequest
+	2,  // 13: dwell.v1.Membership.AddMember:input_type -> dwell.v1.AddMemberRequest
+	4,  // 14: dwell.v1.Membership.RemoveMember:input_type -> dwell.v1.RemoveMemberRequest
+	6,  // 15: dwell.v1.Membership.TransferLeader:input_type -> dwell.v1.TransferLeaderRequest
+	18, // 16: dwell.v1.Cluster.GetClusterStatus:output_type -> dwell.v1.GetClusterStatusResponse
+	9,  // 17: dwell.v1.Cluster.GetStateDigest:output_type -> dwell.v1.GetStateDigestResponse
+	11, // 18: dwell.v1.Cluster.CreateSnapshot:output_type -> dwell.v1.CreateSnapshotResponse
+	16, // 19: dwell.v1.Cluster.Scrub:output_type -> dwell.v1.ScrubProgress
+	13, // 20: dwell.v1.Cluster.ListConnections:output_type -> dwell.v1.ListConnectionsResponse
+	3,  // 21: dwell.v1.Membership.AddMember:output_type -> dwell.v1.AddMemberResponse
+	5,  // 22: dwell.v1.Membership.RemoveMember:output_type -> dwell.v1.RemoveMemberResponse
+	7,  // 23: dwell.v1.Membership.TransferLeader:output_type -> dwell.v1.TransferLeaderResponse
+	16, // [16:24] is the sub-list for method output_type
+	8,  // [8:16] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_cluster_proto_init() }
@@ -1622,15 +1923,15 @@ func file_dwell_v1_cluster_proto_init() {
 	}
 	file_dwell_v1_cluster_proto_msgTypes[4].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
-	file_dwell_v1_cluster_proto_msgTypes[13].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[16].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_cluster_proto_rawDesc), len(file_dwell_v1_cluster_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   19,
+			NumEnums:      2,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

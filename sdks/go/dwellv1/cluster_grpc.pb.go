@@ -25,6 +25,7 @@ const (
 	Cluster_GetStateDigest_FullMethodName   = "/dwell.v1.Cluster/GetStateDigest"
 	Cluster_CreateSnapshot_FullMethodName   = "/dwell.v1.Cluster/CreateSnapshot"
 	Cluster_Scrub_FullMethodName            = "/dwell.v1.Cluster/Scrub"
+	Cluster_ListConnections_FullMethodName  = "/dwell.v1.Cluster/ListConnections"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -65,6 +66,8 @@ type ClusterClient interface {
 	// - `UNAVAILABLE`: The replica stopped during the scrub.
 	// - `INTERNAL`: A file is unreadable.
 	Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScrubProgress], error)
+	// Lists the node's open gRPC and AMQP client connections, in all namespaces, oldest first.
+	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
 }
 
 type clusterClient struct {
@@ -124,6 +127,16 @@ func (c *clusterClient) Scrub(ctx context.Context, in *ScrubRequest, opts ...grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ScrubClient = grpc.ServerStreamingClient[ScrubProgress]
 
+func (c *clusterClient) ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListConnectionsResponse)
+	err := c.cc.Invoke(ctx, Cluster_ListConnections_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -162,6 +175,8 @@ type ClusterServer interface {
 	// - `UNAVAILABLE`: The replica stopped during the scrub.
 	// - `INTERNAL`: A file is unreadable.
 	Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubProgress]) error
+	// Lists the node's open gRPC and AMQP client connections, in all namespaces, oldest first.
+	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -183,6 +198,9 @@ func (UnimplementedClusterServer) CreateSnapshot(context.Context, *CreateSnapsho
 }
 func (UnimplementedClusterServer) Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubProgress]) error {
 	return status.Error(codes.Unimplemented, "method Scrub not implemented")
+}
+func (UnimplementedClusterServer) ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListConnections not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -270,6 +288,24 @@ func _Cluster_Scrub_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ScrubServer = grpc.ServerStreamingServer[ScrubProgress]
 
+func _Cluster_ListConnections_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListConnectionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ListConnections(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ListConnections_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ListConnections(ctx, req.(*ListConnectionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -288,6 +324,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateSnapshot",
 			Handler:    _Cluster_CreateSnapshot_Handler,
+		},
+		{
+			MethodName: "ListConnections",
+			Handler:    _Cluster_ListConnections_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

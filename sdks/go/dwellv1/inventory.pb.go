@@ -2376,6 +2376,252 @@ func (x *JobStage) GetLastFailure() *LastFailure {
 	return nil
 }
 
+// Request message for `Inventory.ListFinishedJobs`.
+type ListFinishedJobsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the queue.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The kinds of final event to list. If empty, all are listed.
+	Outcomes []HistoryEventKind `protobuf:"varint,2,rep,packed,name=outcomes,proto3,enum=dwell.v1.HistoryEventKind" json:"outcomes,omitempty"`
+	// The maximum number of jobs to return, at most 1,000. If 0, the default of 100 is used.
+	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The `next_page_token` of the previous response, or empty for the first page.
+	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListFinishedJobsRequest) Reset() {
+	*x = ListFinishedJobsRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFinishedJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFinishedJobsRequest) ProtoMessage() {}
+
+func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
+func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListFinishedJobsRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ListFinishedJobsRequest) GetOutcomes() []HistoryEventKind {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+func (x *ListFinishedJobsRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListFinishedJobsRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// Response message for `Inventory.ListFinishedJobs`.
+type ListFinishedJobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The jobs, most recently finished first. A page can be short or empty even if more follow.
+	Jobs []*FinishedJob `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// The token for older jobs. Empty if the whole history has been read.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Whether the queue records history. See `QueueSettings.history`.
+	Enabled bool `protobuf:"varint,3,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	// The current value of `HistorySettings.all_messages`. While it is false, most jobs without an ID are not recorded.
+	AllMessages bool `protobuf:"varint,4,opt,name=all_messages,json=allMessages,proto3" json:"all_messages,omitempty"`
+	// True if the history covers all the time since the queue was created.
+	Complete bool `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The start of the period that the history covers.
+	SinceMs       int64 `protobuf:"varint,6,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListFinishedJobsResponse) Reset() {
+	*x = ListFinishedJobsResponse{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListFinishedJobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListFinishedJobsResponse) ProtoMessage() {}
+
+func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
+func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ListFinishedJobsResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListFinishedJobsResponse) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+func (x *ListFinishedJobsResponse) GetAllMessages() bool {
+	if x != nil {
+		return x.AllMessages
+	}
+	return false
+}
+
+func (x *ListFinishedJobsResponse) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *ListFinishedJobsResponse) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+// A job that has left its queue. Details are unset if the history no longer has the job's earlier events.
+type FinishedJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The final event, with the outcome, the time and the job's sequence number.
+	Ending *HistoryEvent `protobuf:"bytes,1,opt,name=ending,proto3" json:"ending,omitempty"`
+	// The message ID, if it is known.
+	MessageId string `protobuf:"bytes,2,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	// True if the job had a message ID that the history no longer has. A lookup by that ID still finds the job.
+	MessageIdTrimmed bool `protobuf:"varint,3,opt,name=message_id_trimmed,json=messageIdTrimmed,proto3" json:"message_id_trimmed,omitempty"`
+	// The number of the last recorded delivery attempt, or 0 if there is none.
+	Attempts uint32 `protobuf:"varint,4,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	// The last error that a consumer reported, even if a later attempt succeeded.
+	LastError     string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishedJob) Reset() {
+	*x = FinishedJob{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishedJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishedJob) ProtoMessage() {}
+
+func (x *FinishedJob) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
+func (*FinishedJob) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *FinishedJob) GetEnding() *HistoryEvent {
+	if x != nil {
+		return x.Ending
+	}
+	return nil
+}
+
+func (x *FinishedJob) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+func (x *FinishedJob) GetMessageIdTrimmed() bool {
+	if x != nil {
+		return x.MessageIdTrimmed
+	}
+	return false
+}
+
+func (x *FinishedJob) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *FinishedJob) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
 // Request message for `Inventory.ListErrorGroups`.
 type ListErrorGroupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2391,7 +2637,7 @@ type ListErrorGroupsRequest struct {
 
 func (x *ListErrorGroupsRequest) Reset() {
 	*x = ListErrorGroupsRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2649,7 @@ func (x *ListErrorGroupsRequest) String() string {
 func (*ListErrorGroupsRequest) ProtoMessage() {}
 
 func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2662,7 @@ func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErrorGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListErrorGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListErrorGroupsRequest) GetQueue() string {
@@ -2461,7 +2707,7 @@ type ListErrorGroupsResponse struct {
 
 func (x *ListErrorGroupsResponse) Reset() {
 	*x = ListErrorGroupsResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2719,7 @@ func (x *ListErrorGroupsResponse) String() string {
 func (*ListErrorGroupsResponse) ProtoMessage() {}
 
 func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2732,7 @@ func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErrorGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListErrorGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListErrorGroupsResponse) GetDone() bool {
@@ -2552,7 +2798,7 @@ type ErrorGroup struct {
 
 func (x *ErrorGroup) Reset() {
 	*x = ErrorGroup{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2564,7 +2810,7 @@ func (x *ErrorGroup) String() string {
 func (*ErrorGroup) ProtoMessage() {}
 
 func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2577,7 +2823,7 @@ func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorGroup.ProtoReflect.Descriptor instead.
 func (*ErrorGroup) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ErrorGroup) GetQueue() string {
@@ -2644,7 +2890,7 @@ type HistoryEvent struct {
 	StackTrace string `protobuf:"bytes,13,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
 	// The name of the worker that reported the failure, if any.
 	Worker string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
-	// The user who recalled, rescheduled, expired or redrove the message. Empty for other events, and without
+	// The user who recalled, replaced, rescheduled, expired or redrove the message. Empty for other events, and without
 	// authentication.
 	User          string `protobuf:"bytes,15,opt,name=user,proto3" json:"user,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2653,7 +2899,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2665,7 +2911,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2678,7 +2924,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HistoryEvent) GetKind() HistoryEventKind {
@@ -2775,7 +3021,7 @@ type BrowseMessagesRequest struct {
 
 func (x *BrowseMessagesRequest) Reset() {
 	*x = BrowseMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2787,7 +3033,7 @@ func (x *BrowseMessagesRequest) String() string {
 func (*BrowseMessagesRequest) ProtoMessage() {}
 
 func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2800,7 +3046,7 @@ func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BrowseMessagesRequest) GetQueue() string {
@@ -2861,7 +3107,7 @@ type BrowseMessagesResponse struct {
 
 func (x *BrowseMessagesResponse) Reset() {
 	*x = BrowseMessagesResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2873,7 +3119,7 @@ func (x *BrowseMessagesResponse) String() string {
 func (*BrowseMessagesResponse) ProtoMessage() {}
 
 func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2886,7 +3132,7 @@ func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesResponse.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BrowseMessagesResponse) GetMessages() []*StoredMessage {
@@ -2919,7 +3165,7 @@ type SearchMessagesRequest struct {
 
 func (x *SearchMessagesRequest) Reset() {
 	*x = SearchMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2931,7 +3177,7 @@ func (x *SearchMessagesRequest) String() string {
 func (*SearchMessagesRequest) ProtoMessage() {}
 
 func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2944,7 +3190,7 @@ func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchMessagesRequest.ProtoReflect.Descriptor instead.
 func (*SearchMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SearchMessagesRequest) GetQueue() string {
@@ -2998,7 +3244,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +3256,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3023,7 +3269,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SearchProgress) GetMessages() []*StoredMessage {
@@ -3109,7 +3355,7 @@ type ForecastRequest struct {
 
 func (x *ForecastRequest) Reset() {
 	*x = ForecastRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3121,7 +3367,7 @@ func (x *ForecastRequest) String() string {
 func (*ForecastRequest) ProtoMessage() {}
 
 func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +3380,7 @@ func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastRequest.ProtoReflect.Descriptor instead.
 func (*ForecastRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ForecastRequest) GetQueue() string {
@@ -3166,7 +3412,7 @@ type ForecastResponse struct {
 
 func (x *ForecastResponse) Reset() {
 	*x = ForecastResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3178,7 +3424,7 @@ func (x *ForecastResponse) String() string {
 func (*ForecastResponse) ProtoMessage() {}
 
 func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3191,7 +3437,7 @@ func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastResponse.ProtoReflect.Descriptor instead.
 func (*ForecastResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ForecastResponse) GetCounts() *QueueCounts {
@@ -3238,7 +3484,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3496,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3509,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Due) GetHorizonMs() int64 {
@@ -3314,7 +3560,7 @@ type GetTimelineRequest struct {
 
 func (x *GetTimelineRequest) Reset() {
 	*x = GetTimelineRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3572,7 @@ func (x *GetTimelineRequest) String() string {
 func (*GetTimelineRequest) ProtoMessage() {}
 
 func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3585,7 @@ func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineRequest.ProtoReflect.Descriptor instead.
 func (*GetTimelineRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetTimelineRequest) GetQueue() string {
@@ -3404,7 +3650,7 @@ type GetTimelineResponse struct {
 
 func (x *GetTimelineResponse) Reset() {
 	*x = GetTimelineResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3416,7 +3662,7 @@ func (x *GetTimelineResponse) String() string {
 func (*GetTimelineResponse) ProtoMessage() {}
 
 func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3429,7 +3675,7 @@ func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineResponse.ProtoReflect.Descriptor instead.
 func (*GetTimelineResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetTimelineResponse) GetNowMs() int64 {
@@ -3514,7 +3760,7 @@ type TimelineBucket struct {
 
 func (x *TimelineBucket) Reset() {
 	*x = TimelineBucket{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3772,7 @@ func (x *TimelineBucket) String() string {
 func (*TimelineBucket) ProtoMessage() {}
 
 func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3785,7 @@ func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineBucket.ProtoReflect.Descriptor instead.
 func (*TimelineBucket) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TimelineBucket) GetMessages() uint64 {
@@ -3590,7 +3836,7 @@ type TimelineQueue struct {
 
 func (x *TimelineQueue) Reset() {
 	*x = TimelineQueue{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3848,7 @@ func (x *TimelineQueue) String() string {
 func (*TimelineQueue) ProtoMessage() {}
 
 func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3861,7 @@ func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineQueue.ProtoReflect.Descriptor instead.
 func (*TimelineQueue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TimelineQueue) GetName() string {
@@ -3799,7 +4045,28 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12.\n" +
 	"\x06events\x18\x03 \x03(\v2\x16.dwell.v1.HistoryEventR\x06events\x12&\n" +
 	"\x03gap\x18\x04 \x01(\x0e2\x14.dwell.v1.HistoryGapR\x03gap\x128\n" +
-	"\flast_failure\x18\x05 \x01(\v2\x15.dwell.v1.LastFailureR\vlastFailure\"z\n" +
+	"\flast_failure\x18\x05 \x01(\v2\x15.dwell.v1.LastFailureR\vlastFailure\"\xa3\x01\n" +
+	"\x17ListFinishedJobsRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x126\n" +
+	"\boutcomes\x18\x02 \x03(\x0e2\x1a.dwell.v1.HistoryEventKindR\boutcomes\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\"\xe1\x01\n" +
+	"\x18ListFinishedJobsResponse\x12)\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x15.dwell.v1.FinishedJobR\x04jobs\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
+	"\aenabled\x18\x03 \x01(\bR\aenabled\x12!\n" +
+	"\fall_messages\x18\x04 \x01(\bR\vallMessages\x12\x1a\n" +
+	"\bcomplete\x18\x05 \x01(\bR\bcomplete\x12\x19\n" +
+	"\bsince_ms\x18\x06 \x01(\x03R\asinceMs\"\xc5\x01\n" +
+	"\vFinishedJob\x12.\n" +
+	"\x06ending\x18\x01 \x01(\v2\x16.dwell.v1.HistoryEventR\x06ending\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\x02 \x01(\tR\tmessageId\x12,\n" +
+	"\x12message_id_trimmed\x18\x03 \x01(\bR\x10messageIdTrimmed\x12\x1a\n" +
+	"\battempts\x18\x04 \x01(\rR\battempts\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\x05 \x01(\tR\tlastError\"z\n" +
 	"\x16ListErrorGroupsRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12.\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x12\x1a\n" +
@@ -3956,7 +4223,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x14CALENDAR_UNIT_MINUTE\x10\x01\x12\x16\n" +
 	"\x12CALENDAR_UNIT_HOUR\x10\x02\x12\x15\n" +
 	"\x11CALENDAR_UNIT_DAY\x10\x03\x12\x17\n" +
-	"\x13CALENDAR_UNIT_MONTH\x10\x042\x95\t\n" +
+	"\x13CALENDAR_UNIT_MONTH\x10\x042\xf0\t\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
@@ -3970,7 +4237,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"GetMessage\x12\x1b.dwell.v1.GetMessageRequest\x1a\x1c.dwell.v1.GetMessageResponse\x12G\n" +
 	"\n" +
 	"GetHistory\x12\x1b.dwell.v1.GetHistoryRequest\x1a\x1c.dwell.v1.GetHistoryResponse\x12P\n" +
-	"\rGetJobHistory\x12\x1e.dwell.v1.GetJobHistoryRequest\x1a\x1f.dwell.v1.GetJobHistoryResponse\x12X\n" +
+	"\rGetJobHistory\x12\x1e.dwell.v1.GetJobHistoryRequest\x1a\x1f.dwell.v1.GetJobHistoryResponse\x12Y\n" +
+	"\x10ListFinishedJobs\x12!.dwell.v1.ListFinishedJobsRequest\x1a\".dwell.v1.ListFinishedJobsResponse\x12X\n" +
 	"\x0fListErrorGroups\x12 .dwell.v1.ListErrorGroupsRequest\x1a!.dwell.v1.ListErrorGroupsResponse0\x01\x12S\n" +
 	"\x0eBrowseMessages\x12\x1f.dwell.v1.BrowseMessagesRequest\x1a .dwell.v1.BrowseMessagesResponse\x12M\n" +
 	"\x0eSearchMessages\x12\x1f.dwell.v1.SearchMessagesRequest\x1a\x18.dwell.v1.SearchProgress0\x01\x12A\n" +
@@ -3991,7 +4259,7 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
 	(HistoryGap)(0),                   // 1: dwell.v1.HistoryGap
@@ -4022,119 +4290,127 @@ var file_dwell_v1_inventory_proto_goTypes = []any{
 	(*GetJobHistoryRequest)(nil),      // 26: dwell.v1.GetJobHistoryRequest
 	(*GetJobHistoryResponse)(nil),     // 27: dwell.v1.GetJobHistoryResponse
 	(*JobStage)(nil),                  // 28: dwell.v1.JobStage
-	(*ListErrorGroupsRequest)(nil),    // 29: dwell.v1.ListErrorGroupsRequest
-	(*ListErrorGroupsResponse)(nil),   // 30: dwell.v1.ListErrorGroupsResponse
-	(*ErrorGroup)(nil),                // 31: dwell.v1.ErrorGroup
-	(*HistoryEvent)(nil),              // 32: dwell.v1.HistoryEvent
-	(*BrowseMessagesRequest)(nil),     // 33: dwell.v1.BrowseMessagesRequest
-	(*BrowseMessagesResponse)(nil),    // 34: dwell.v1.BrowseMessagesResponse
-	(*SearchMessagesRequest)(nil),     // 35: dwell.v1.SearchMessagesRequest
-	(*SearchProgress)(nil),            // 36: dwell.v1.SearchProgress
-	(*ForecastRequest)(nil),           // 37: dwell.v1.ForecastRequest
-	(*ForecastResponse)(nil),          // 38: dwell.v1.ForecastResponse
-	(*Due)(nil),                       // 39: dwell.v1.Due
-	(*GetTimelineRequest)(nil),        // 40: dwell.v1.GetTimelineRequest
-	(*GetTimelineResponse)(nil),       // 41: dwell.v1.GetTimelineResponse
-	(*TimelineBucket)(nil),            // 42: dwell.v1.TimelineBucket
-	(*TimelineQueue)(nil),             // 43: dwell.v1.TimelineQueue
-	nil,                               // 44: dwell.v1.Filter.HeadersEntry
-	(*Handle)(nil),                    // 45: dwell.v1.Handle
-	(MessageState)(0),                 // 46: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 47: dwell.v1.ProducerSequence
-	(*Message)(nil),                   // 48: dwell.v1.Message
-	(*Death)(nil),                     // 49: dwell.v1.Death
-	(DeathReason)(0),                  // 50: dwell.v1.DeathReason
-	(*QueueCounts)(nil),               // 51: dwell.v1.QueueCounts
+	(*ListFinishedJobsRequest)(nil),   // 29: dwell.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil),  // 30: dwell.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),               // 31: dwell.v1.FinishedJob
+	(*ListErrorGroupsRequest)(nil),    // 32: dwell.v1.ListErrorGroupsRequest
+	(*ListErrorGroupsResponse)(nil),   // 33: dwell.v1.ListErrorGroupsResponse
+	(*ErrorGroup)(nil),                // 34: dwell.v1.ErrorGroup
+	(*HistoryEvent)(nil),              // 35: dwell.v1.HistoryEvent
+	(*BrowseMessagesRequest)(nil),     // 36: dwell.v1.BrowseMessagesRequest
+	(*BrowseMessagesResponse)(nil),    // 37: dwell.v1.BrowseMessagesResponse
+	(*SearchMessagesRequest)(nil),     // 38: dwell.v1.SearchMessagesRequest
+	(*SearchProgress)(nil),            // 39: dwell.v1.SearchProgress
+	(*ForecastRequest)(nil),           // 40: dwell.v1.ForecastRequest
+	(*ForecastResponse)(nil),          // 41: dwell.v1.ForecastResponse
+	(*Due)(nil),                       // 42: dwell.v1.Due
+	(*GetTimelineRequest)(nil),        // 43: dwell.v1.GetTimelineRequest
+	(*GetTimelineResponse)(nil),       // 44: dwell.v1.GetTimelineResponse
+	(*TimelineBucket)(nil),            // 45: dwell.v1.TimelineBucket
+	(*TimelineQueue)(nil),             // 46: dwell.v1.TimelineQueue
+	nil,                               // 47: dwell.v1.Filter.HeadersEntry
+	(*Handle)(nil),                    // 48: dwell.v1.Handle
+	(MessageState)(0),                 // 49: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 50: dwell.v1.ProducerSequence
+	(*Message)(nil),                   // 51: dwell.v1.Message
+	(*Death)(nil),                     // 52: dwell.v1.Death
+	(DeathReason)(0),                  // 53: dwell.v1.DeathReason
+	(*QueueCounts)(nil),               // 54: dwell.v1.QueueCounts
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
 	8,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	45, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
-	46, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	44, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	48, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
+	49, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	47, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
 	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	47, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	50, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
 	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	47, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	50, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 10: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	47, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	50, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
 	7,  // 12: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
 	9,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
 	7,  // 15: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 16: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
 	18, // 17: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	45, // 18: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	48, // 18: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
 	0,  // 19: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	45, // 20: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	46, // 21: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	48, // 22: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	49, // 23: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	48, // 20: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	49, // 21: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	51, // 22: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	52, // 23: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
 	21, // 24: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
-	50, // 25: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	53, // 25: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
 	20, // 26: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
 	20, // 27: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	32, // 28: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	35, // 28: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
 	28, // 29: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
-	45, // 30: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
-	46, // 31: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
-	32, // 32: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
+	48, // 30: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	49, // 31: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	35, // 32: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
 	1,  // 33: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
 	21, // 34: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
-	46, // 35: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
-	31, // 36: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
-	21, // 37: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
-	3,  // 38: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	2,  // 39: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	46, // 40: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	8,  // 41: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	20, // 42: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	8,  // 43: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
-	20, // 44: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
-	51, // 45: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
-	51, // 46: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	39, // 47: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	4,  // 48: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
-	42, // 49: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	43, // 50: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	51, // 51: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	4,  // 52: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
-	10, // 53: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	11, // 54: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	12, // 55: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	13, // 56: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	14, // 57: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	15, // 58: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	16, // 59: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
-	22, // 60: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	24, // 61: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	26, // 62: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
-	29, // 63: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
-	33, // 64: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	35, // 65: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
-	37, // 66: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	40, // 67: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	17, // 68: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	17, // 69: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	17, // 70: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	19, // 71: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	19, // 72: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	19, // 73: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	19, // 74: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
-	23, // 75: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	25, // 76: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	27, // 77: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
-	30, // 78: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
-	34, // 79: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	36, // 80: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
-	38, // 81: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	41, // 82: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	68, // [68:83] is the sub-list for method output_type
-	53, // [53:68] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	3,  // 35: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
+	31, // 36: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
+	35, // 37: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
+	49, // 38: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	34, // 39: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
+	21, // 40: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
+	3,  // 41: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	2,  // 42: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	49, // 43: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	8,  // 44: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	20, // 45: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	8,  // 46: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
+	20, // 47: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
+	54, // 48: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	54, // 49: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	42, // 50: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	4,  // 51: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
+	45, // 52: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	46, // 53: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	54, // 54: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	4,  // 55: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
+	10, // 56: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 57: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 58: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	13, // 59: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	14, // 60: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	15, // 61: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	16, // 62: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
+	22, // 63: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	24, // 64: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	26, // 65: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	29, // 66: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
+	32, // 67: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	36, // 68: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	38, // 69: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	40, // 70: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	43, // 71: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	17, // 72: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	17, // 73: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	17, // 74: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	19, // 75: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	19, // 76: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	19, // 77: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	19, // 78: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
+	23, // 79: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	25, // 80: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	27, // 81: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	30, // 82: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
+	33, // 83: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	37, // 84: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	39, // 85: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	41, // 86: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	44, // 87: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	72, // [72:88] is the sub-list for method output_type
+	56, // [56:72] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -4153,14 +4429,14 @@ func file_dwell_v1_inventory_proto_init() {
 		(*NewTime_DelayMs)(nil),
 		(*NewTime_DueAtMs)(nil),
 	}
-	file_dwell_v1_inventory_proto_msgTypes[35].OneofWrappers = []any{}
+	file_dwell_v1_inventory_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   40,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,7 @@ const (
 	Inventory_GetMessage_FullMethodName         = "/dwell.v1.Inventory/GetMessage"
 	Inventory_GetHistory_FullMethodName         = "/dwell.v1.Inventory/GetHistory"
 	Inventory_GetJobHistory_FullMethodName      = "/dwell.v1.Inventory/GetJobHistory"
+	Inventory_ListFinishedJobs_FullMethodName   = "/dwell.v1.Inventory/ListFinishedJobs"
 	Inventory_ListErrorGroups_FullMethodName    = "/dwell.v1.Inventory/ListErrorGroups"
 	Inventory_BrowseMessages_FullMethodName     = "/dwell.v1.Inventory/BrowseMessages"
 	Inventory_SearchMessages_FullMethodName     = "/dwell.v1.Inventory/SearchMessages"
@@ -121,6 +122,14 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue does not exist, or has no record of `message_id`.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	GetJobHistory(ctx context.Context, in *GetJobHistoryRequest, opts ...grpc.CallOption) (*GetJobHistoryResponse, error)
+	// Lists the jobs that have left a queue, most recent first. The list comes from the queue's history, and has only the
+	// jobs that it covers: check `enabled`, `all_messages`, `complete` and `since_ms`.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	ListFinishedJobs(ctx context.Context, in *ListFinishedJobsRequest, opts ...grpc.CallOption) (*ListFinishedJobsResponse, error)
 	// Groups dead letters, failed messages and retries by their last error, ignoring numbers and IDs. The server reads all
 	// selected messages in paced steps and reports its progress, so the result is not a snapshot.
 	//
@@ -310,6 +319,16 @@ func (c *inventoryClient) GetJobHistory(ctx context.Context, in *GetJobHistoryRe
 	return out, nil
 }
 
+func (c *inventoryClient) ListFinishedJobs(ctx context.Context, in *ListFinishedJobsRequest, opts ...grpc.CallOption) (*ListFinishedJobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListFinishedJobsResponse)
+	err := c.cc.Invoke(ctx, Inventory_ListFinishedJobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *inventoryClient) ListErrorGroups(ctx context.Context, in *ListErrorGroupsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListErrorGroupsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[4], Inventory_ListErrorGroups_FullMethodName, cOpts...)
@@ -461,6 +480,14 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue does not exist, or has no record of `message_id`.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	GetJobHistory(context.Context, *GetJobHistoryRequest) (*GetJobHistoryResponse, error)
+	// Lists the jobs that have left a queue, most recent first. The list comes from the queue's history, and has only the
+	// jobs that it covers: check `enabled`, `all_messages`, `complete` and `since_ms`.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error)
 	// Groups dead letters, failed messages and retries by their last error, ignoring numbers and IDs. The server reads all
 	// selected messages in paced steps and reports its progress, so the result is not a snapshot.
 	//
@@ -543,6 +570,9 @@ func (UnimplementedInventoryServer) GetHistory(context.Context, *GetHistoryReque
 }
 func (UnimplementedInventoryServer) GetJobHistory(context.Context, *GetJobHistoryRequest) (*GetJobHistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetJobHistory not implemented")
+}
+func (UnimplementedInventoryServer) ListFinishedJobs(context.Context, *ListFinishedJobsRequest) (*ListFinishedJobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListFinishedJobs not implemented")
 }
 func (UnimplementedInventoryServer) ListErrorGroups(*ListErrorGroupsRequest, grpc.ServerStreamingServer[ListErrorGroupsResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListErrorGroups not implemented")
@@ -732,6 +762,24 @@ func _Inventory_GetJobHistory_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Inventory_ListFinishedJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListFinishedJobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InventoryServer).ListFinishedJobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inventory_ListFinishedJobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InventoryServer).ListFinishedJobs(ctx, req.(*ListFinishedJobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Inventory_ListErrorGroups_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ListErrorGroupsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -838,6 +886,10 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetJobHistory",
 			Handler:    _Inventory_GetJobHistory_Handler,
+		},
+		{
+			MethodName: "ListFinishedJobs",
+			Handler:    _Inventory_ListFinishedJobs_Handler,
 		},
 		{
 			MethodName: "BrowseMessages",

@@ -376,7 +376,10 @@ type PublishMessage struct {
 	Queue string `protobuf:"bytes,11,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Optional. The action to take if a destination queue already has a message with the same `Message.message_id`, which
 	// must be set. Cannot be combined with `dedupe_id` or `unique`, or used in a schedule.
-	OnConflict    *OnConflict `protobuf:"bytes,12,opt,name=on_conflict,json=onConflict,proto3" json:"on_conflict,omitempty"`
+	OnConflict *OnConflict `protobuf:"bytes,12,opt,name=on_conflict,json=onConflict,proto3" json:"on_conflict,omitempty"`
+	// The IP address and port of the client for which a gateway publishes on a shared `PublishStream`. The audit log shows
+	// it with the gateway's own address. It is not stored, and other calls ignore it.
+	ClientAddress string `protobuf:"bytes,13,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -493,6 +496,13 @@ func (x *PublishMessage) GetOnConflict() *OnConflict {
 		return x.OnConflict
 	}
 	return nil
+}
+
+func (x *PublishMessage) GetClientAddress() string {
+	if x != nil {
+		return x.ClientAddress
+	}
+	return ""
 }
 
 // A rule for publishing a message whose ID may already be in the queue.
@@ -3588,7 +3598,7 @@ var File_dwell_v1_messages_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\n" +
-	"\x17dwell/v1/messages.proto\x12\bdwell.v1\x1a\x15dwell/v1/errors.proto\x1a\x16dwell/v1/message.proto\"\xb4\x03\n" +
+	"\x17dwell/v1/messages.proto\x12\bdwell.v1\x1a\x15dwell/v1/errors.proto\x1a\x16dwell/v1/message.proto\"\xdb\x03\n" +
 	"\x0ePublishMessage\x12\x1f\n" +
 	"\vrouting_key\x18\x01 \x01(\tR\n" +
 	"routingKey\x12+\n" +
@@ -3604,7 +3614,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	" \x03(\tR\x15additionalRoutingKeys\x12\x14\n" +
 	"\x05queue\x18\v \x01(\tR\x05queue\x125\n" +
 	"\von_conflict\x18\f \x01(\v2\x14.dwell.v1.OnConflictR\n" +
-	"onConflict\"^\n" +
+	"onConflict\x12%\n" +
+	"\x0eclient_address\x18\r \x01(\tR\rclientAddress\"^\n" +
 	"\n" +
 	"OnConflict\x120\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x18.dwell.v1.ConflictActionR\x06action\x12\x1e\n" +

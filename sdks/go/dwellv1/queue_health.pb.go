@@ -255,8 +255,13 @@ type QueueHealth struct {
 	Explanation string `protobuf:"bytes,3,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	// With `WAIT_CAUSE_BLOCKED_GROUP`, the sequence number of the message that the group waits for. Otherwise 0.
 	BlockingSequence uint64 `protobuf:"varint,4,opt,name=blocking_sequence,json=blockingSequence,proto3" json:"blocking_sequence,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The number of delivery attempts that ended in about the last 5 minutes.
+	RecentAttempts uint64 `protobuf:"varint,5,opt,name=recent_attempts,json=recentAttempts,proto3" json:"recent_attempts,omitempty"`
+	// The number of those attempts that failed. Unlike `QueueCounts.failed`, this includes the attempts of messages that
+	// were then retried or dead-lettered.
+	RecentFailures uint64 `protobuf:"varint,6,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueHealth) Reset() {
@@ -313,6 +318,20 @@ func (x *QueueHealth) GetExplanation() string {
 func (x *QueueHealth) GetBlockingSequence() uint64 {
 	if x != nil {
 		return x.BlockingSequence
+	}
+	return 0
+}
+
+func (x *QueueHealth) GetRecentAttempts() uint64 {
+	if x != nil {
+		return x.RecentAttempts
+	}
+	return 0
+}
+
+func (x *QueueHealth) GetRecentFailures() uint64 {
+	if x != nil {
+		return x.RecentFailures
 	}
 	return 0
 }
@@ -796,12 +815,14 @@ var File_dwell_v1_queue_health_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1bdwell/v1/queue_health.proto\x12\bdwell.v1\"\xb6\x01\n" +
+	"\x1bdwell/v1/queue_health.proto\x12\bdwell.v1\"\x88\x02\n" +
 	"\vQueueHealth\x12-\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x15.dwell.v1.QueueStatusR\x06status\x12)\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x13.dwell.v1.WaitCauseR\x05cause\x12 \n" +
 	"\vexplanation\x18\x03 \x01(\tR\vexplanation\x12+\n" +
-	"\x11blocking_sequence\x18\x04 \x01(\x04R\x10blockingSequence\"\x84\x01\n" +
+	"\x11blocking_sequence\x18\x04 \x01(\x04R\x10blockingSequence\x12'\n" +
+	"\x0frecent_attempts\x18\x05 \x01(\x04R\x0erecentAttempts\x12'\n" +
+	"\x0frecent_failures\x18\x06 \x01(\x04R\x0erecentFailures\"\x84\x01\n" +
 	"\n" +
 	"QueueRates\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\x01R\tpublished\x12\x1c\n" +
