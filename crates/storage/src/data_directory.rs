@@ -9,16 +9,19 @@
 //! | `WITNESS`, `votes/WITNESS` | the identity of the log, and its last acknowledged batch |
 //! | `CLOCK` | the cluster time known to the previous process; meaningless after a reboot |
 //! | `LOGOUTS` | the console logouts that are not yet committed, if any |
+//! | `ERASURE` | the last complete erasure of deleted data |
 //! | `LOCK` | locked by the process that uses the directory |
 //! | `DAMAGED` | marks the log as corrupt |
 //! | `damaged-N` | a quarantined log, kept until an operator deletes it |
 
 pub mod enrolment;
+mod erasure;
 mod layout;
 pub mod replicas;
 mod space;
 mod staging;
 
+pub use erasure::ErasureRecord;
 pub use layout::DataDirectory;
 pub use space::Space;
 pub use staging::{StageError, StagedStores};

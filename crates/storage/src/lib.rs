@@ -5,8 +5,8 @@
 //! | [`file`](mod@file) | durable file operations, and a checksummed format for small files |
 //! | [`corruption`] | reporting and recording of corrupt files |
 //! | [`verify`] | verification of RocksDB files against their embedded checksums |
-//! | [`log`] | the Raft logs of all groups, stored in raft-engine |
 //! | [`snapshot`] | snapshots: RocksDB checkpoints with a manifest |
+//! | [`log`] | the Raft logs of all groups, stored in raft-engine |
 //! | [`state`] | each group's state, stored in RocksDB |
 //! | [`backup`] | backups: snapshots stored outside the cluster |
 //! | [`data_directory`] | the layout of a node's data directory |
@@ -14,8 +14,8 @@
 pub mod file;
 pub mod corruption;
 pub mod verify;
-pub mod log;
 pub mod snapshot;
+pub mod log;
 pub mod state;
 pub mod backup;
 pub mod data_directory;

@@ -16,6 +16,7 @@ mod metrics;
 mod options;
 mod queue;
 mod reader;
+mod rewrite;
 mod shared;
 mod stamp;
 mod sync_marker;
@@ -106,8 +107,15 @@ impl Log {
             .map_err(|error| LogError::Options(format!("failed to register metrics: {error}")))?;
         let queue = Queue::new(metrics.write_queue.clone(), options.idle_sync_after);
         let (engine, groups) = (Arc::new(engine), RwLock::new(groups));
-        let shared =
-            Arc::new(Shared { engine, queue, groups, cleaning: Mutex::new(()), voting: RwLock::new(()), metrics });
+        let shared = Arc::new(Shared {
+            engine,
+            queue,
+            groups,
+            cleaning: Mutex::new(()),
+            writing: Mutex::new(()),
+            voting: RwLock::new(()),
+            metrics,
+        });
         // One pending wake-up is enough, because the cleaner thread's next run handles all earlier log compactions.
         let (compacted, wake) = mpsc::sync_channel(1);
         let batch_bytes_max = options.batch_bytes_max;
@@ -265,6 +273,14 @@ impl GroupLogs for Log {
         let changes = vec![Change::Compact(begin)];
         self.shared.queue.push(Request { group: group.id, changes, written: Some(written), capacity: None })?;
         Ok(())
+    }
+
+    fn seal(&self) -> Result<u64, LogError> {
+        rewrite::seal(&self.shared)
+    }
+
+    fn rewrite(&self, sealed: u64) -> Result<(), LogError> {
+        rewrite::rewrite(&self.shared, sealed)
     }
 
     fn erase(&self, group: u64, written: Written) -> Result<(), LogError> {

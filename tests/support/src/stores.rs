@@ -80,3 +80,16 @@ fn listing(directory: &Path) -> BTreeMap<PathBuf, Option<(u64, SystemTime)>> {
     }
     files
 }
+
+/// Returns the files below `directory` that contain `needle`. Ignores files that disappear during the search.
+pub fn files_containing(directory: &Path, needle: &[u8]) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        if path.is_dir() {
+            found.extend(files_containing(&path, needle));
+        } else if std::fs::read(&path).is_ok_and(|bytes| bytes.windows(needle.len()).any(|window| window == needle)) {
+            found.push(path);
+        }
+    }
+    found
+}

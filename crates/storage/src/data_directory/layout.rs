@@ -227,7 +227,7 @@ impl DataDirectory {
     }
 
     /// Returns the directories of all quarantined logs and replicas.
-    pub(super) fn quarantined(&self) -> io::Result<Vec<PathBuf>> {
+    pub fn quarantined(&self) -> io::Result<Vec<PathBuf>> {
         let logs = file_names(&self.root)?.into_iter().filter(|name| name.starts_with(QUARANTINE_PREFIX));
         Ok(logs.map(|name| self.root.join(name)).chain(self.replicas().quarantined()?).collect())
     }

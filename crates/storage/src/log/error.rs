@@ -50,6 +50,9 @@ pub enum LogError {
     /// node restarts.
     #[error("the log is no longer writable: {0}")]
     Failed(String),
+    /// Purged entries may remain in old files. The log is still usable.
+    #[error("failed to rewrite the log's files: {0}")]
+    NotRewritten(String),
     /// An append would leave a gap in the log.
     #[error("group {group}: cannot append entry {index}; the next index is {expected}")]
     Hole {
@@ -108,9 +111,11 @@ impl From<LogError> for std::io::Error {
             LogError::Options(_) | LogError::Hole { .. } | LogError::Purged { .. } | LogError::ReservedGroup => {
                 std::io::ErrorKind::InvalidInput
             }
-            LogError::Open { .. } | LogError::Unsupported(_) | LogError::Read(_) | LogError::Failed(_) => {
-                std::io::ErrorKind::Other
-            }
+            LogError::Open { .. }
+            | LogError::Unsupported(_)
+            | LogError::Read(_)
+            | LogError::Failed(_)
+            | LogError::NotRewritten(_) => std::io::ErrorKind::Other,
         };
         std::io::Error::new(kind, error)
     }

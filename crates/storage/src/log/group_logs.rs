@@ -71,6 +71,18 @@ pub trait GroupLogs: Send + Sync + 'static {
     /// files may be kept, up to a total size of [`Self::idle_bytes`].
     fn clean(&self, group: u64) -> Result<(), LogError>;
 
+    /// Starts a new file, and returns a number that identifies all earlier ones for [`Self::rewrite`]. Blocks. The
+    /// default implementation is for logs without files.
+    fn seal(&self) -> Result<u64, LogError> {
+        Ok(0)
+    }
+
+    /// Replaces the [sealed](Self::seal) files with a copy of their remaining entries, so that those that have been
+    /// purged are in no file. Blocks. The default implementation is for logs without files.
+    fn rewrite(&self, _sealed: u64) -> Result<(), LogError> {
+        Ok(())
+    }
+
     /// Removes a group's entries, purged index and values. The group's log may then restart at any index.
     ///
     /// The removal is visible to readers immediately, and `written` is called once it is durable. If this method

@@ -21,6 +21,8 @@ pub(super) struct Shared {
     pub groups: RwLock<HashMap<u64, Arc<Group>>>,
     /// The lock held while old files are cleaned up.
     pub cleaning: Mutex<()>,
+    /// The lock held while a batch is written. It is taken after `cleaning`.
+    pub writing: Mutex<()>,
     /// The lock that protects the Raft vote backup files while they are being written. All groups share these files,
     /// and a partially written file would look corrupt to a concurrent reader.
     pub voting: RwLock<()>,

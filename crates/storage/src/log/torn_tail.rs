@@ -24,7 +24,7 @@ use crate::file::file_names;
 
 const FILE_MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
 const FILE_VERSION: u64 = 2;
-const FILE_HEADER: usize = FILE_MAGIC.len() + 16;
+pub(super) const FILE_HEADER: usize = FILE_MAGIC.len() + 16;
 const RECORD_HEADER: usize = 16;
 const CHECKSUM: usize = 4;
 
@@ -60,7 +60,7 @@ struct Corruption {
     whole_at: usize,
 }
 
-fn numbered_files(directory: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(super) fn numbered_files(directory: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     let numbered = |name: &String| Some((name.strip_suffix(suffix)?.parse().ok()?, directory.join(name)));
     Ok(file_names(directory)?.iter().filter_map(numbered).collect())
 }

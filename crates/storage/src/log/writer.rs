@@ -80,11 +80,13 @@ impl Writer {
         batch.put(GROUP_RESERVED, KEY_STAMP.to_vec(), self.stamp.to_vec()).map_err(LogError::failed)?;
         let metrics = &self.shared.metrics;
         let timer = metrics.fsync_seconds.start_timer();
+        let writing = self.shared.writing.lock();
         // raft-engine panics if fdatasync fails, because the kernel may have dropped the dirty pages. Catch the panic
         // so that every waiting caller receives an error.
         let bytes = catch_unwind(AssertUnwindSafe(|| self.shared.engine.write(batch, true)))
             .map_err(|panic| LogError::failed(panic_message(&*panic)))?
             .map_err(|error| LogError::engine("writing a batch", &error))?;
+        drop(writing);
         if !self.erased.is_empty() && (cleaning.is_some() || self.shared.cleaning.try_lock().is_some()) {
             self.erased.clear();
         }
@@ -204,7 +206,7 @@ impl Cleaner {
 }
 
 /// Fails all pending requests and rejects future ones.
-fn fail(shared: &Shared, error: LogError, requests: Vec<Request>) {
+pub(super) fn fail(shared: &Shared, error: LogError, requests: Vec<Request>) {
     tracing::error!(%error, "Raft log failure; rejecting writes until the node is restarted");
     // Leak the engine, because its destructor syncs the last log file and panics if the sync fails.
     std::mem::forget(shared.engine.clone());

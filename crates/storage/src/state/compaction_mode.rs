@@ -115,6 +115,8 @@ impl FileSizes {
 pub(super) struct CompactionState {
     pub mode: CompactionMode,
     pub mode_set_at: Option<Instant>,
+    /// Whether an erasure needs blob files to be collected in every mode.
+    pub forces_blob_collection: bool,
     /// RocksDB's number for the set of files that the measurements describe.
     pub version: Option<u64>,
     pub sizes: FileSizes,

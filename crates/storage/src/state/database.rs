@@ -1,5 +1,6 @@
 //! The RocksDB database that backs a Raft group's state store.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,13 +14,13 @@ use rocksdb::properties::{
     NUM_RUNNING_COMPACTIONS, NUM_SNAPSHOTS, PropName, SSTABLES,
 };
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBRawIterator, FlushOptions, Options, ReadOptions, WriteBatch,
-    WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBRawIterator, FlushOptions,
+    Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use super::column_family::{APPLIED_TAG, Family, tagged, with_tagged};
 use super::compaction_debt::{CompactionDebt, DebtCache};
-use super::compaction_mode::{CompactionMode, CompactionState, FileSizes, live_bytes};
+use super::compaction_mode::{CompactionMode, CompactionState, FileSizes, LAST_LEVEL, live_bytes};
 use super::dead_files;
 use super::error::StateError;
 use super::options::StateResources;
@@ -258,7 +259,28 @@ impl Database {
 
     /// Changes a column family's compaction mode. A running compaction is not affected. Blocks on disk I/O.
     pub(super) fn set_compaction_mode(&self, family: Family, mode: CompactionMode) -> Result<(), rocksdb::Error> {
-        let mut state = self.compaction[family as usize].lock();
+        self.change_mode(family, &mut self.compaction[family as usize].lock(), mode)
+    }
+
+    /// Starts or stops rewriting blob files regardless of how much garbage they hold, and returns the resulting mode.
+    /// Blocks on disk I/O.
+    pub(super) fn force_blob_collection(&self, is_forced: bool) -> Result<CompactionMode, rocksdb::Error> {
+        let mut state = self.compaction[Family::Messages as usize].lock();
+        state.forces_blob_collection = is_forced;
+        let mode = CompactionMode { collected_blob_files: 0, ..state.mode };
+        self.change_mode(Family::Messages, &mut state, mode)?;
+        Ok(state.mode)
+    }
+
+    fn change_mode(
+        &self,
+        family: Family,
+        state: &mut CompactionState,
+        mut mode: CompactionMode,
+    ) -> Result<(), rocksdb::Error> {
+        if state.forces_blob_collection {
+            mode.collected_blob_files = state.sizes.blob_files;
+        }
         let is_due = mode.drains_levels && state.mode_set_at.is_none_or(|at| at.elapsed() >= DRAIN_INTERVAL);
         if mode != state.mode || is_due {
             let options = mode.options();
@@ -268,6 +290,31 @@ impl Database {
             self.db.set_options_cf(self.family(family), &options)?;
         }
         Ok(())
+    }
+
+    /// Rewrites every table file with keys from `first` to `last` into the last level. Blocks, and reports no errors.
+    pub(super) fn compact(&self, family: Family, first: Option<Vec<u8>>, last: Option<Vec<u8>>) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        self.db.compact_range_cf_opt(self.family(family), first, last, &options);
+    }
+
+    /// Returns the last key of each table file in the last level.
+    pub(super) fn last_level_ends(&self, family: Family) -> Result<BTreeSet<Vec<u8>>, rocksdb::Error> {
+        let files = self.db.live_files()?.into_iter().filter(|file| file.column_family_name == family.name());
+        Ok(files.filter(|file| file.level == LAST_LEVEL).filter_map(|file| file.end_key).collect())
+    }
+
+    /// Returns RocksDB's sequence number of the last write.
+    pub(super) fn sequence(&self) -> u64 {
+        self.db.latest_sequence_number()
+    }
+
+    /// Returns whether a view is open that does not include the write with this sequence number.
+    pub(super) fn has_view_before(&self, sequence: u64) -> Result<bool, rocksdb::Error> {
+        let oldest = self.db.property_int_value("rocksdb.oldest-snapshot-sequence")?;
+        Ok(oldest.is_some_and(|oldest| (1..sequence).contains(&oldest)))
     }
 
     /// Flushes the database and creates a checkpoint at `path`, which must not exist.
@@ -285,11 +332,20 @@ impl Database {
     /// Returns the SST and blob files that the database currently uses, excluding unfinished and obsolete files.
     pub fn live_files(&self) -> Result<Vec<PathBuf>, rocksdb::Error> {
         let tables = self.db.live_files()?.into_iter().map(|file| file.name.trim_start_matches('/').to_owned());
+        Ok(tables.map(|name| self.directory().join(name)).chain(self.blob_files(|_| true)?).collect())
+    }
+
+    /// Returns the blob files in use that hold values to which no table file refers.
+    pub(super) fn blob_files_with_garbage(&self) -> Result<BTreeSet<PathBuf>, rocksdb::Error> {
+        self.blob_files(|description| !description.contains(" garbage_blob_count: 0 "))
+    }
+
+    fn blob_files(&self, is_selected: impl Fn(&str) -> bool) -> Result<BTreeSet<PathBuf>, rocksdb::Error> {
         // The `rocksdb` crate exposes the list of blob files only through this text property.
         let version = self.db.property_value_cf(self.family(Family::Messages), SSTABLES)?.unwrap_or_default();
-        let numbers = version.lines().filter_map(|line| line.strip_prefix("blob_file_number: ")?.split(' ').next());
-        let blobs = numbers.map(|number| format!("{number:0>6}.blob"));
-        Ok(tables.chain(blobs).map(|name| self.directory().join(name)).collect())
+        let lines = version.lines().filter(|line| is_selected(line));
+        let numbers = lines.filter_map(|line| line.strip_prefix("blob_file_number: ")?.split(' ').next());
+        Ok(numbers.map(|number| self.directory().join(format!("{number:0>6}.blob"))).collect())
     }
 
     /// Marks the database's directory for removal when the database is dropped.

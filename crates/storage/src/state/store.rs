@@ -10,6 +10,7 @@ use dwell_machine::{Machine, RowKey, Store, StoreError, StoreRead, Table, Value}
 use super::committed::Committed;
 use super::database::Database;
 use super::digest::Digester;
+use super::erasure::FileErasure;
 use super::error::StateError;
 use super::options::StateResources;
 use super::overlay::{Overlay, layered};
@@ -166,6 +167,11 @@ impl StateStore {
     /// Returns a task that incrementally verifies the database and snapshot files. The task can run on any thread.
     pub fn scrub(&self) -> FileScrub {
         FileScrub::new(self.committed.clone(), Some(self.snapshots.clone()), self.resources.corruption().clone())
+    }
+
+    /// Returns a task that removes deleted rows from the database's files.
+    pub fn erasure(&self) -> FileErasure {
+        FileErasure::new(self.committed.clone(), self.snapshots.clone(), self.resources.clone())
     }
 
     /// Verifies all files in the live database and reports any corruption. Does not verify the snapshot. Blocks on disk

@@ -6,6 +6,7 @@ mod crash;
 mod erase;
 mod lost_tail;
 mod reopen;
+mod rewrite;
 mod space;
 mod support;
 mod writes;

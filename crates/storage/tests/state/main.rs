@@ -7,6 +7,7 @@ mod burst;
 mod counting_store;
 mod digest;
 mod directory;
+mod erasure;
 mod groups;
 mod idle_cost;
 mod integrity;

@@ -1,0 +1,120 @@
+//! Removes purged entries from the log's files.
+//!
+//! By itself, raft-engine releases old files only when the log is large, and keeps their contents when it recycles them.
+//! Its forced operations assume that nothing else runs, so this module excludes the cleaner. It excludes the writer
+//! only for short steps, and not while entries are copied.
+
+use std::fs::{self, File};
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::mpsc;
+
+use raft_engine::internals::LogQueue;
+
+use super::error::LogError;
+use super::group_logs::Written;
+use super::queue::Request;
+use super::shared::{GROUP_RESERVED, Shared};
+use super::torn_tail::{FILE_HEADER, numbered_files};
+use super::writer::{fail, panic_message};
+use crate::snapshot::space;
+
+/// The step of raft-engine's forced rewrite after which it has started a new file.
+const AFTER_ROTATION: Option<u64> = Some(1);
+/// The step after which it has copied the live entries, but has not released any file.
+const AFTER_COPY: Option<u64> = Some(2);
+
+/// Implements [`GroupLogs::seal`](super::GroupLogs::seal).
+pub(super) fn seal(shared: &Shared) -> Result<u64, LogError> {
+    space::check(directory(shared), space::RESERVE_BYTES).map_err(incomplete)?;
+    sync(shared)?;
+    let _cleaning = shared.cleaning.lock();
+    rotate(shared)
+}
+
+/// Implements [`GroupLogs::rewrite`](super::GroupLogs::rewrite).
+pub(super) fn rewrite(shared: &Shared, sealed: u64) -> Result<(), LogError> {
+    // Purges reach the engine only with the next write.
+    sync(shared)?;
+    let _cleaning = shared.cleaning.lock();
+    let needed = copied_bytes_max(shared, sealed).map_err(incomplete)? + space::RESERVE_BYTES;
+    space::check(directory(shared), needed).map_err(incomplete)?;
+    let (engine, manager) = (&shared.engine, shared.engine.purge_manager());
+    let (_, last_rewritten) = engine.file_span(LogQueue::Rewrite);
+    guarded(shared, || {
+        manager.must_rewrite_rewrite_queue();
+        manager.must_rewrite_append_queue(Some(sealed), AFTER_COPY);
+        // The record of a group that is removed during this step could be released with its file.
+        let _writing = shared.writing.lock();
+        manager.must_rewrite_append_queue(Some(sealed), None);
+    })?;
+    let (first, _) = engine.file_span(LogQueue::Append);
+    if first <= sealed || engine.file_span(LogQueue::Rewrite).0 <= last_rewritten {
+        return Err(incomplete("an old file is still in use"));
+    }
+    empty_recycled(shared, first).map_err(incomplete)?;
+    // The current file may be a recycled one. Closing it cuts off the old contents.
+    rotate(shared).map(drop)
+}
+
+/// Starts a new file, and returns the number of the previous one.
+fn rotate(shared: &Shared) -> Result<u64, LogError> {
+    let _writing = shared.writing.lock();
+    let (_, last) = shared.engine.file_span(LogQueue::Append);
+    guarded(shared, || shared.engine.purge_manager().must_rewrite_append_queue(None, AFTER_ROTATION))?;
+    Ok(last)
+}
+
+/// Empties the files that await reuse. After a crash, the engine reads them as part of the log, so they keep their
+/// headers and are emptied oldest first.
+fn empty_recycled(shared: &Shared, first_used: u64) -> io::Result<()> {
+    for (_, path) in numbered_files(directory(shared), ".raftlog")?.iter().filter(|(number, _)| *number < first_used) {
+        let _writing = shared.writing.lock();
+        // The writer may have reused the file since it was listed.
+        if path.try_exists()? {
+            let file = File::options().write(true).open(path)?;
+            file.set_len(FILE_HEADER as u64)?;
+            file.sync_all()?;
+        }
+    }
+    Ok(())
+}
+
+fn copied_bytes_max(shared: &Shared, sealed: u64) -> io::Result<u64> {
+    let (first, _) = shared.engine.file_span(LogQueue::Append);
+    let mut files = numbered_files(directory(shared), ".raftlog")?;
+    files.retain(|(number, _)| (first..=sealed).contains(number));
+    files.extend(numbered_files(directory(shared), ".rewrite")?);
+    files.iter().map(|(_, path)| fs::metadata(path).map(|metadata| metadata.len())).sum()
+}
+
+/// Waits until all queued changes are on disk.
+fn sync(shared: &Shared) -> Result<(), LogError> {
+    let (sender, receiver) = mpsc::channel();
+    let written: Written = Box::new(move |result| drop(sender.send(result)));
+    shared.queue.push(Request {
+        group: GROUP_RESERVED,
+        changes: Vec::new(),
+        written: Some(written),
+        capacity: None,
+    })?;
+    receiver.recv().map_err(LogError::failed)?
+}
+
+/// Runs a forced operation, which panics on an I/O error. That is as fatal as a failure of the cleaner.
+fn guarded(shared: &Shared, operation: impl FnOnce()) -> Result<(), LogError> {
+    catch_unwind(AssertUnwindSafe(operation)).map_err(|panic| {
+        let error = LogError::failed(format!("rewriting log files: {}", panic_message(&*panic)));
+        fail(shared, error.clone(), Vec::new());
+        error
+    })
+}
+
+fn directory(shared: &Shared) -> &Path {
+    Path::new(shared.engine.path())
+}
+
+fn incomplete(reason: impl ToString) -> LogError {
+    LogError::NotRewritten(reason.to_string())
+}

@@ -1,0 +1,45 @@
+//! Tests that deleted rows leave a state store's files.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dwell_machine::{Store, StoreRead, Table};
+use dwell_storage::state::ErasureStep;
+use dwell_test_support::stores::files_containing;
+
+use crate::support::{incompressible, open};
+
+#[test]
+fn deleted_rows_leave_tables_and_blobs_once_old_snapshots_are_released() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    let body = |row: u8| incompressible(u64::from(row) + 1, [120, 8000][usize::from(row % 2)]);
+    let is_stored = |row| !files_containing(directory.path(), &body(row)[40..72]).is_empty();
+    for rows in [0..4, 4..8] {
+        rows.for_each(|row| store.put(Table::Messages, &[row], Bytes::from(body(row))));
+        store.commit(b"inserted").unwrap();
+        store.flush().unwrap();
+    }
+    let transferred = store.snapshot_builder().build().unwrap();
+    (6..8).for_each(|row| store.delete(Table::Messages, &[row]));
+    store.commit(b"deleted").unwrap();
+
+    let mut erasure = store.erasure();
+    while erasure.advance().unwrap() != ErasureStep::Finished {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    drop(store.snapshot_builder().build().unwrap());
+    assert!(is_stored(6) && is_stored(7) && !erasure.leftovers().unwrap().is_empty());
+    drop(transferred);
+    while !erasure.leftovers().unwrap().is_empty() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    for row in 0..8 {
+        assert_eq!((is_stored(row), store.get(Table::Messages, &[row]).unwrap().is_some()), (row < 6, row < 6));
+    }
+
+    erasure.record(7).unwrap();
+    assert_eq!(store.erasure().recorded(), Some(7));
+    store.install(&store.current_snapshot().unwrap()).unwrap();
+    assert!(store.erasure().recorded().is_none() && erasure.record(8).is_err());
+}
