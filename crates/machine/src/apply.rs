@@ -93,6 +93,7 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::FireSchedules(command) => firing::fire_pending(step, command.turn),
         Command::SetStorageLimits(limits) => storage_limits::set(step, limits),
         Command::Identify(command) => Ok(step.meta.identify(&command)),
+        Command::RequestErasure(()) => Ok(step.meta.request_erasure(step.clock)),
         Command::AdvanceIds(command) => Ok(ids::advance(step, &command)),
         Command::PutUser(command) => user::put(step, command),
         Command::SyncExternalUser(command) => user::sync_external(step, command),

@@ -48,6 +48,7 @@ pub use machine::browse::{Browse, Page};
 pub use machine::consumers::{ConsumerState, ConsumerView};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
+pub use machine::erasure::PendingDeletions;
 pub use machine::error_groups::{ErrorGroup, ErrorScan};
 pub use machine::finished_jobs::{FinishedJob, FinishedScan, HistoryPosition};
 pub use machine::forecast::{DueCount, Forecast};

@@ -2,6 +2,7 @@
 
 pub(crate) mod core;
 pub(crate) mod status;
+pub(crate) mod erasure;
 pub(crate) mod views;
 pub(crate) mod consumers;
 pub(crate) mod vitals;

@@ -113,6 +113,9 @@ pub enum Command {
     Demand(Demand),
     #[prost(message, tag = "70")]
     SetStorageLimits(StorageLimits),
+    /// Asks every node to erase deleted data from its files.
+    #[prost(message, tag = "105")]
+    RequestErasure(()),
     #[prost(message, boxed, tag = "80")]
     OpenConsoleSession(Box<ConsoleSession>),
     #[prost(message, tag = "81")]

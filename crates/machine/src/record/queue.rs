@@ -87,6 +87,9 @@ pub(crate) struct MetaRecord {
     /// The number of entries in all pages of [`crate::Table::Garbage`].
     #[prost(uint64, tag = "44")]
     pub garbage: u64,
+    /// The ID of the latest request for erasure, or 0.
+    #[prost(uint64, tag = "105")]
+    pub erasure_request_id: u64,
 }
 
 impl MetaRecord {

@@ -77,6 +77,13 @@ impl Meta {
         self.0.garbage = self.0.garbage.saturating_add_signed(by);
     }
 
+    /// Records a request for erasure. Nodes remember the last ID in their files, so it is derived from the time, which
+    /// keeps it increasing even after a loss of committed entries.
+    pub fn request_erasure(&mut self, clock: &Clock) -> Reply {
+        self.0.erasure_request_id = self.0.erasure_request_id.saturating_add(1).max(clock.now_ms());
+        Reply::Done
+    }
+
     pub fn set_policy_cursor(&mut self, cursor: Option<PolicyCursor>) {
         self.0.policy_cursor = cursor;
     }

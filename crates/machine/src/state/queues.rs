@@ -192,6 +192,18 @@ impl Queues {
         self.by_id.values().any(|queue| queue.deferred_departures > 0)
     }
 
+    /// Returns each queue that has obsolete rows, with the garbage page that follows them. For a deleted queue, that is
+    /// a page that no sweep reaches.
+    pub fn sweep_targets(&self) -> Vec<(u64, u64)> {
+        let queues = self.by_id.values().filter(|queue| queue.deleted || !queue.garbage.is_empty());
+        queues.map(|queue| (queue.id, if queue.deleted { u64::MAX } else { queue.garbage.pages().end })).collect()
+    }
+
+    /// Returns whether a queue has been cleaned up, or its sweep has reached `page`.
+    pub fn has_swept(&self, id: u64, page: u64) -> bool {
+        self.by_id.get(&id).is_none_or(|queue| queue.garbage.pages().start >= page)
+    }
+
     pub fn next_cleanup(&self) -> Option<u64> {
         self.cleanups.first().copied()
     }

@@ -51,9 +51,11 @@ fn a_backlog_postpones_a_sweep_for_a_limited_time_unless_the_disk_is_full() {
     for (is_at_watermark, swept_ms) in [(false, 100 + limits::SWEEP_DELAY_MS_MAX), (true, 1100)] {
         let mut node = mid_burst(&["done"]);
         node.apply(Command::SetStorageLimits(StorageLimits { is_at_watermark, ..Default::default() }));
+        let pending = node.machine.pending_deletions();
         for (at_ms, records) in [(swept_ms - 1, 3), (swept_ms, 2)] {
             node.run_until(at_ms);
             assert_eq!(node.rows(Table::Messages), records);
+            assert_eq!(node.machine.has_deleted(&pending), at_ms == swept_ms);
         }
     }
 }

@@ -318,6 +318,7 @@ impl Reference {
                 panic!("console sessions are tested separately")
             }
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),
+            Command::RequestErasure(()) => panic!("erasure is tested separately"),
             Command::RenewTimeZones(_) => panic!("workloads contain no cron schedules or tzdb updates"),
             Command::CreateNamespace(_)
             | Command::UpdateNamespace(_)

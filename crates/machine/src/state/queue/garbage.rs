@@ -62,6 +62,11 @@ impl Garbage {
         !self.has_pages() && self.pending.entries() == 0
     }
 
+    /// Returns the numbers of the stored pages.
+    pub fn pages(&self) -> std::ops::Range<u64> {
+        self.row.first_page..self.row.next_page
+    }
+
     pub fn ids(&self) -> &ObsoleteIds {
         &self.ids
     }
