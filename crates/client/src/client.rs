@@ -11,6 +11,7 @@ pub(crate) mod policies;
 pub(crate) mod producers;
 pub(crate) mod queue_health;
 pub(crate) mod schedules;
+pub(crate) mod erasure;
 pub(crate) mod scrub;
 pub(crate) mod time;
 pub(crate) mod transaction;

@@ -85,6 +85,7 @@ pub use dwell_proto::DEFAULT_NAMESPACE;
 pub use dwell_proto::duration;
 pub use dwell_proto::limits;
 pub use dwell_proto::rate;
+pub use dwell_proto::v1::GetErasureStatusResponse as ErasureStatus;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, AuthMethods, BackupBegin, BackupChunk, BrowseMessagesResponse as BrowsePage,
     ClockStatus, ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,

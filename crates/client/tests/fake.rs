@@ -575,6 +575,20 @@ impl Cluster for Service {
         }
     }
 
+    async fn request_erasure(
+        &self,
+        _: Request<v1::RequestErasureRequest>,
+    ) -> Result<Response<v1::RequestErasureResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn get_erasure_status(
+        &self,
+        _: Request<v1::GetErasureStatusRequest>,
+    ) -> Result<Response<v1::GetErasureStatusResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     type ScrubStream = Responses<v1::ScrubProgress>;
 
     async fn scrub(&self, _request: Request<v1::ScrubRequest>) -> Result<Response<Self::ScrubStream>, Status> {

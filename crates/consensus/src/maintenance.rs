@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod digest;
+pub mod erasure;
 pub mod reclaim;
 pub mod scrub;
 pub mod salvage;

@@ -2,6 +2,7 @@
 
 pub mod cluster_view;
 pub mod completeness;
+pub mod eraser;
 pub mod namespace;
 pub mod readiness;
 pub mod recovery;

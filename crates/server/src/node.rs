@@ -18,6 +18,7 @@ pub mod test_server;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dwell_consensus::clock::ManualClock;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
@@ -25,6 +26,7 @@ use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::reclaim::bound_log;
 use dwell_consensus::peer;
 use dwell_proto::v1::ClientProtocol;
+use dwell_storage::data_directory::DataDirectory;
 use dwell_transport::{Incoming, KeepAlive, Transport};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryStreamExt as _};
@@ -53,6 +55,7 @@ use crate::grpc::standard_services::{self, report_health};
 use crate::hosting::{self, HostingContext, HostingMetrics, ReplicaManager};
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::eraser::{Eraser, NodeFiles};
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::restore::Restorer;
@@ -171,6 +174,7 @@ impl Node {
             catalog_sync,
             replica_health,
             restorer,
+            eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &registry)?,
             queue_monitor: QueueMonitor::default(),
             backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
@@ -186,6 +190,16 @@ impl Node {
         resources.group.spawn(NamespaceDeleter::new(&resources).finish_pending());
         let (monitor, sampled) = (resources.queue_monitor.clone(), replicas.clone());
         resources.group.spawn(monitor.run(move || sampled.groups(), resources.replica_health.clone()));
+        // Erasure relies on compaction, which a simulation disables.
+        if environment.state_compacts {
+            let erased = replicas.clone();
+            resources.group.spawn(resources.eraser.clone().run(NodeFiles {
+                directory: DataDirectory::new(&config.data_dir),
+                logs: storage.logs.clone(),
+                cluster_view: resources.cluster_view.clone(),
+                replica: Box::new(move |id| erased.get(id).map(|replica| replica.resources.group.clone())),
+            }));
+        }
         let fences = Arc::new(Fences::new(resources.group.clone(), &registry)?);
         let host = ReplicaManager { resources: resources.clone(), replicas, groups, storage, recovery, raft };
         let hosting_context = HostingContext {

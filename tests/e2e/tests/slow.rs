@@ -9,6 +9,7 @@ mod consumer_killed;
 mod corrupt_files;
 mod disks;
 mod divergence;
+mod erasure;
 mod failed_handover;
 mod frozen_follower;
 mod frozen_leader;

@@ -2,6 +2,7 @@
 
 mod connections;
 mod digest;
+mod erase;
 mod placement;
 mod salvage;
 mod scrub;
@@ -88,6 +89,13 @@ pub enum ClusterCommand {
     ///
     /// This reads the entire state store on every node.
     Digest,
+    /// Erase deleted messages from the files of every node now
+    ///
+    /// Rewrites the log, state store and snapshots of all namespaces. Backups and the archive are not changed.
+    ///
+    /// Names the replicas that could not be erased or reached, and then exits with status 1. Their nodes erase as soon
+    /// as they can.
+    Erase,
     /// Verify checksums and rebuild corrupt replicas
     ///
     /// Checks the state store, snapshots and Raft log of every namespace. Use --namespace to check only one namespace.
@@ -144,6 +152,7 @@ pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::R
         }
         ClusterCommand::Snapshot { node_id } => snapshot(global, node_id).await,
         ClusterCommand::Digest => digest::run(global).await,
+        ClusterCommand::Erase => erase::run(&global.without_namespace()).await,
         ClusterCommand::Scrub { node_id } => scrub::run(global, node_id).await,
         ClusterCommand::Time(arguments) => time::run(global, arguments).await,
         ClusterCommand::Salvage(arguments) => salvage::run(global, *arguments).await,

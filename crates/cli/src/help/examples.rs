@@ -167,6 +167,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Find out which clients are connected", "dwell cluster connections"),
     ("Take a snapshot on every node", "dwell cluster snapshot"),
     ("Check that all replicas have the same state", "dwell cluster digest"),
+    ("Remove recalled messages from every disk", "dwell cluster erase"),
     ("Check node 2 for corruption", "dwell cluster scrub 2"),
     ("Show cluster time and each node's clock offset", "dwell cluster time"),
     ("Reset cluster time to match the node clocks", "dwell cluster time set --to agreed"),

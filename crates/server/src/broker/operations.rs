@@ -168,6 +168,7 @@ operations! {
     Profile::new(Scope::Replica, Size::Small) => {
         // Connections reveal the users and addresses of every namespace.
         ListConnectionsRequest => cluster.list_connections, |_| vec![Administrator];
+        GetErasureStatusRequest => cluster.get_erasure_status, |_| vec![Administrator];
     }
     Profile { is_diagnostic: true, uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
         // Computing a state digest is restricted, because it reads all of a replica's data.
@@ -190,6 +191,7 @@ operations! {
     Profile::new(Scope::System, Size::Small) => {
         AddMemberRequest => membership.add_member, |_| vec![Administrator];
         RemoveMemberRequest => membership.remove_member, |_| vec![Administrator];
+        RequestErasureRequest => cluster.request_erasure, |_| vec![Administrator];
         SetClusterTimeRequest => time.set_cluster_time, |_| vec![Administrator];
     }
     Profile::new(Scope::Accounts, Size::Upload) => {

@@ -17,6 +17,7 @@ use crate::broker::dispatcher::Dispatcher;
 use crate::broker::validate::Limits;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::eraser::Eraser;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::restore::Restorer;
@@ -69,6 +70,8 @@ pub struct Resources {
     pub restorer: Restorer,
     /// The scrubber, which verifies the checksums of this node's replicas.
     pub scrubber: Scrubber,
+    /// The eraser, which removes deleted data from this node's files.
+    pub eraser: Eraser,
     /// The recent samples of this node's queues.
     pub queue_monitor: QueueMonitor,
     /// The limiter for concurrent backups on this node.

@@ -327,6 +327,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         // entry, so waiting for a later index could hang.
         ("Cluster/GetStateDigest", v1::GetStateDigestRequest { at_index: Some(1) }.encode_to_vec(), "a"),
         ("Cluster/ListConnections", list(), "a"),
+        ("Cluster/RequestErasure", list(), "a"),
+        ("Cluster/GetErasureStatus", list(), "a"),
         ("Cluster/Scrub", list(), "a"),
         ("Cluster/CreateSnapshot", list(), "a"),
         ("Backups/CreateBackup", list(), "a"),

@@ -9,6 +9,7 @@ use dwell_consensus::clock::{ClockMode, ClockStatus, ClusterClock};
 use dwell_consensus::group::Consistency;
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::peer::announcer::Announcer;
+use dwell_machine::{Command, Machine};
 use dwell_proto::v1;
 use dwell_storage::data_directory::Space;
 
@@ -22,6 +23,7 @@ use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::eraser::Eraser;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::scrubber::Scrubber;
 use crate::telemetry::connections::OpenConnections;
@@ -39,6 +41,7 @@ const ZONES_TIMEOUT: Duration = Duration::from_millis(100);
 /// verifying checksums and creating a snapshot.
 #[derive(Clone)]
 pub struct ClusterHandler {
+    eraser: Eraser,
     executor: Executor,
     announcer: Announcer,
     clock: ClusterClock,
@@ -53,6 +56,7 @@ pub struct ClusterHandler {
 impl ClusterHandler {
     pub fn new(resources: &Resources) -> Self {
         Self {
+            eraser: resources.eraser.clone(),
             executor: Executor::new(resources),
             announcer: resources.announcer.clone(),
             clock: resources.clock.clone(),
@@ -169,6 +173,26 @@ impl ClusterHandler {
             connected_at_ms: now_ms.saturating_sub(open.accepted_at.elapsed().as_millis() as u64) as i64,
         });
         Ok(v1::ListConnectionsResponse { connections: connections.collect(), next_page_token })
+    }
+
+    pub async fn request_erasure(
+        &self,
+        _: &CallContext,
+        _: v1::RequestErasureRequest,
+    ) -> Result<v1::RequestErasureResponse, RequestError> {
+        self.executor.execute(Command::RequestErasure(())).await?;
+        let request_id = self.executor.group().read(Consistency::Stale, Machine::erasure_request_id).await?;
+        Ok(v1::RequestErasureResponse { request_id })
+    }
+
+    pub async fn get_erasure_status(
+        &self,
+        _: &CallContext,
+        _: v1::GetErasureStatusRequest,
+    ) -> Result<v1::GetErasureStatusResponse, RequestError> {
+        let received_request_id =
+            self.cluster_view.system().read(Consistency::Stale, Machine::erasure_request_id).await?;
+        Ok(v1::GetErasureStatusResponse { received_request_id, ..self.eraser.status() })
     }
 
     pub async fn scrub(

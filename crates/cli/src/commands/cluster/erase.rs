@@ -1,0 +1,66 @@
+//! `dwell cluster erase`: requests an erasure, and waits for the outcome on every node.
+
+use std::time::{Duration, Instant};
+
+use dwell_client::{Client, Member};
+use futures::future::try_join_all;
+use serde_json::json;
+
+use crate::arguments::GlobalArguments;
+use crate::output::{self, OutputFormat};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The time without a response after which a node counts as unreachable.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The time that a node has to learn of the request from the leader.
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
+    let client = global.client()?;
+    let request_id = client.request_erasure().await?;
+    let (members, namespaces) = (client.discover().await?.members, client.list_namespaces().await?);
+    let nodes = members.iter().map(async |member| {
+        let id = member.node_id;
+        let hosted = namespaces.iter().filter(|namespace| namespace.node_ids.contains(&id));
+        let hosted: Vec<_> = hosted.map(|namespace| namespace.name.as_str()).collect();
+        let (outcome, problems) = match wait(&client, member, request_id, global.output).await {
+            Ok(problems) if problems.is_empty() => ("erased", problems),
+            Ok(problems) => ("incomplete", problems),
+            Err(error) => ("unreachable", vec![error.to_string(), format!("its replicas: {}", hosted.join(", "))]),
+        };
+        let lines: Vec<_> = std::iter::once(format!("node {id}: {outcome}")).chain(problems.clone()).collect();
+        let value = json!({ "node_id": id, "outcome": outcome, "namespaces": hosted, "problems": problems });
+        output::print(global.output, lines.join("\n  "), value)?;
+        anyhow::Ok(problems.is_empty())
+    });
+    let failed = try_join_all(nodes).await?.into_iter().filter(|is_erased| !is_erased).count();
+    anyhow::ensure!(
+        failed == 0,
+        "deleted data may remain on {failed} of {}; each node erases it as soon as it can",
+        output::plural(members.len(), "node")
+    );
+    Ok(())
+}
+
+/// Waits until a node has attempted the request, and returns the problems that it had.
+async fn wait(client: &Client, member: &Member, request_id: u64, format: OutputFormat) -> anyhow::Result<Vec<String>> {
+    let started = Instant::now();
+    let (mut answered, mut reported) = (started, started);
+    loop {
+        match client.erasure_status(&member.client_address).await {
+            Ok(status) if status.attempted_request_id >= request_id => return Ok(status.problems),
+            Ok(status) if status.received_request_id < request_id && started.elapsed() >= RECEIPT_TIMEOUT => {
+                anyhow::bail!("it did not receive the request from the leader within {RECEIPT_TIMEOUT:?}")
+            }
+            Ok(_) => answered = Instant::now(),
+            Err(error) if answered.elapsed() >= SILENCE_MAX => return Err(error.into()),
+            Err(_) => {}
+        }
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            reported = Instant::now();
+            output::notice(format, &format!("node {}: erasing for {}s", member.node_id, started.elapsed().as_secs()));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,135 @@
+//! The eraser removes deleted data from this node's files, periodically and on request.
+//!
+//! A request is stored in the system group, so a node that was down or cut off fulfills it when it returns.
+
+mod pass;
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dwell_consensus::group::Consistency;
+use dwell_consensus::runtime::blocking;
+use dwell_machine::Machine;
+use dwell_metrics::RegistryExt as _;
+use dwell_proto::v1;
+use dwell_storage::data_directory::{DataDirectory, ErasureRecord};
+use parking_lot::Mutex;
+use prometheus::Registry;
+use tokio::time::{Instant, sleep};
+
+pub use self::pass::NodeFiles;
+use self::pass::Pass;
+
+/// The interval between checks for a new request.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The bounds of the delay before an incomplete pass is continued. The delay doubles each time.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(600);
+
+/// A handle to the eraser. Cheap to clone.
+#[derive(Clone)]
+pub struct Eraser {
+    /// The time within which deleted data must be gone.
+    interval: Duration,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    status: v1::GetErasureStatusResponse,
+    /// The age that the last complete pass had at `measured_at`. A running node does not depend on its wall clock.
+    age: Duration,
+    measured_at: Instant,
+}
+
+impl State {
+    fn age(&self) -> Duration {
+        self.age + self.measured_at.elapsed()
+    }
+}
+
+impl Eraser {
+    /// Creates an eraser that removes data within `interval` of its deletion. Fails if its metrics are already
+    /// registered.
+    pub fn new(interval: Duration, registry: &Registry) -> Result<Eraser, prometheus::Error> {
+        let state = State { status: Default::default(), age: Duration::ZERO, measured_at: Instant::now() };
+        let state = Arc::new(Mutex::new(state));
+        let measured = state.clone();
+        let help = "Time since the start of the last complete erasure. Data that was deleted earlier is in none of \
+                    this node's files.";
+        registry.gauge_fn("dwell_erasure_age_seconds", help, move || measured.lock().age().as_secs_f64())?;
+        let help = "The time within which deleted data must be erased, from `erasure_interval_ms`.";
+        registry.constant("dwell_erasure_interval_seconds", help, interval.as_secs())?;
+        Ok(Eraser { interval, state })
+    }
+
+    /// Returns the outcome of the latest attempt.
+    pub fn status(&self) -> v1::GetErasureStatusResponse {
+        self.state.lock().status.clone()
+    }
+
+    /// Erases until the system group stops.
+    pub async fn run(self, files: NodeFiles) {
+        blocking::in_place(|| self.load(&files.directory));
+        let (mut incomplete, mut retry_at, mut retry_delay) = (None::<Pass>, Instant::now(), RETRY_MIN);
+        while let Ok(request_id) =
+            files.cluster_view.system().read(Consistency::Stale, Machine::erasure_request_id).await
+        {
+            let (age, attempted_id) = {
+                let state = self.state.lock();
+                (
+                    incomplete.as_ref().map_or(state.age(), |pass| pass.started.elapsed()),
+                    state.status.attempted_request_id,
+                )
+            };
+            // Data can be deleted just after a pass starts. The next pass then has half of the interval to finish.
+            if request_id > attempted_id || age >= self.interval / 2 {
+                let record = ErasureRecord { request_id: request_id.max(attempted_id), started_at_ms: wall_clock_ms() };
+                (incomplete, retry_at, retry_delay) = (Some(Pass::new(record)), Instant::now(), RETRY_MIN);
+            }
+            if let Some(mut pass) = incomplete.take_if(|_| Instant::now() >= retry_at)
+                && !self.attempt(&mut pass, &files).await
+            {
+                (incomplete, retry_at) = (Some(pass), Instant::now() + retry_delay);
+                retry_delay = RETRY_MAX.min(retry_delay * 2);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Continues a pass, and returns whether it is complete.
+    async fn attempt(&self, pass: &mut Pass, files: &NodeFiles) -> bool {
+        let problems = pass.attempt(files).await;
+        match problems.first() {
+            Some(first) => tracing::warn!(problems = problems.len(), %first, "erasure is incomplete; retrying"),
+            None => tracing::info!(elapsed = ?pass.started.elapsed(), "erased deleted data"),
+        }
+        let (is_complete, mut state) = (problems.is_empty(), self.state.lock());
+        if is_complete {
+            (state.age, state.measured_at) = (Duration::ZERO, pass.started);
+        }
+        state.status.attempted_request_id = pass.record.request_id;
+        state.status.problems = problems;
+        is_complete
+    }
+
+    fn load(&self, directory: &DataDirectory) {
+        let now_ms = wall_clock_ms();
+        let new = ErasureRecord { request_id: 0, started_at_ms: now_ms };
+        let loaded = directory.last_erasure().and_then(|record| match record {
+            Some(record) => Ok(record),
+            None => directory.write_last_erasure(new).map(|()| new),
+        });
+        let record = loaded.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the time of the last erasure is unknown; erasing now");
+            ErasureRecord::default()
+        });
+        let mut state = self.state.lock();
+        state.status.attempted_request_id = record.request_id;
+        // If the clock was set back, the age is unknown, so a pass is due.
+        state.age = now_ms.checked_sub(record.started_at_ms).map_or(self.interval / 2, Duration::from_millis);
+    }
+}
+
+fn wall_clock_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
