@@ -25,7 +25,7 @@ pub enum SnapshotError {
     Verify(#[from] VerifyError),
     /// The snapshot would fill the disk.
     #[error(
-        "the snapshot needs {} MiB of free disk space, but only {} MiB is available; free up or add disk space",
+        "{} MiB of free disk space is needed, but only {} MiB is available; free up or add disk space",
         needed.div_ceil(1 << 20),
         *free >> 20
     )]
