@@ -1373,3 +1373,57 @@ tests:
         exp_samples:
           - labels: ALERTS{alertname="DwellClusterTimeSkewed", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
             value: 1
+
+  - interval: 1m
+    name: the archive, paused namespaces and erasure
+    input_series:
+      - series: 'dwell_archive_lag_seconds{job="dwell", cluster="fires", instance="1"}'
+        values: 0+60x40
+      - series: 'dwell_archive_lag_seconds{job="dwell", cluster="holds", instance="1"}'
+        values: 2+0x38 90 150
+      - series: 'dwell_archive_gaps_total{job="dwell", cluster="fires", instance="1"}'
+        values: 0+0x10 1+0x29
+      - series: 'dwell_archive_gaps_total{job="dwell", cluster="holds", instance="1"}'
+        values: 1+0x40
+      - series: 'dwell_archive_errors_total{job="dwell", cluster="fires", instance="1"}'
+        values: 0+1x40
+      - series: 'dwell_archive_errors_total{job="dwell", cluster="holds", instance="1"}'
+        values: 0+0x30 5+0x9
+      - series: 'dwell_namespace_paused{job="dwell", cluster="fires", instance="1", namespace="shop"}'
+        values: 1+0x40
+      - series: 'dwell_namespace_paused{job="dwell", cluster="holds", instance="1", namespace="shop"}'
+        values: 1+0x10 0+0x29
+      - series: 'dwell_erasure_age_seconds{job="dwell", cluster="fires", instance="1"}'
+        values: 3000+60x40
+      - series: 'dwell_erasure_age_seconds{job="dwell", cluster="holds", instance="1"}'
+        values: 0+60x40
+      - series: 'dwell_erasure_interval_seconds{job="dwell", cluster="fires", instance="1"}'
+        values: 3600+0x40
+      - series: 'dwell_erasure_interval_seconds{job="dwell", cluster="holds", instance="1"}'
+        values: 3600+0x40
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellArchiveLags", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellArchiveLags", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
+            value: 1
+      - expr: ALERTS{alertname="DwellArchiveGap", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellArchiveGap", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+            value: 1
+      - expr: ALERTS{alertname="DwellArchiveErrors", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellArchiveErrors", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+            value: 1
+      - expr: ALERTS{alertname="DwellNamespacePaused", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellNamespacePaused", alertstate="firing", cluster="fires", job="dwell", namespace="shop", severity="warning"}
+            value: 1
+      - expr: ALERTS{alertname="DwellErasureOverdue", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellErasureOverdue", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
+            value: 1

@@ -711,6 +711,57 @@ groups:
             message.
           runbook_url: docs/operations/runbooks.md#dwellschedulefiringslost
 
+  - name: dwell-data-protection
+    rules:
+      - alert: DwellArchiveLags
+        expr: max by (job, cluster) (dwell_archive_lag_seconds) > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Dwell's archive is falling behind
+          description: A restore would lose the last {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#dwellarchivelags
+
+      - alert: DwellArchiveGap
+        expr: sum by (job, cluster) (increase(dwell_archive_gaps_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell's archive has a gap
+          description: Log entries were deleted before they were archived, so some moments cannot be restored.
+          runbook_url: docs/operations/runbooks.md#dwellarchivegap
+
+      - alert: DwellArchiveErrors
+        expr: sum by (job, cluster) (increase(dwell_archive_errors_total[15m])) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Requests to Dwell's archive keep failing
+          description: In the last 15 minutes, {{ $value | humanize }} operations failed.
+          runbook_url: docs/operations/runbooks.md#dwellarchiveerrors
+
+      - alert: DwellNamespacePaused
+        expr: max by (job, cluster, namespace) (dwell_namespace_paused) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell namespace {{ $labels.namespace }} is paused
+          description: The namespace was restored, and delivers nothing until it is resumed.
+          runbook_url: docs/operations/runbooks.md#dwellnamespacepaused
+
+      - alert: DwellErasureOverdue
+        expr: dwell_erasure_age_seconds > dwell_erasure_interval_seconds
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell node {{ $labels.instance }} is late in erasing deleted data
+          description: Its files may hold messages that were deleted {{ $value | humanizeDuration }} ago.
+          runbook_url: docs/operations/runbooks.md#dwellerasureoverdue
+
   - name: dwell-tls
     rules:
       - alert: DwellCertificateExpires
