@@ -106,9 +106,12 @@ REFUSED = [
     ({"tls": {"existingSecret": "x", "extraNames": ["dwell.example.com"]}}, "tls.extraNames"),
     ({"tls": {"clientUsers": ["Not a name"]}}, "clientUsers"),
     ({"backup": {"keep": 0}}, "keep"),
-    ({"backup": {"existingClaim": "s3://bucket"}}, "existingClaim"),
-    ({"restore": {"backup": "x"}}, "restore.claim"),
-    ({"restore": {"claim": "x", "backup": "s3://bucket/monday"}}, "backup"),
+    ({"backup": {"url": "bucket/path"}}, "url"),
+    ({"archive": {"url": "s3://user:password@bucket/path"}}, "url"),
+    ({"archive": {"url": "/var/lib/dwell/archive"}}, "extraVolumeMounts"),
+    ({"restore": {"backup": "x"}}, "restore.url"),
+    ({"restore": {"url": "s3://a", "backup": "x", "time": "2031-05-04T09:30:00Z"}}, "only one"),
+    ({"restore": {"url": "s3://a/b"}, "archive": {"url": "s3://a/b/"}}, "new archive"),
     ({"probes": {"liveness": {"periodSeconds": 0}}}, "periodSeconds"),
     ({"persistence": {"size": "plenty"}}, "persistence"),
     ({"antiAffinity": "always"}, "antiAffinity"),
@@ -291,7 +294,7 @@ def check_prepare(documents_of_case, findings, case):
     spec = hooks["Job"]["spec"]["template"]["spec"]
     findings.expect(spec["serviceAccountName"] == hooks["ServiceAccount"]["metadata"]["name"],
                     f"{case}: the prepare Job does not use its own ServiceAccount")
-    findings.expect(all("downwardAPI" in volume or volume["name"] == "restore" for volume in spec["volumes"]),
+    findings.expect(all("downwardAPI" in volume or volume["name"] == "repository-key" for volume in spec["volumes"]),
                     f"{case}: the prepare Job mounts an object that may not exist yet")
     findings.expect(settings(hooks["Job"]) == settings(stateful_set(documents_of_case)),
                     f"{case}: the prepare Job and the servers have different settings")
@@ -320,9 +323,9 @@ def check_deterministic(findings):
 
 def check_reapply(findings):
     """Check that no immutable spec changes under the same name, and that scaling does not restart the servers."""
-    before = {place(document): document for document in documents(template("--set=backup.enabled=true"))}
+    before = {place(document): document for document in documents(template("--set=backup.url=s3://a"))}
     for change in ("replicaCount=5", "image.tag=next", "config.connections_max=50", "nodeSelector.pool=messaging"):
-        for document in documents(template(f"--set=backup.enabled=true,{change}")):
+        for document in documents(template(f"--set=backup.url=s3://a,{change}")):
             if document["kind"] in ("Job", "Pod") or change.startswith("replicaCount"):
                 old = before.get(place(document), document)
                 findings.expect(list(pods(old)) == list(pods(document)), f"{change} changes {place(document)}")
@@ -448,6 +451,20 @@ def check_api_exposed(cases, findings):
         findings.expect(ports == [port], f"{case}: {namespace} can reach {ports}, expected only {port}")
 
 
+def check_repository(documents_of_case, findings):
+    """Check that every container that uses a repository has the credentials and the key, and can reach the store."""
+    for pod in (pod for document in documents_of_case for pod in pods(document) if component(pod) != "test"):
+        for container in pod["spec"].get("initContainers", []) + pod["spec"]["containers"]:
+            name, mounts = container["name"], [mount["name"] for mount in container["volumeMounts"]]
+            findings.expect(container.get("envFrom"), f"container {name} lacks the object store's credentials")
+            findings.expect("repository-key" in mounts and any("key-file=" in word for word in container["args"]),
+                            f"container {name} lacks the repository key")
+    findings.expect("archive_key_file" in settings(stateful_set(documents_of_case)), "the archive is not encrypted")
+    [policy] = [document for document in documents_of_case if document["kind"] == "NetworkPolicy"]
+    findings.expect({"ports": [{"port": 443, "protocol": "TCP"}]} in policy["spec"]["egress"],
+                    "the network policy blocks the object store")
+
+
 def check_compose(findings):
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     findings.expect(len(services) == 3, f"compose.yaml has {len(services)} nodes, expected 3")
@@ -509,6 +526,7 @@ def check():
     check_closed(findings)
     check_api_hidden(findings)
     check_api_exposed(cases, findings)
+    check_repository(cases["restore"], findings)
     check_readme(findings)
     check_compose(findings)
     findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is stale; run `make -C deploy manifests`")

@@ -133,11 +133,17 @@ fn deployment_command_lines_parse() {
 #[test]
 fn the_charts_jobs_use_only_known_options() {
     let root = Arguments::command();
-    for (template, name) in [("prepare-job", "prepare"), ("backup-cronjob", "backup")] {
-        let command = root.find_subcommand("pod").unwrap().find_subcommand(name).unwrap();
-        let known: BTreeSet<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
-        let text = read(&format!("helm/dwell/templates/{template}.yaml"));
-        let used: BTreeSet<&str> = text.split(" --").skip(1).filter_map(|rest| rest.split('=').next()).collect();
+    for (template, family, names) in [
+        ("prepare-job.yaml", "pod", ["prepare"].as_slice()),
+        ("_repository.tpl", "pod", ["run"].as_slice()),
+        ("backup-cronjob.yaml", "backup", ["create", "prune"].as_slice()),
+    ] {
+        let family = root.find_subcommand(family).unwrap();
+        let commands = names.iter().map(|name| family.find_subcommand(name).unwrap()).chain([family]);
+        let known: BTreeSet<&str> =
+            commands.flat_map(clap::Command::get_arguments).filter_map(clap::Arg::get_long).collect();
+        let text = read(&format!("helm/dwell/templates/{template}"));
+        let used: BTreeSet<&str> = text.split("--").skip(1).filter_map(|rest| rest.split(['=', '\n']).next()).collect();
         assert!(!used.is_empty() && used.is_subset(&known), "{template}: {used:?}");
     }
 }

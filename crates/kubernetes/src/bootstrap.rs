@@ -30,7 +30,7 @@ pub enum PeerPhase {
     Empty,
     /// The pod will be an initial member of the cluster, but has not participated in Raft yet.
     Bootstrap,
-    /// The pod is in the bootstrap phase, and has restored the backup with this ID.
+    /// The pod is in the bootstrap phase, and its restore has produced this cluster ID.
     Restored(u64),
     /// The pod's node has started and may have voted.
     Started,
@@ -75,19 +75,14 @@ pub fn decide(own: Option<Phase>, ordinal: u32, bootstrap_nodes: u32, others: &B
     }
 }
 
-/// Returns the ID of a backup that another bootstrap node has restored.
-pub fn backup_of_peers(others: &BTreeMap<u32, PeerPhase>) -> Option<u64> {
-    others.values().find_map(|answer| if let PeerPhase::Restored(id) = answer { Some(*id) } else { None })
-}
-
-/// Prevents the first node from starting unless all bootstrap nodes restored the same backup, or all restored none.
-pub fn require_same_backup(decision: Decision, own: Option<u64>, others: &BTreeMap<u32, PeerPhase>) -> Decision {
+/// Prevents the first node from starting unless all bootstrap nodes restored the same data, or all restored none.
+pub fn require_same_restore(decision: Decision, own: Option<u64>, others: &BTreeMap<u32, PeerPhase>) -> Decision {
     let has_cluster = others.values().any(|answer| *answer == PeerPhase::Started);
     let compatible = [PeerPhase::Empty, own.map_or(PeerPhase::Bootstrap, PeerPhase::Restored)];
     match others.iter().find(|(_, answer)| !compatible.contains(answer)) {
         Some((ordinal, _)) if decision == Decision::Start && !has_cluster => Decision::Wait(format!(
-            "this pod and pod {ordinal} did not restore the same backup; set `restore.backup`, then delete the pods \
-             and their data volume claims"
+            "this pod and pod {ordinal} did not restore the same data; stop the cluster that writes to the \
+             repository, or set `restore.time` or `restore.backup`; then delete the pods and their data volume claims"
         )),
         _ => decision,
     }
@@ -143,10 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_nodes_start_only_from_the_same_backup() {
+    fn bootstrap_nodes_start_only_from_the_same_restore() {
         let starts = |own: Option<u64>, first: PeerPhase, second: PeerPhase| {
             let others = BTreeMap::from([(1, first), (2, second), (3, Empty)]);
-            require_same_backup(decide(Some(Phase::Bootstrap), 0, 3, &others), own, &others) == Decision::Start
+            require_same_restore(decide(Some(Phase::Bootstrap), 0, 3, &others), own, &others) == Decision::Start
         };
         assert!(starts(None, Bootstrap, Bootstrap));
         assert!(starts(Some(7), Restored(7), Restored(7)));

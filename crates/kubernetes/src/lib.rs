@@ -2,7 +2,7 @@
 //!
 //! - [`Node`] runs a pod's node, and [`Termination`] is the pod's preStop hook.
 //! - [`Release`] prepares a Helm release before any pod changes.
-//! - [`prune`], [`back_up`] and [`smoke_test()`] are the other jobs that run beside the cluster.
+//! - [`prune`] and [`smoke_test()`] are the other jobs that run beside the cluster.
 //!
 //! # Node IDs
 //!
@@ -28,13 +28,12 @@ mod membership;
 mod node;
 mod termination;
 mod prepare;
-mod backup;
 mod smoke_test;
 
-pub use backup::back_up;
 pub use membership::{Removed, prune};
 pub use node::Node;
 pub use prepare::{Claim, InvalidQuantity, Quantity, Release, ReleaseSecrets};
+pub use restore::RestoreSource;
 pub use smoke_test::smoke_test;
 pub use termination::Termination;
 pub use topology::{HostTemplate, TopologyError};

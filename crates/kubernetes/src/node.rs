@@ -1,6 +1,5 @@
 //! Runs the node of a pod.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -14,7 +13,7 @@ use crate::api::StatefulSetApi;
 use crate::cluster_record::ClusterRecord;
 use crate::membership::ensure_member;
 use crate::node_id::{bootstrap_node, enrol};
-use crate::restore::Restore;
+use crate::restore::{Restore, RestoreSource};
 use crate::topology::{HostTemplate, Ports, Topology};
 
 /// The node in one pod of a StatefulSet.
@@ -29,8 +28,8 @@ pub struct Node {
     pub bootstrap_nodes: u32,
     /// The template for pod host names.
     pub hosts: HostTemplate,
-    /// The backup, or directory of backups, to bootstrap a new cluster from.
-    pub restore_from: Option<PathBuf>,
+    /// The data to bootstrap a new cluster from.
+    pub restore_from: Option<RestoreSource>,
     /// Whether the pods have no persistent volumes, and bootstrap again whenever all of them have lost their data.
     pub ephemeral: bool,
     /// The options with which the pod connects to the cluster to join it.

@@ -9,9 +9,9 @@ use dwell_client::{Client, ClientOptions, Error};
 use dwell_storage::data_directory::enrolment::{Enrolment, EnrolmentError, Phase};
 use futures::future::join_all;
 
-use crate::bootstrap::{Decision, PeerPhase, backup_of_peers, decide, require_same_backup};
+use crate::bootstrap::{Decision, PeerPhase, decide, require_same_restore};
 use crate::cluster_record::ClusterRecord;
-use crate::restore::{Restore, restored_backup};
+use crate::restore::{Restore, restored_cluster_id};
 use crate::status_server::{StatusServer, probe};
 use crate::topology::Topology;
 
@@ -29,7 +29,7 @@ pub enum EnrolError {
     /// The ID could not be read from or written to the data directory.
     #[error(transparent)]
     Enrolment(#[from] EnrolmentError),
-    /// The backup could not be restored.
+    /// The data could not be restored.
     #[error(transparent)]
     Restore(#[from] anyhow::Error),
     /// Failed to bind the HTTP port on which this pod reports its status to other pods.
@@ -61,23 +61,21 @@ pub async fn enrol(
         .await
         .map_err(|source| EnrolError::Listen { address: http_address, source })?;
     loop {
-        let (phase, backup_id) = (own.map(|own| own.phase), restored_backup(data_directory)?);
+        let (phase, restored_id) = (own.map(|own| own.phase), restored_cluster_id(data_directory)?);
         let answers = probe_peers(topology).await;
         let decision = decide(phase, topology.ordinal, topology.bootstrap_nodes, &answers);
-        match consult_record(require_same_backup(decision, backup_id, &answers), record, restore.is_some()).await {
+        match consult_record(require_same_restore(decision, restored_id, &answers), record, restore.is_some()).await {
             Decision::Bootstrap => {
                 let bootstrap_node = bootstrap_node(topology, Phase::Bootstrap);
-                if let Some(restore) = restore.clone() {
-                    server.set_status(None, None, "restoring a backup");
-                    let required = backup_of_peers(&answers);
-                    let restoring = tokio::task::spawn_blocking(move || restore.run(bootstrap_node, required));
-                    restoring.await.map_err(anyhow::Error::from)??;
+                if let Some(restore) = &restore {
+                    server.set_status(None, None, "restoring the data");
+                    Box::pin(restore.run(bootstrap_node)).await?;
                 } else {
                     bootstrap_node.write(data_directory)?;
                 }
                 own = Some(bootstrap_node);
-                let backup_id = restored_backup(data_directory)?;
-                server.set_status(Some(Phase::Bootstrap), backup_id, "ready to bootstrap a cluster");
+                let restored_id = restored_cluster_id(data_directory)?;
+                server.set_status(Some(Phase::Bootstrap), restored_id, "ready to bootstrap a cluster");
                 continue;
             }
             Decision::Start => {
@@ -97,9 +95,9 @@ pub async fn enrol(
                     server.stop().await;
                     return Ok(joiner);
                 }
-                Err(error) => server.set_status(phase, backup_id, &format!("waiting to join the cluster: {error}")),
+                Err(error) => server.set_status(phase, restored_id, &format!("waiting to join the cluster: {error}")),
             },
-            Decision::Wait(reason) => server.set_status(phase, backup_id, &reason),
+            Decision::Wait(reason) => server.set_status(phase, restored_id, &reason),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -22,7 +22,7 @@ pub use self::secrets::ReleaseSecrets;
 
 use self::installation::{Installation, Security};
 use self::volumes::TemplateChange;
-use crate::restore::select_backup;
+use crate::restore::RestoreSource;
 
 /// The state that a Helm release is about to apply.
 pub struct Release {
@@ -38,10 +38,10 @@ pub struct Release {
     pub memory_limit: Option<Quantity>,
     /// The claim template of the data volumes.
     pub data_claim: Option<Claim>,
-    /// The claim for backups.
-    pub backup_claim: Option<Claim>,
-    /// The backup, or directory of backups, from which a new cluster will be restored.
-    pub restore_from: Option<PathBuf>,
+    /// The data from which a new cluster will be restored.
+    pub restore_from: Option<RestoreSource>,
+    /// Whether to leave the repository unread, because only the server pods have access to it.
+    pub skip_repository_check: bool,
     /// The Secrets to generate.
     pub secrets: ReleaseSecrets,
 }
@@ -57,7 +57,7 @@ impl Release {
         let installed = Installation::read(&client, name).await.context("cannot read the current installation")?;
         installed.check_security(Security::of(&config))?;
         installed.check_bootstrap(self.replicas, self.bootstrap_nodes)?;
-        // An existing cluster does not need the backup, which may have expired by now.
+        // An existing cluster does not need the repository, which may be gone by now.
         if let Some(source) = &self.restore_from
             && installed.stateful_set.is_none()
             && installed.pods.is_empty()
@@ -65,24 +65,20 @@ impl Release {
             ensure!(
                 installed.claims.is_empty(),
                 "the claims data-{name}-N remain from an earlier release, and a restore never overwrites data; delete \
-                 them to restore the backup, or unset `restore.claim` to resume that cluster"
+                 them to restore, or unset `restore.url` to resume that cluster"
             );
-            select_backup(source, None)?;
+            if !self.skip_repository_check {
+                source.plan().await.with_context(|| format!("cannot restore from {}", source.location))?;
+            }
         }
         let template_change = TemplateChange::plan(&installed, self.data_claim.as_ref().map(|claim| &*claim.0))?;
         if let Some(change) = &template_change {
             change.dry_run(&client).await?;
         }
-        if let Some(Claim(claim)) = &self.backup_claim {
-            claims::reconcile(&client, claim, true).await?;
-        }
 
         let report = |text: String| report.result(&text, json!({ "outcome": text }));
         for secret in secrets::reconcile(&client, &self.secrets).await? {
             report(format!("wrote Secret {secret}"))?;
-        }
-        if let Some(Claim(claim)) = &self.backup_claim {
-            claims::reconcile(&client, claim, false).await?;
         }
         if let Some(change) = &template_change {
             change.apply(&client).await?;

@@ -19,14 +19,14 @@ use crate::bootstrap::PeerPhase;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const EMPTY: &str = "empty\n";
 const BOOTSTRAP: &str = "founding\n";
-/// The prefix of the backup ID that a restored pod reports in the bootstrap phase.
+/// The prefix of the cluster ID that a restored pod reports in the bootstrap phase.
 const RESTORED: &str = "restored ";
 
 /// The bootstrap phase, and the reason why the pod is not ready.
 #[derive(Debug, Clone, Default)]
 struct Status {
     phase: Option<Phase>,
-    backup_id: Option<u64>,
+    restored_id: Option<u64>,
     reason: String,
 }
 
@@ -58,9 +58,9 @@ impl StatusServer {
         Ok(StatusServer { status, server })
     }
 
-    /// Sets the bootstrap phase and restored backup that are reported to other pods. Both must be durable first.
-    pub fn set_status(&self, phase: Option<Phase>, backup_id: Option<u64>, reason: &str) {
-        let status = Status { phase, backup_id, reason: reason.to_owned() };
+    /// Sets the bootstrap phase and restored cluster ID that are reported to other pods. Both must be durable first.
+    pub fn set_status(&self, phase: Option<Phase>, restored_id: Option<u64>, reason: &str) {
+        let status = Status { phase, restored_id, reason: reason.to_owned() };
         let before = self.status.send_replace(status);
         if before.reason != reason {
             tracing::info!("{reason}");
@@ -81,7 +81,7 @@ impl Drop for StatusServer {
 }
 
 fn phase_text(status: &Status) -> String {
-    match (status.phase, status.backup_id) {
+    match (status.phase, status.restored_id) {
         (None, _) => EMPTY.to_owned(),
         (Some(Phase::Bootstrap), None) => BOOTSTRAP.to_owned(),
         (Some(Phase::Bootstrap), Some(id)) => format!("{RESTORED}{id}\n"),
@@ -130,13 +130,13 @@ mod tests {
         let free = (std::net::Ipv4Addr::LOCALHOST, dwell_local_cluster::free_ports(1).unwrap()[0]).into();
         let server = StatusServer::listen(free).await.unwrap();
         let address = free.to_string();
-        for (phase, backup_id, answer) in [
+        for (phase, restored_id, answer) in [
             (None, None, PeerPhase::Empty),
             (Some(Phase::Bootstrap), None, PeerPhase::Bootstrap),
             (Some(Phase::Bootstrap), Some(7), PeerPhase::Restored(7)),
             (Some(Phase::Started), None, PeerPhase::Started),
         ] {
-            server.set_status(phase, backup_id, "waiting for the pods [1]");
+            server.set_status(phase, restored_id, "waiting for the pods [1]");
             assert_eq!(probe(&address).await, Some(answer));
         }
         assert_eq!(dwell_local_cluster::http_get(&address, "/healthz", TIMEOUT).await.unwrap().0, 200);

@@ -49,9 +49,9 @@ api:
 
 # Node settings, such as `snapshot_log_entries: 50000`. See docs/reference/configuration.md.
 config: {}
-# Additional environment variables for the server container, such as RUST_LOG.
+# Additional environment variables for the servers and the prepare and backup Jobs, such as RUST_LOG.
 extraEnv: []
-# Additional volumes and mounts for the server container, for example to provide a password file.
+# Additional volumes and mounts for the servers, and for the Jobs that use a repository.
 extraVolumes: []
 extraVolumeMounts: []
 
@@ -69,25 +69,36 @@ persistence:
   size: 20Gi
   annotations: {}
 
-backup:
-  # Create a CronJob that writes backups to a volume.
-  enabled: false
-  schedule: "17 2 * * *"
-  # Number of complete backups to keep.
-  keep: 7
-  # The PersistentVolumeClaim to write to. If empty, the chart creates NAME-backups and keeps it on uninstall.
-  existingClaim: ""
-  size: 50Gi
-  storageClass: ""
-  # Prefer ReadWriteMany if the StorageClass supports it, because a restore mounts the claim in all pods.
-  accessMode: ReadWriteOnce
+# Access to the repositories of `archive`, `backup` and `restore`. Each has a URL such as s3://bucket/path, gs://bucket/path
+# or az://container/path, or is a directory on a shared volume in `extraVolumeMounts`. See docs/operations/backup.md.
+repository:
+  # A Secret whose entries become environment variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT.
+  credentialsSecret: ""
+  # Whether the cloud grants access through `serviceAccount`. The network policy then admits its credential services,
+  # and the prepare Job, which has another account, does not read the repository.
+  workloadIdentity: false
+  # A Secret whose entry `key` encrypts the repositories. Keep a copy outside this Kubernetes cluster.
+  keySecret: ""
 
-# Bootstrap a new cluster from a backup. An existing cluster is not affected.
+archive:
+  # Upload the log to this repository every few seconds. Each cluster, including a restored one, needs its own URL.
+  url: ""
+
+backup:
+  # Create a CronJob that writes backups to this repository.
+  url: ""
+  schedule: "17 2 * * *"
+  # Number of this cluster's backups to keep.
+  keep: 7
+
+# Bootstrap a new, paused cluster from an archive or a backup. An existing cluster is not affected.
 restore:
-  # The PersistentVolumeClaim that holds the backups. All pods mount it read-only.
-  claim: ""
-  # The backup's directory on the claim. If empty, the newest backup is used.
+  # The repository. By default, its latest moment is restored.
+  url: ""
+  # The ID of a backup to restore instead.
   backup: ""
+  # An RFC 3339 time to restore from the archive instead.
+  time: ""
 
 resources:
   requests:
@@ -204,6 +215,10 @@ networkPolicy:
   collectors: []
   # The provider at `authentication.oidc.issuer`. An empty list of peers allows any destination on these ports.
   identityProvider:
+    ports: [443]
+    peers: []
+  # The object store of `archive.url` and `restore.url`. An empty list of peers allows any destination on these ports.
+  objectStore:
     ports: [443]
     peers: []
   # The Kubernetes API server, as listed by `kubectl --namespace default get endpointslice kubernetes`.

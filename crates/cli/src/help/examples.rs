@@ -150,7 +150,6 @@ pub const EXAMPLES: &[Example] = &[
         "dwell pod prepare --config dwell.toml --stateful-set dwell --replicas 3 --bootstrap-nodes 3 \
          --password-secret dwell-admin",
     ),
-    ("Create a backup and keep the latest seven", "dwell pod backup --directory /backups --keep 7"),
     ("Test the cluster through its Service", "dwell pod test --server dwell:7600"),
     ("Show the status of all nodes", "dwell status"),
     ("Show the status of all nodes", "dwell cluster status"),

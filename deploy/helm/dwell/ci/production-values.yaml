@@ -70,8 +70,9 @@ lifecycle:
   withdrawalSeconds: 10
 tls:
   extraNames: [dwell.example.com, 192.0.2.10]
+repository:
+  workloadIdentity: true
+archive:
+  url: gs://example/archive
 backup:
-  enabled: true
-  size: 1Ti
-  storageClass: shared
-  accessMode: ReadWriteMany
+  url: gs://example/backups

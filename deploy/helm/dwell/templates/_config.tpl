@@ -43,6 +43,12 @@
     {{- end -}}
   {{- end -}}
 {{- end -}}
+{{- with .Values.archive.url -}}
+  {{- $_ := set $settings "archive_url" . -}}
+  {{- with include "dwell.repositoryKeyFile" $ -}}
+    {{- $_ := set $settings "archive_key_file" . -}}
+  {{- end -}}
+{{- end -}}
 {{- range $key, $value := .Values.config -}}
   {{- /* A null value unsets the setting. */ -}}
   {{- if not (kindIs "invalid" $value) -}}

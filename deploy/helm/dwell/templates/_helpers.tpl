@@ -91,10 +91,6 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if and (include "dwell.makesCertificate" .) .Values.authentication.enabled (not .Values.config.client_tls_ca_file) -}}yes{{- end -}}
 {{- end -}}
 
-{{- define "dwell.backupClaim" -}}
-{{- default (printf "%s-backups" (include "dwell.fullname" .)) .Values.backup.existingClaim -}}
-{{- end -}}
-
 {{/* The seconds that a pod needs to transfer leadership, leave the Service and shut down. */}}
 {{- define "dwell.shutdownSeconds" -}}
 {{- $timeout := .Values.config.shutdown_timeout_ms | default 10000 -}}

@@ -14,9 +14,7 @@
 {{- if and .Values.tls.extraNames (not (or (include "dwell.makesCertificate" .) (and .Values.tls.enabled .Values.tls.certManager.enabled))) -}}
 {{- fail "tls.extraNames requires a generated or cert-manager certificate; with tls.existingSecret, add the names to that certificate" -}}
 {{- end -}}
-{{- if and (.Values.restore).backup (not (.Values.restore).claim) -}}
-{{- fail "restore.backup requires restore.claim" -}}
-{{- end -}}
+{{- include "dwell.checkRepositories" . -}}
 {{- if and .Values.authentication.enabled (not .Values.tls.enabled) -}}
 {{- fail "authentication.enabled requires tls.enabled, because passwords would otherwise be sent in plaintext" -}}
 {{- end -}}
@@ -42,7 +40,7 @@
 {{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
 {{- end -}}
 {{- end -}}
-{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "join_hosts" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" -}}
+{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "join_hosts" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" "archive_url" -}}
 {{- if hasKey $.Values.config $key -}}
 {{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
 {{- end -}}
@@ -65,6 +63,31 @@
 {{- $optional := contains "client_tls_certificate_required = false" $settings -}}
 {{- if and (contains "client_tls_ca_file = " $settings) (not $optional) -}}
 {{- fail "api.ingress cannot forward client certificates; set `config.client_tls_certificate_required: false`" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "dwell.checkRepositories" -}}
+{{- with .Values.restore -}}
+{{- if and (or .backup .time) (not .url) -}}
+{{- fail "restore.backup and restore.time require restore.url" -}}
+{{- end -}}
+{{- if and .backup .time -}}
+{{- fail "restore.backup conflicts with restore.time; set only one" -}}
+{{- end -}}
+{{- if and .url (eq (trimSuffix "/" .url) (trimSuffix "/" ($.Values.archive.url | default ""))) -}}
+{{- fail "archive.url must differ from restore.url, because a restored cluster writes a new archive" -}}
+{{- end -}}
+{{- end -}}
+{{- /* On the data volume, each pod would have its own part of the repository, and lose it with the data. */ -}}
+{{- range $section := list "archive" "backup" "restore" -}}
+{{- $path := (get $.Values $section | default dict).url | default "" | trimPrefix "file://" -}}
+{{- $isMounted := false -}}
+{{- range $.Values.extraVolumeMounts -}}
+{{- $isMounted = or $isMounted (hasPrefix (printf "%s/" (clean .mountPath)) (printf "%s/" (clean $path))) -}}
+{{- end -}}
+{{- if and (hasPrefix "/" $path) (not $isMounted) -}}
+{{- fail (printf "%s.url is the directory %s, which must be on a shared volume in extraVolumeMounts" $section $path) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

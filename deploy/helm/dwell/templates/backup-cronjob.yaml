@@ -1,4 +1,18 @@
-{{- if .Values.backup.enabled }}
+{{- define "dwell.backupContainer" -}}
+{{ include "dwell.taskContainer" . }}
+{{- include "dwell.repositoryEnvFrom" . }}
+env:
+  {{- include "dwell.taskEnv" . | nindent 2 }}
+  {{- with .Values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with print (include "dwell.tlsMount" .) (include "dwell.repositoryMounts" .) | trim }}
+volumeMounts:
+  {{- . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- if .Values.backup.url }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -20,25 +34,35 @@ spec:
           labels:
             {{- include "dwell.selector" . | nindent 12 }}
             app.kubernetes.io/component: backup
+            {{- with .Values.podLabels }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
         spec:
           {{- include "dwell.taskPod" . | nindent 10 }}
-          containers:
-            - name: backup
-              {{- include "dwell.taskContainer" . | nindent 14 }}
-              args: [pod, backup, --directory=/backups, --keep={{ int64 .Values.backup.keep }}]
-              env:
-                {{- include "dwell.taskEnv" . | nindent 16 }}
-              volumeMounts:
-                - name: backups
-                  mountPath: /backups
-                {{- with include "dwell.tlsMount" . | trim }}
-                {{- . | nindent 16 }}
+          # Old backups are deleted only after the new one is complete.
+          initContainers:
+            - name: create
+              {{- include "dwell.backupContainer" . | nindent 14 }}
+              args:
+                - backup
+                - create
+                - {{ printf "--to=%s" .Values.backup.url | quote }}
+                {{- with include "dwell.repositoryKeyFile" . }}
+                - --key-file={{ . }}
                 {{- end }}
+          containers:
+            - name: prune
+              {{- include "dwell.backupContainer" . | nindent 14 }}
+              args:
+                - backup
+                - prune
+                - {{ .Values.backup.url | quote }}
+                - --keep={{ int64 .Values.backup.keep }}
+                {{- with include "dwell.repositoryKeyFile" . }}
+                - --key-file={{ . }}
+                {{- end }}
+          {{- with print (include "dwell.tlsVolume" .) (include "dwell.repositoryVolumes" .) | trim }}
           volumes:
-            - name: backups
-              persistentVolumeClaim:
-                claimName: {{ include "dwell.backupClaim" . | quote }}
-            {{- with include "dwell.tlsVolume" . | trim }}
             {{- . | nindent 12 }}
-            {{- end }}
+          {{- end }}
 {{- end }}

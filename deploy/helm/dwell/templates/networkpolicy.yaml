@@ -79,6 +79,29 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- end }}
+    {{- if or .Values.archive.url (.Values.restore).url }}
+    # Allow access to the object store.
+    - ports:
+        {{- range .Values.networkPolicy.objectStore.ports }}
+        - port: {{ . }}
+          protocol: TCP
+        {{- end }}
+      {{- with .Values.networkPolicy.objectStore.peers }}
+      to:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- if .Values.repository.workloadIdentity }}
+    # Allow access to the link-local services from which GKE and EKS Pod Identity issue credentials.
+    - ports:
+        - port: 80
+          protocol: TCP
+        - port: 988
+          protocol: TCP
+      to:
+        - ipBlock:
+            cidr: 169.254.0.0/16
+    {{- end }}
+    {{- end }}
     {{- with .Values.networkPolicy.collectors }}
     # Allow trace export to the collector on any port.
     - to:

@@ -1,5 +1,6 @@
 {{- define "dwell.prepareSpec" -}}
 {{- $name := include "dwell.fullname" . -}}
+{{- $checksRepository := and (.Values.restore).url (not .Values.repository.workloadIdentity) -}}
 backoffLimit: 1
 activeDeadlineSeconds: 600
 ttlSecondsAfterFinished: 600
@@ -32,12 +33,11 @@ template:
           - >-
             --data-claim={{ include "dwell.dataClaimObject" . | include "dwell.jsonArgument" }}
           {{- end }}
-          {{- if and .Values.backup.enabled (not .Values.backup.existingClaim) }}
-          - >-
-            --backup-claim={{ include "dwell.backupClaimObject" . | include "dwell.jsonArgument" }}
+          {{- if (.Values.restore).url }}
+          {{- include "dwell.restoreArguments" . | nindent 10 }}
+          {{- if not $checksRepository }}
+          - --skip-repository-check
           {{- end }}
-          {{- if .Values.restore.claim }}
-          - --restore-from={{ include "dwell.restoreSource" . }}
           {{- end }}
           {{- if include "dwell.makesPassword" . }}
           - --password-secret={{ include "dwell.passwordSecret" . }}
@@ -59,6 +59,11 @@ template:
           - --client-certificate={{ . }}={{ $name }}-client-{{ . }}
           {{- end }}
           {{- end }}
+        {{- if $checksRepository }}
+        {{- with include "dwell.repositoryEnvFrom" . | trim }}
+        {{- . | nindent 8 }}
+        {{- end }}
+        {{- end }}
         env:
           {{- include "dwell.serverEnv" . | nindent 10 }}
           {{- with .Values.extraEnv }}
@@ -68,24 +73,18 @@ template:
           - name: config
             mountPath: /etc/dwell/config
             readOnly: true
-          {{- if .Values.restore.claim }}
-          {{- include "dwell.restoreMount" . | nindent 10 }}
+          {{- if $checksRepository }}
+          {{- with include "dwell.repositoryMounts" . | trim }}
+          {{- . | nindent 10 }}
+          {{- end }}
           {{- end }}
     volumes:
       {{- include "dwell.configVolume" . | nindent 6 }}
-    {{- if .Values.restore.claim }}
-      {{- include "dwell.restoreVolume" . | nindent 6 }}
-    # A ReadWriteOnce claim that the servers use can be mounted only on their machine.
-    affinity:
-      podAffinity:
-        preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "dwell.selector" . | nindent 18 }}
-    {{- end }}
+      {{- if $checksRepository }}
+      {{- with include "dwell.repositoryVolumes" . | trim }}
+      {{- . | nindent 6 }}
+      {{- end }}
+      {{- end }}
 {{- end -}}
 
 {{- /* `kubectl apply` treats a hook as an ordinary Job, whose spec is immutable. Each spec therefore has its own name. */ -}}

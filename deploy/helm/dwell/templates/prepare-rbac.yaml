@@ -54,7 +54,7 @@ rules:
     verbs: [get, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [create, get, list, patch]
+    verbs: [list, patch]
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]

@@ -91,9 +91,12 @@ spec:
             {{- if not .Values.persistence.enabled }}
             - --ephemeral
             {{- end }}
-            {{- if (.Values.restore).claim }}
-            - --restore-from={{ include "dwell.restoreSource" . }}
+            {{- if (.Values.restore).url }}
+            {{- include "dwell.restoreArguments" . | nindent 12 }}
             {{- end }}
+          {{- with include "dwell.repositoryEnvFrom" . | trim }}
+          {{- . | nindent 10 }}
+          {{- end }}
           env:
             {{- include "dwell.serverEnv" . | nindent 12 }}
             # Point CLI commands in this pod, including the preStop hook, at the local node.
@@ -180,9 +183,6 @@ spec:
               mountPath: /etc/dwell/credentials
               readOnly: true
             {{- end }}
-            {{- if (.Values.restore).claim }}
-            {{- include "dwell.restoreMount" . | nindent 12 }}
-            {{- end }}
             {{- if .Values.authentication.jwks.configMap }}
             - name: jwks
               mountPath: /etc/dwell/jwks
@@ -193,12 +193,12 @@ spec:
               mountPath: /etc/dwell/oidc
               readOnly: true
             {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
+            {{- with include "dwell.repositoryMounts" . | trim }}
+            {{- . | nindent 12 }}
             {{- end }}
       volumes:
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
+        {{- with include "dwell.repositoryVolumes" . | trim }}
+        {{- . | nindent 8 }}
         {{- end }}
         {{- include "dwell.configVolume" . | nindent 8 }}
         # The kubelet refreshes this token daily, but not while the pod is terminating.
@@ -228,9 +228,6 @@ spec:
             items:
               - key: {{ .Values.authentication.passwordSecret.key }}
                 path: password
-        {{- end }}
-        {{- if (.Values.restore).claim }}
-        {{- include "dwell.restoreVolume" . | nindent 8 }}
         {{- end }}
         {{- with .Values.authentication.oidc }}
         {{- if or .clientSecret.name .caConfigMap }}

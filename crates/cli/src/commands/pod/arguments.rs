@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use dwell_backup::Location;
 #[cfg(feature = "kubernetes")]
 use dwell_kubernetes::{Claim, HostTemplate, Quantity};
 
-use crate::arguments::{ConfirmArguments, local_directory};
+use crate::arguments::ConfirmArguments;
 use crate::process::logging::LogFormat;
 use crate::time::parse_duration;
 
@@ -21,7 +22,7 @@ pub enum PodCommand {
     ///
     /// Reads the same configuration file and `DWELL_*` variables as `dwell server`. The node ID and member list are set
     /// automatically.
-    Run(RunArguments),
+    Run(Box<RunArguments>),
     /// Wait until the cluster can do without this pod (preStop hook)
     ///
     /// A pod that will be recreated waits until every namespace has a majority without it. A pod that a scale-down
@@ -42,11 +43,6 @@ pub enum PodCommand {
     ///
     /// Changes nothing if a check fails. Never replaces an existing password or certificate authority.
     Prepare(Box<PrepareArguments>),
-    /// Back up the cluster to a timestamped subdirectory and delete old backups
-    ///
-    /// Deletes only backups that this command took of the same cluster, and only after the new one is complete. To keep
-    /// a backup indefinitely, rename it.
-    Backup(BackupArguments),
     /// Send a delayed message through a temporary queue (Helm test)
     Test,
 }
@@ -66,11 +62,8 @@ pub struct RunArguments {
     /// Template for pod host names, with {ordinal} as a placeholder
     #[arg(long, value_name = "HOST")]
     pub host: HostTemplate,
-    /// Backup to bootstrap a new cluster from, or a directory of backups to use the newest of
-    ///
-    /// Ignored if this pod has data or joins an existing cluster. The data directory must not be a mount point.
-    #[arg(long, value_name = "DIRECTORY", value_parser = local_directory())]
-    pub restore_from: Option<PathBuf>,
+    #[command(flatten)]
+    pub restore: RestoreSourceArguments,
     /// Bootstrap a new cluster whenever all pods have lost their data
     ///
     /// By default, the pods bootstrap only once, and record that in the ConfigMap STATEFULSET-cluster, which must exist.
@@ -122,12 +115,11 @@ pub struct PrepareArguments {
     /// Claim template of the data volumes; smaller volumes are expanded
     #[arg(long, value_name = "JSON")]
     pub data_claim: Option<Claim>,
-    /// Claim for backups, which is created or expanded
-    #[arg(long, value_name = "JSON")]
-    pub backup_claim: Option<Claim>,
-    /// Backup, or directory of backups, from which a new cluster will be restored
-    #[arg(long, value_name = "DIRECTORY", value_parser = local_directory())]
-    pub restore_from: Option<PathBuf>,
+    #[command(flatten)]
+    pub restore: RestoreSourceArguments,
+    /// Do not read the repository, because only the server pods have access to it
+    #[arg(long, requires = "location")]
+    pub skip_repository_check: bool,
     #[command(flatten)]
     pub secrets: SecretArguments,
 }
@@ -160,13 +152,21 @@ fn parse_client(text: &str) -> Result<(String, String), &'static str> {
     parts.map(|(user, secret)| (user.to_owned(), secret.to_owned())).ok_or("expected USER=SECRET")
 }
 
-/// Options for `dwell pod backup`.
+/// The data from which a new cluster is restored.
 #[derive(Debug, Args)]
-pub struct BackupArguments {
-    /// Directory that contains the backups
-    #[arg(long, value_name = "DIRECTORY", value_parser = local_directory())]
-    pub directory: PathBuf,
-    /// Number of backups to keep, including the new one
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
-    pub keep: u32,
+pub struct RestoreSourceArguments {
+    /// Repository to bootstrap a new cluster from, by default at its latest moment
+    ///
+    /// Ignored by a pod that has data or joins an existing cluster. The data directory must not be a mount point.
+    #[arg(long = "restore-from", value_name = "URL")]
+    pub location: Option<Location>,
+    /// Backup to restore
+    #[arg(long = "restore-backup", value_name = "ID", requires = "location", conflicts_with = "time")]
+    pub backup: Option<String>,
+    /// Moment to restore from the archive, in RFC 3339 format
+    #[arg(long = "restore-time", value_name = "TIME", requires = "location")]
+    pub time: Option<jiff::Timestamp>,
+    /// File with the key of an encrypted repository
+    #[arg(long = "restore-key-file", value_name = "FILE", requires = "location")]
+    pub key_file: Option<PathBuf>,
 }

@@ -1,11 +1,14 @@
 //! Passes the options of `dwell pod` to `dwell-kubernetes`.
 
 use anyhow::Context as _;
-use dwell_kubernetes::{Node, Release, ReleaseSecrets, Removed, Termination, back_up, prune, smoke_test};
+use dwell_backup::Target;
+use dwell_kubernetes::{Node, Release, ReleaseSecrets, Removed, RestoreSource, Termination, prune, smoke_test};
 use dwell_server::{Config, ConfigOverrides};
 use serde_json::json;
 
-use super::arguments::{BackupArguments, PodCommand, PrepareArguments, RunArguments, SecretArguments, StopArguments};
+use super::arguments::{
+    PodCommand, PrepareArguments, RestoreSourceArguments, RunArguments, SecretArguments, StopArguments,
+};
 use crate::arguments::GlobalArguments;
 use crate::output;
 use crate::process::logging::{self, LogFormat};
@@ -15,13 +18,10 @@ use crate::process::{identity_provider, malloc};
 pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Result<()> {
     let report = &global.output;
     match command {
-        PodCommand::Run(arguments) => serve(global, arguments).await,
+        PodCommand::Run(arguments) => serve(global, *arguments).await,
         PodCommand::Stop(arguments) => stop(global, arguments).await,
         // Logging stays off, because `kube` logs the responses that it cannot parse, and they may contain Secrets.
         PodCommand::Prepare(arguments) => release(*arguments).prepare(report).await,
-        PodCommand::Backup(BackupArguments { directory, keep }) => {
-            back_up(&global.client()?, global.named_namespace(), &directory, keep, report).await
-        }
         PodCommand::Test => smoke_test(&global.streaming_client()?, report).await,
         PodCommand::Prune { replicas, host, confirm } => {
             confirm.ask(&format!("This removes the nodes of pods {replicas} and above from the cluster for good."))?;
@@ -36,13 +36,13 @@ pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Resul
 }
 
 async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Result<()> {
-    let RunArguments { config, pod_name, bootstrap_nodes, host: hosts, restore_from, ephemeral, log_format } =
-        arguments;
+    let RunArguments { config, pod_name, bootstrap_nodes, host: hosts, restore, ephemeral, log_format } = arguments;
     logging::start(log_format, logging::SERVER_LEVELS);
     let config = Config::load(config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
     malloc::fit_to_memory_limit(&config);
     let options = global.streaming_options()?;
     let identity_provider = identity_provider::open(&config).context("the node cannot start")?;
+    let restore_from = restore_source(restore);
     Node { config, identity_provider, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options }
         .run(shutdown_signal())
         .await
@@ -73,8 +73,15 @@ fn release(arguments: PrepareArguments) -> Release {
         bootstrap_nodes: arguments.bootstrap_nodes,
         memory_limit: arguments.memory_limit,
         data_claim: arguments.data_claim,
-        backup_claim: arguments.backup_claim,
-        restore_from: arguments.restore_from,
+        restore_from: restore_source(arguments.restore),
+        skip_repository_check: arguments.skip_repository_check,
         secrets: ReleaseSecrets { password_secret, password_key, ca_secret, tls_secret, tls_names, clients },
     }
+}
+
+fn restore_source(arguments: RestoreSourceArguments) -> Option<RestoreSource> {
+    let RestoreSourceArguments { location, backup, time, key_file } = arguments;
+    let time = time.map(|time| Target::Time(u64::try_from(time.as_millisecond()).unwrap_or(0)));
+    let target = backup.map(Target::Backup).or(time).unwrap_or(Target::Latest);
+    Some(RestoreSource { location: location?, key_file, target })
 }
