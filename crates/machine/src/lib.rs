@@ -80,6 +80,7 @@ pub use state::catalog::{Catalog, read_catalog};
 pub use state::last_failures::LastFailure;
 pub use state::message_records::{read_delivered, read_message};
 pub use state::messages::MessageState;
+pub use state::meta::read_time_ms;
 pub use store::digest::{DigestBuilder, StateDigest};
 pub use store::error::StoreError;
 pub use store::memory::MemoryStore;

@@ -5,7 +5,7 @@
 
 mod clock;
 mod timers;
-mod meta;
+pub(crate) mod meta;
 mod user_quotas;
 pub(crate) mod shared_bodies;
 mod index_head;

@@ -8,7 +8,6 @@
 //! | [`snapshot`] | snapshots: RocksDB checkpoints with a manifest |
 //! | [`log`] | the Raft logs of all groups, stored in raft-engine |
 //! | [`state`] | each group's state, stored in RocksDB |
-//! | [`backup`] | backups: snapshots stored outside the cluster |
 //! | [`data_directory`] | the layout of a node's data directory |
 
 pub mod file;
@@ -17,5 +16,4 @@ pub mod verify;
 pub mod snapshot;
 pub mod log;
 pub mod state;
-pub mod backup;
 pub mod data_directory;

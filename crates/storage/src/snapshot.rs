@@ -11,12 +11,12 @@ mod manifest;
 mod receiver;
 pub(crate) mod space;
 
-pub(crate) use catalog::{Catalog, Staging, load_complete};
+pub(crate) use catalog::{Catalog, Staging};
 pub use error::SnapshotError;
+pub(crate) use handle::is_immutable;
 pub use handle::{ReadCheck, Snapshot};
-pub(crate) use handle::{is_immutable, verify};
 pub use manifest::SnapshotFile;
 #[cfg(feature = "fuzz")]
 pub use manifest::read_hostile as read_hostile_manifest;
-pub(crate) use manifest::{MANIFEST, Manifest, is_file_name};
+pub(crate) use manifest::{Manifest, is_file_name};
 pub use receiver::SnapshotReceiver;

@@ -9,6 +9,7 @@
 //! replay starts.
 
 mod batch_read;
+mod chunk;
 mod column_family;
 mod committed;
 mod compaction_debt;
@@ -30,13 +31,14 @@ mod snapshot_builder;
 mod store;
 mod writer;
 
+pub use chunk::{CHUNK_BYTES_MAX, ChunkError, import_chunk, verify_chunk};
 pub use compaction_debt::CompactionDebt;
 pub use compaction_plan::CompactionPlan;
 pub use digest::Digester;
 pub use erasure::{ErasureStep, FileErasure, FileErasureError};
 pub use error::StateError;
 pub use options::{StateMemory, StateOptions, StateResources};
-pub use reader::StateReader;
+pub use reader::{ExportStart, StateReader};
 pub use scrub::{FileScrub, ScrubFailure};
 pub use snapshot_builder::SnapshotBuilder;
 pub(crate) use store::SNAPSHOTS;

@@ -215,3 +215,11 @@ pub(crate) fn read_meta(store: &impl StoreRead, newest_format: u32) -> StoreResu
     UnsupportedFormat::check(meta.command_format, newest_format)?;
     Ok(meta)
 }
+
+/// Returns the cluster time of the last command that was applied to `store`, in milliseconds since the Unix epoch. Reads
+/// only [`Table::Meta`].
+pub fn read_time_ms(store: &impl StoreRead) -> StoreResult<u64> {
+    let Some(value) = store.get(Table::Meta, key::META)? else { return Ok(0) };
+    let meta: MetaRecord = decode(Table::Meta, value)?;
+    Ok(meta.now_ms)
+}

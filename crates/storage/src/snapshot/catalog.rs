@@ -148,7 +148,7 @@ fn load(root: &Path, id: u64) -> Option<(u64, Snapshot)> {
     }
 }
 
-pub(crate) fn load_complete(path: &Path) -> Result<Snapshot, SnapshotError> {
+fn load_complete(path: &Path) -> Result<Snapshot, SnapshotError> {
     let manifest_path = path.join(MANIFEST);
     let encoded = Bytes::from(fs::read(&manifest_path).at(&manifest_path)?);
     let manifest = Manifest::decode(&encoded)?;

@@ -132,26 +132,6 @@ impl Snapshot {
         &self.directory.path
     }
 
-    /// Moves a received snapshot to a permanent location on the same file system. The handle must have no clones.
-    pub(crate) fn move_to(self, target: &Path) -> Result<(), SnapshotError> {
-        fs::rename(&self.directory.path, target).at(target)?;
-        self.set_kept(true);
-        Ok(())
-    }
-
-    /// Creates the directory `target` and copies all files except the manifest into it. Each copy is verified and
-    /// synced to disk.
-    pub(crate) fn copy_into(&self, target: &Path) -> Result<(), SnapshotError> {
-        fs::create_dir(target).at(target)?;
-        for file in &self.manifest.files {
-            let (from, to) = (self.path(file), target.join(&file.name));
-            fs::copy(&from, &to).at(&from)?;
-            verify(target, file)?;
-            durable::sync_file(&to).at(&to)?;
-        }
-        Ok(durable::sync_directory(target).at(target)?)
-    }
-
     /// Creates the directory `target`, populates it with every snapshot file except the manifest, and syncs it to disk.
     /// Each file is either hard-linked or copied.
     pub(crate) fn link_into(&self, target: &Path) -> Result<(), SnapshotError> {
@@ -188,6 +168,6 @@ pub(crate) fn is_immutable(path: &Path) -> bool {
 }
 
 /// Verifies a snapshot file in `directory` against its embedded checksums and its manifest entry.
-pub(crate) fn verify(directory: &Path, file: &SnapshotFile) -> Result<(), SnapshotError> {
+pub(super) fn verify(directory: &Path, file: &SnapshotFile) -> Result<(), SnapshotError> {
     file.compare(verify_file(&directory.join(&file.name))?)
 }

@@ -374,6 +374,12 @@ pub(super) struct View<'a> {
 }
 
 impl View<'_> {
+    /// Returns the encoded position of the last log entry in the view. It is empty if no entry was applied.
+    pub fn applied(&self) -> Result<Bytes, rocksdb::Error> {
+        let record = self.snapshot.get_cf(self.database.family(Family::Default), [APPLIED_TAG])?;
+        Ok(record.unwrap_or_default().into())
+    }
+
     /// Returns a cursor positioned at the first row of a table. Reads through the cursor do not populate the block
     /// cache.
     pub fn rows(&self, table: Table) -> Rows<'_> {

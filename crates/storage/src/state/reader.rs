@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use dwell_machine::{RowKey, StoreError, StoreRead, Table, Value};
+use bytes::Bytes;
+use dwell_machine::{MemoryStore, RowKey, Store as _, StoreError, StoreRead, Table, Value};
 
+use super::chunk::Chunker;
 use super::committed::Committed;
 use super::compaction_debt::CompactionDebt;
+use super::database::View;
 use super::error::StateError;
 use super::{batch_read, scan};
 use crate::corruption::CorruptionSignal;
@@ -30,6 +33,26 @@ pub struct StateReader {
     pub(super) corruption: CorruptionSignal,
     /// See [`StateOptions::compacts`](super::StateOptions::compacts).
     pub(super) compacts: bool,
+}
+
+/// The commit that an export reflects.
+pub struct ExportStart {
+    /// The encoded applied log position, which is empty before the first commit.
+    pub applied: Bytes,
+    /// A copy of [`Table::Meta`].
+    pub meta: MemoryStore,
+}
+
+impl ExportStart {
+    fn read(view: &View<'_>) -> Result<ExportStart, rocksdb::Error> {
+        let (mut rows, mut meta) = (view.rows(Table::Meta), MemoryStore::default());
+        while let Some((key, value)) = rows.current() {
+            meta.put(Table::Meta, key, Bytes::copy_from_slice(value));
+            rows.advance();
+        }
+        rows.status()?;
+        Ok(ExportStart { applied: view.applied()?, meta })
+    }
 }
 
 impl StateReader {
@@ -105,6 +128,35 @@ impl StateReader {
         let pending = pending.iter().map(|(key, write)| (key, write));
         let rows = scan::merged_until(database.uncached_rows(table, from, &to), pending, table, is_full);
         Ok((scan::reported(rows, &self.corruption)?, last))
+    }
+
+    /// Exports all rows as of one commit, which is no older than this call. Blocks the caller, but not commits.
+    ///
+    /// Calls `begun` with a description of that commit, and then `emit` with each chunk. The chunks depend only on
+    /// the rows. Until the call returns, compaction keeps the rows that are deleted in the meantime.
+    ///
+    /// # Errors
+    /// Fails if `emit` does, or if the database cannot be read. Corruption is also reported.
+    pub fn export<E: From<StateError>>(
+        &self,
+        begun: impl FnOnce(ExportStart),
+        emit: impl FnMut(Bytes) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let database = self.reported(self.committed.write_out())?;
+        let view = database.view();
+        begun(self.reported(ExportStart::read(&view))?);
+        let mut chunker = Chunker::new(emit);
+        for table in Table::ALL {
+            let mut rows = view.rows(table);
+            while let Some((key, value)) = rows.current() {
+                chunker.add(table, key, value)?;
+                rows.advance();
+            }
+            // A read error also ends the iteration.
+            self.reported(rows.status())?;
+            chunker.end_table()?;
+        }
+        chunker.finish()
     }
 
     fn reported<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, StateError> {

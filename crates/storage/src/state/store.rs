@@ -71,25 +71,6 @@ impl StateStore {
         })
     }
 
-    /// Creates a state store by copying and verifying a snapshot. `directory` must be empty or not exist yet.
-    ///
-    /// The snapshot's log position refers to a different Raft log, so the caller must overwrite the store's applied log
-    /// position. For the same reason, the snapshot does not become the new store's current snapshot.
-    pub fn from_snapshot(
-        directory: &Path,
-        snapshot: &Snapshot,
-        resources: &StateResources,
-    ) -> Result<StateStore, StateError> {
-        fs::create_dir_all(directory).at(directory)?;
-        snapshot.copy_into(&pointer::database_path(directory, FIRST_GENERATION))?;
-        pointer::write(directory, FIRST_GENERATION)?;
-        let store = StateStore::open(directory, resources)?;
-        if store.applied()?.unwrap_or_default() != snapshot.applied() {
-            return Err(StateError::SnapshotMismatch);
-        }
-        Ok(store)
-    }
-
     /// Returns the newest snapshot of the state store in `directory`, even if the database cannot be opened. The store
     /// must not be open.
     pub fn stored_snapshot(directory: &Path, resources: &StateResources) -> Result<Option<Snapshot>, StateError> {

@@ -8,15 +8,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use dwell_machine::{COMMAND_FORMAT, Store, Table};
-use dwell_storage::backup::{Backup, BackupDescription};
 use dwell_storage::corruption::{CorruptPart, CorruptionSignal};
 use dwell_storage::snapshot::{Snapshot, SnapshotFile};
 use dwell_storage::state::{FileScrub, ScrubFailure, StateStore};
-use dwell_test_support::stores::{copy_directory, rows};
+use dwell_test_support::stores::rows;
 use prost::encoding;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{reclaim_until, resources, ship};
+use crate::support::{export, reclaim_until, resources, ship};
 
 fn open(directory: &Path) -> StateStore {
     StateStore::open(directory, &resources().reporting_to(CorruptionSignal::default())).unwrap()
@@ -165,16 +164,14 @@ fn corruption_that_matches_the_manifest_is_detected_by_the_embedded_checksums() 
     let snapshot = store.current_snapshot().unwrap();
     assert!(snapshot.verify().unwrap_err().is_corruption());
     assert!(ship(&snapshot, scratch.path(), |_, _, _| {}).unwrap_err().is_corruption());
+}
 
-    copy_directory(&files, &scratch.path().join("snapshot"));
-    let mut body = Vec::new();
-    encoding::message::encode(1, &BackupDescription::default(), &mut body);
-    encoding::message::encode(2, &describe(&files, "MANIFEST"), &mut body);
-    write_sealed(&scratch.path().join("BACKUP"), b"DWELLBAK", &body);
-    let backup = Backup::open(scratch.path()).unwrap();
-    assert!(backup.verify().unwrap_err().to_string().contains("corrupt blob"));
-    let restored = StateStore::from_snapshot(&scratch.path().join("restored"), backup.snapshot(), resources());
-    assert!(restored.is_err_and(|error| error.is_corruption()));
+#[test]
+fn an_export_fails_on_a_corrupt_row_and_reports_it() {
+    let (directory, store) = filled(3);
+    flip(&largest(&directory.path().join("db-1"), ".blob"), 80);
+    assert!(export(&store).unwrap_err().is_corruption());
+    assert_eq!(reported(&store), Some(CorruptPart::State));
 }
 
 #[test]

@@ -1,13 +1,13 @@
-//! Tests of the state store, snapshots and backups.
+//! Tests of the state store, snapshots and exports.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod backup;
 mod batch_read;
 mod burst;
 mod counting_store;
 mod digest;
 mod directory;
 mod erasure;
+mod export;
 mod groups;
 mod idle_cost;
 mod integrity;

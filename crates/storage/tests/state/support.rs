@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use dwell_storage::snapshot::{Snapshot, SnapshotError, SnapshotReceiver};
-use dwell_storage::state::{CompactionPlan, StateOptions, StateResources, StateStore};
+use dwell_storage::state::{CompactionPlan, StateError, StateOptions, StateResources, StateStore};
 
 /// Returns the storage resources that all tests in this process share. In production, all Raft groups on a node share
 /// them in the same way.
@@ -48,6 +49,15 @@ pub fn ship(
         }
     }
     receiver.finish()
+}
+
+pub fn export(store: &StateStore) -> Result<Vec<Bytes>, StateError> {
+    let mut chunks = Vec::new();
+    store.reader().export::<StateError>(drop, |chunk| {
+        chunks.push(chunk);
+        Ok(())
+    })?;
+    Ok(chunks)
 }
 
 /// Generates incompressible bytes, so that sizes on disk are predictable.
