@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use dwell_api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::create_backup_response::Part;
@@ -15,9 +16,8 @@ use crate::types::error::{Error, is_broken_connection};
 
 /// The timeout for fetching the current log index.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait for a backup to start. The server must first reach the requested log index and create a snapshot,
-/// so this value exceeds the server's timeouts for those steps.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(1_260);
+/// How long to wait for a backup to start. This exceeds the server's timeout for reaching the requested log index.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(660);
 /// The timeout for transferring one chunk of a backup.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -26,6 +26,8 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct BackupStream {
     /// The header, which describes the source and contents of the backup.
     pub begin: v1::BackupBegin,
+    /// The cluster time before which every confirmed write is included, in milliseconds since the Unix epoch.
+    pub recovery_point_ms: u64,
     address: String,
     parts: MessageStream<v1::CreateBackupResponse>,
 }
@@ -48,10 +50,11 @@ impl Client {
             Some(node_id) => member_address(&status, node_id)?,
             None => self.furthest_follower(&status).await.unwrap_or_else(|| leader.clone()),
         };
-        let index_min = self.call_node(&leader, INDEX_TIMEOUT, backup_index).await?;
+        let v1::GetBackupIndexResponse { index: index_min, time_ms } =
+            self.call_node(&leader, INDEX_TIMEOUT, backup_index).await?;
         let begin = |channel| begin_backup(channel, v1::CreateBackupRequest { index_min });
         let (begin, parts) = self.call_node(&address, BEGIN_TIMEOUT, begin).await?;
-        Ok(BackupStream { begin, address, parts })
+        Ok(BackupStream { begin, recovery_point_ms: u64::try_from(time_ms).unwrap_or(0), address, parts })
     }
 
     /// Returns the address of the most up-to-date reachable voter. Excludes the leader to avoid adding to its load.
@@ -66,12 +69,12 @@ impl Client {
 }
 
 impl BackupStream {
-    /// Returns the next file chunk, or `None` once the backup is complete.
+    /// Returns the next chunk of rows, or `None` once the backup is complete.
     ///
     /// # Errors
     ///
     /// If an error is returned, the backup is incomplete and must be restarted.
-    pub async fn next(&mut self) -> Result<Option<v1::BackupChunk>, Error> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let next = tokio::time::timeout(CHUNK_TIMEOUT, self.parts.message()).await;
         let unavailable = |error: AttemptError| Error::Unavailable { deadline: CHUNK_TIMEOUT, cause: error.failure };
         match next.map_err(|_| unavailable(format!("{}: the backup has stalled", self.address).into()))? {
@@ -86,8 +89,8 @@ impl BackupStream {
     }
 }
 
-async fn backup_index(channel: Channel) -> Result<u64, Status> {
-    Ok(channel.call(v1::GetBackupIndexRequest {}).await?.index)
+async fn backup_index(channel: Channel) -> Result<v1::GetBackupIndexResponse, Status> {
+    channel.call(v1::GetBackupIndexRequest {}).await
 }
 
 async fn begin_backup(

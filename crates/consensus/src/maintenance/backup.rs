@@ -1,18 +1,27 @@
-//! Creates snapshots for backups, and builds the initial Raft state for a group that is restored from a backup.
+//! Exports a group's state for backups, and builds the initial Raft state for a group that is restored from one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dwell_storage::snapshot::Snapshot;
+use dwell_machine::{StoreError, read_time_ms};
+use dwell_storage::state::{ExportStart, StateError, StateReader};
 use openraft::Membership;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::SendTimeoutError;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 use crate::group::Group;
 use crate::raft::codec::{CodecError, decode_applied, encode_applied, log_id_of};
 use crate::raft::error::NotReached;
-use crate::replica::snapshots::SnapshotError;
 use crate::types::{NodeAddress, NodeId, StoredMembership};
+
+/// How long an export waits for its reader. It must end eventually, because it keeps deleted rows on disk.
+pub const STALL_LIMIT: Duration = Duration::from_secs(60);
+
+/// The longest pause between two chunks.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// An error from creating or sending a backup.
 #[derive(Debug, thiserror::Error)]
@@ -20,9 +29,12 @@ pub enum BackupError {
     /// The node did not reach the required log index in time.
     #[error(transparent)]
     NotReached(#[from] NotReached),
-    /// The snapshot could not be created.
-    #[error("failed to create a snapshot: {0}")]
-    Snapshot(#[from] SnapshotError),
+    /// The state's log position could not be decoded.
+    #[error("failed to decode the applied log position: {0}")]
+    Position(#[from] CodecError),
+    /// The state's metadata could not be decoded.
+    #[error(transparent)]
+    Metadata(#[from] StoreError),
     /// Too many backups are in progress. The number is limited because each backup uses disk bandwidth and prevents
     /// obsolete database files from being deleted.
     #[error("too many concurrent backups on this node (limit {max}); retry later")]
@@ -30,11 +42,11 @@ pub enum BackupError {
         /// The maximum number of concurrent backups.
         max: usize,
     },
-    /// A snapshot file is corrupt or unreadable.
-    #[error("failed to read the snapshot: {0}")]
-    Unreadable(#[from] io::Error),
-    /// The client stopped reading the backup.
-    #[error("backup timed out: the client read no data for {0:?}")]
+    /// The state is corrupt or unreadable.
+    #[error("failed to read the state: {0}")]
+    Unreadable(#[from] StateError),
+    /// The receiver stopped reading the backup.
+    #[error("backup timed out: the receiver read no data for {0:?}")]
     Stalled(Duration),
     /// The client disconnected or cancelled the backup.
     #[error("the client cancelled the backup")]
@@ -44,25 +56,36 @@ pub enum BackupError {
     Stopped,
 }
 
-/// The log position and the membership that a snapshot covers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotCoverage {
-    /// The index of the last entry in the snapshot.
+/// A running export of a group's rows at one log position. It buffers two chunks, and ends when it is dropped.
+#[derive(Debug)]
+pub struct Export {
+    /// The index of the last entry that the rows reflect.
     pub index: u64,
-    /// The term of the last entry in the snapshot.
+    /// The term of that entry.
     pub term: u64,
-    /// The ID, address and voter status of each member.
-    pub members: Vec<(NodeId, NodeAddress, bool)>,
+    /// The node that proposed that entry.
+    pub leader_id: NodeId,
+    /// The cluster time of the last command that the rows reflect, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The encoded log position and membership.
+    pub applied: Bytes,
+    chunks: mpsc::Receiver<Bytes>,
+    worker: Option<JoinHandle<Result<(), BackupError>>>,
 }
 
-/// Returns the log position and the membership that a snapshot covers.
-pub fn covered(snapshot: &Snapshot) -> Result<SnapshotCoverage, CodecError> {
-    let meta = decode_applied(snapshot.applied().clone())?;
-    let membership = meta.last_membership.membership();
-    let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-    let (index, term) = meta.last_log_id.map_or((0, 0), |log_id| (log_id.index, log_id.leader_id.term));
-    let members = membership.nodes().map(|(id, address)| (*id, address.clone(), voters.contains(id)));
-    Ok(SnapshotCoverage { index, term, members: members.collect() })
+impl Export {
+    /// Returns the next chunk, or `None` once when the export is complete. This method is cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the state is unreadable, the replica stops, or no chunk was read for [`STALL_LIMIT`].
+    pub async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
+        if let Some(chunk) = self.chunks.recv().await {
+            return Ok(Some(chunk));
+        }
+        let ended = self.worker.as_mut().ok_or(BackupError::Stopped)?.await;
+        self.worker = None;
+        ended.map_err(|_| BackupError::Stopped)?.map(|()| None)
+    }
 }
 
 /// Encodes the initial Raft metadata (last applied log ID and membership) for a group that is restored from another
@@ -81,9 +104,11 @@ pub fn first_applied(index: u64, members: BTreeMap<NodeId, NodeAddress>) -> Resu
     Ok(encode_applied(Some(&log_id), &StoredMembership::new(Some(log_id), membership)))
 }
 
-/// Returns a verified snapshot that includes log index `index`, creating one if needed. The snapshot's files are not
-/// deleted until the returned handle is dropped.
-pub async fn snapshot_covering(group: &Group, index: u64, timeout: Duration) -> Result<Snapshot, BackupError> {
+/// Starts exporting this replica's state at log index `index` or later.
+///
+/// # Errors
+/// Fails if the replica stops, is unreadable, or does not reach the index within `timeout`.
+pub async fn export(group: &Group, index: u64, timeout: Duration) -> Result<Export, BackupError> {
     let wait = group.raft().wait(None);
     tokio::select! {
         biased;
@@ -92,9 +117,47 @@ pub async fn snapshot_covering(group: &Group, index: u64, timeout: Duration) -> 
         }
         error = group.progress().stalled_or_timed_out(index, timeout) => return Err(error.into()),
     }
-    group.snapshots().cover_applied(timeout).await?;
-    let newest = group.raft().get_snapshot().await.map_err(|_| BackupError::Stopped)?;
-    Ok(newest.ok_or(SnapshotError::Nothing)?.snapshot)
+    // The worker keeps the replica's files open, so it must end when the group drops its tasks.
+    let (mut running, stopped) = oneshot::channel::<()>();
+    group.spawn(async move { running.closed().await });
+    let (begun, start) = oneshot::channel();
+    let (sender, chunks) = mpsc::channel(1);
+    let reader = group.reader.clone();
+    let worker = tokio::task::spawn_blocking(move || send_chunks(&reader, begun, &sender, stopped));
+    let Ok(ExportStart { applied, meta }) = start.await else {
+        return Err(worker.await.ok().and_then(Result::err).unwrap_or(BackupError::Stopped));
+    };
+    let last = decode_applied(applied.clone())?.last_log_id.unwrap_or_else(|| log_id_of(0, 0, 0));
+    let (term, leader_id, time_ms) = (last.leader_id.term, last.leader_id.node_id, read_time_ms(&meta)?);
+    Ok(Export { index: last.index, term, leader_id, time_ms, applied, chunks, worker: Some(worker) })
+}
+
+/// Sends the log position to `begun` and the rows to `chunks`. Blocks until it is done or `stopped` closes.
+fn send_chunks(
+    reader: &StateReader,
+    begun: oneshot::Sender<ExportStart>,
+    chunks: &mpsc::Sender<Bytes>,
+    mut stopped: oneshot::Receiver<()>,
+) -> Result<(), BackupError> {
+    let mut resumed = Instant::now();
+    let emit = |chunk: Bytes| -> Result<(), BackupError> {
+        // Pause for as long as the chunk took to read, which leaves about half of the disk's time to clients.
+        let pause_end = Instant::now() + resumed.elapsed().min(PAUSE_MAX);
+        Handle::current().block_on(async {
+            tokio::select! {
+                biased;
+                _ = &mut stopped => Err(BackupError::Stopped),
+                sent = chunks.send_timeout(chunk, STALL_LIMIT) => sent.map_err(|error| match error {
+                    SendTimeoutError::Timeout(_) => BackupError::Stalled(STALL_LIMIT),
+                    SendTimeoutError::Closed(_) => BackupError::Abandoned,
+                }),
+            }
+        })?;
+        std::thread::sleep(pause_end.saturating_duration_since(Instant::now()));
+        resumed = Instant::now();
+        Ok(())
+    };
+    reader.export(|start| drop(begun.send(start)), emit)
 }
 
 #[cfg(test)]

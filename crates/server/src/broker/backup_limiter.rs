@@ -30,7 +30,7 @@ impl BackupLimiter {
 /// Metrics for the backups streamed from this node.
 #[derive(Clone)]
 pub(super) struct BackupMetrics {
-    /// The total amount of file data sent, in bytes.
+    /// The total amount of row data sent, in bytes.
     pub bytes: IntCounter,
     outcomes: IntCounterVec,
     last_timestamp: GaugeVec,
@@ -61,7 +61,7 @@ impl BackupMetrics {
         )?;
         let last_duration = Gauge::new(
             "dwell_backup_last_duration_seconds",
-            "Duration of the last completed backup, including creating the snapshot and waiting for the client.",
+            "Duration of the last completed backup, including waiting for the client.",
         )?;
         let last_bytes = IntGauge::new("dwell_backup_last_bytes", "Size of the last completed backup.")?;
         registry.register(Box::new(bytes.clone()))?;

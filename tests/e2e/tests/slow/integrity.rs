@@ -165,7 +165,12 @@ async fn a_corrupt_replica_yields_no_backup() {
     let test = Test::start(3, BLOBS.0, &[]).await;
     test.corrupt_state(BLOBS.1).await;
     test.supervised(async {
-        assert!(test.client.create_backup(Some(test.victim().id())).await.is_err(), "a backup was started");
+        let download = async {
+            let mut backup = test.client.create_backup(Some(test.victim().id())).await?;
+            while backup.next().await?.is_some() {}
+            Ok::<_, dwell_client::Error>(())
+        };
+        assert!(download.await.is_err(), "a backup was completed");
         test.until_detected().await;
         test.until_intact().await;
     })

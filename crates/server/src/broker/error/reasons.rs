@@ -160,9 +160,8 @@ pub fn of_snapshot(error: &SnapshotError) -> Reason {
 pub fn of_backup(error: &BackupError) -> Reason {
     match error {
         BackupError::NotReached { .. } | BackupError::Stalled(_) => Reason::DeadlineExceeded,
-        BackupError::Snapshot(reason) => of_snapshot(reason),
         BackupError::TooMany { .. } => Reason::Overloaded,
-        BackupError::Unreadable(_) => Reason::DataLoss,
+        BackupError::Unreadable(_) | BackupError::Position(_) | BackupError::Metadata(_) => Reason::DataLoss,
         BackupError::Abandoned => Reason::Cancelled,
         BackupError::Stopped => Reason::Unavailable,
     }

@@ -5,12 +5,9 @@ use std::time::Duration;
 use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::identity::ClusterId;
-use dwell_consensus::maintenance::backup::{BackupError, SnapshotCoverage, covered};
-use dwell_consensus::peer::announcer::Announcer;
-use dwell_consensus::runtime::blocking;
+use dwell_consensus::maintenance::backup::{BackupError, Export, STALL_LIMIT, export};
 use dwell_proto::v1;
 use dwell_proto::v1::create_backup_response::Part;
-use dwell_storage::snapshot::{ReadCheck, Snapshot, SnapshotFile};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -25,16 +22,10 @@ use crate::broker::resources::Resources;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::Namespace;
 
-/// The timeout for applying the log up to the requested index. The same timeout then applies separately to creating the
-/// snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
-/// The timeout after which a backup is aborted if the client has stopped reading it. Without this timeout, the backup's
-/// snapshot files could occupy disk space indefinitely.
-const STALL_LIMIT: Duration = Duration::from_secs(60);
-/// The size of the chunks in which files are sent.
-const CHUNK_BYTES: usize = 1024 * 1024;
+/// The timeout for applying the log up to the requested index.
+const INDEX_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of chunks to prefetch for the client.
-const PARTS_AHEAD: usize = 2;
+const PARTS_AHEAD: usize = 1;
 
 type Parts = mpsc::Sender<Result<v1::CreateBackupResponse, Status>>;
 
@@ -52,7 +43,6 @@ pub struct BackupsHandler {
     stopping: Shutdown,
     clock: ClusterClock,
     namespace: Namespace,
-    announcer: Announcer,
 }
 
 impl BackupsHandler {
@@ -63,7 +53,6 @@ impl BackupsHandler {
             stopping: resources.stopping.clone(),
             clock: resources.clock.clone(),
             namespace: resources.namespace.clone(),
-            announcer: resources.announcer.clone(),
         }
     }
 
@@ -73,8 +62,10 @@ impl BackupsHandler {
         _: &CallContext,
         _: v1::GetBackupIndexRequest,
     ) -> Result<v1::GetBackupIndexResponse, RequestError> {
+        // Read the time first, so that the index covers every write that was confirmed before it.
+        let time_ms = signed(self.clock.now_ms());
         let index = self.executor.group().reads().confirmed_index().await?;
-        Ok(v1::GetBackupIndexResponse { index })
+        Ok(v1::GetBackupIndexResponse { index, time_ms })
     }
 
     #[tracing::instrument(skip_all, fields(index_min = request.index_min))]
@@ -118,58 +109,31 @@ impl BackupsHandler {
     }
 
     async fn send(&self, index_min: u64, parts: &Parts) -> Result<Sent, BackupError> {
-        let started_at_ms = self.clock.wall_ms();
-        let snapshot =
-            dwell_consensus::maintenance::backup::snapshot_covering(self.executor.group(), index_min, SNAPSHOT_TIMEOUT)
-                .await?;
-        let covered = covered(&snapshot).map_err(std::io::Error::other)?;
-        let (index, bytes) = (covered.index, snapshot.length());
-        let namespace = self.namespace.name();
-        tracing::info!(namespace, index, bytes, files = snapshot.files().len(), "sending a backup");
-        send_part(parts, Part::Begin(self.begin(&snapshot, covered, started_at_ms))).await?;
-        for file in snapshot.files() {
-            self.send_file(&snapshot, file, parts).await?;
+        let mut export = export(self.executor.group(), index_min, INDEX_TIMEOUT).await?;
+        let (index, mut bytes) = (export.index, 0);
+        tracing::info!(namespace = self.namespace.name(), index, "sending a backup");
+        send_part(parts, Part::Begin(self.begin(&export))).await?;
+        while let Some(chunk) = export.next().await? {
+            let length = chunk.len() as u64;
+            send_part(parts, Part::Chunk(chunk)).await?;
+            self.backups.metrics.bytes.inc_by(length);
+            bytes += length;
         }
         send_part(parts, Part::End(v1::BackupEnd {})).await?;
         Ok(Sent { index, bytes })
     }
 
-    fn begin(&self, snapshot: &Snapshot, covered: SnapshotCoverage, started_at_ms: u64) -> v1::BackupBegin {
-        let identity = &self.executor.group().identity;
-        let members = covered.members.into_iter().map(|(node_id, address, voter)| v1::Member {
-            node_id,
-            client_address: address.client,
-            peer_address: address.peer,
-            voter,
-            holds_data: identity.holds_data(node_id),
-        });
+    fn begin(&self, export: &Export) -> v1::BackupBegin {
+        let group = self.executor.group();
         v1::BackupBegin {
-            backup_id: rand::random(),
-            cluster_id: identity.id().map(|id| ClusterId(id).to_string()).unwrap_or_default(),
-            node_id: self.executor.group().node_id,
-            node_version: self.announcer.version.clone(),
-            index: covered.index,
-            term: covered.term,
-            started_at_ms: signed(started_at_ms),
-            members: members.collect(),
-            manifest: snapshot.manifest_bytes(),
+            cluster_id: group.identity.id().map(|id| ClusterId(id).to_string()).unwrap_or_default(),
+            node_id: group.node_id,
+            index: export.index,
+            term: export.term,
+            leader_id: export.leader_id,
+            time_ms: signed(export.time_ms),
+            group_id: group.group_id,
         }
-    }
-
-    async fn send_file(&self, snapshot: &Snapshot, file: &SnapshotFile, parts: &Parts) -> Result<(), BackupError> {
-        let mut offset = 0;
-        let mut check = ReadCheck::default();
-        while offset < file.length {
-            let (reading, wanted) = (snapshot.clone(), file.clone());
-            let read = blocking::offload(move || reading.read(&wanted, offset, CHUNK_BYTES)).await;
-            let data = read.map_err(|_| BackupError::Stopped)?.map_err(std::io::Error::from)?;
-            check.add(&data);
-            let length = data.len() as u64;
-            send_part(parts, Part::Chunk(v1::BackupChunk { file: file.name.clone(), offset, data })).await?;
-            self.backups.metrics.bytes.inc_by(length);
-            offset += length;
-        }
-        Ok(snapshot.check(file, check).map_err(std::io::Error::from)?)
     }
 }
 
