@@ -8,13 +8,13 @@
 //! - If an operator sets cluster time during the backup, no namespace in the backup has a newer time adjustment than
 //!   the system group. A namespace with a newer adjustment would ignore the cluster's clock after a restore.
 
-use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-use dwell_client::{BackupBegin, Client, DEFAULT_NAMESPACE, Error, Namespace};
-use dwell_storage::backup::{Backup, BackupDescription, BackupFolder, BackupMember, BackupNamespace, BackupWriter};
-use tokio::task::block_in_place;
+use anyhow::{Context as _, ensure};
+use bytesize::ByteSize;
+use dwell_backup::{Backup, Base, ChunkWriter, Position, Repository};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Namespace};
+use dwell_storage::state::verify_chunk;
 
 use crate::report::Report;
 
@@ -23,43 +23,53 @@ use crate::report::Report;
 const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Backs up the cluster into the directory `to`, copying from `node` where it has a replica. If `only` is set, backs up
-/// only that namespace.
+/// The interval between progress reports.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A completed backup.
+#[derive(Debug)]
+pub struct Created {
+    /// The backup's manifest.
+    pub backup: Backup,
+    /// The amount of data written to the repository, after deduplication and compression.
+    pub bytes_sent: u64,
+}
+
+/// Backs up the cluster into `repository`, copying from `node` where it has a replica. If `only` is set, backs up only
+/// that namespace.
+///
+/// # Errors
+/// Fails if a namespace cannot be read or the repository cannot be written. No backup is recorded then, but the next one
+/// reuses the data that was sent.
 pub async fn create(
     cluster: &Client,
     only: Option<&str>,
-    to: &Path,
+    repository: &Repository,
     node: Option<u64>,
     report: &dyn Report,
-) -> anyhow::Result<Backup> {
-    let (client, folder) = (cluster.with_namespace(only.unwrap_or(DEFAULT_NAMESPACE)), BackupFolder::create(to)?);
+) -> anyhow::Result<Created> {
+    let sent_before = repository.transferred().sent_bytes;
+    let mut transfer = Transfer {
+        cluster,
+        repository,
+        report,
+        writer: repository.begin_backup().await?,
+        cluster_id: None,
+        recovery_point_ms: u64::MAX,
+        bytes_read: 0,
+        reported_at: Instant::now(),
+    };
+    let bases = match only {
+        Some(name) => vec![transfer.copy(name, node).await?],
+        None => transfer.copy_all(node).await?,
+    };
+    let cluster_id = transfer.cluster_id.unwrap_or_default();
+    let backup = repository.commit_backup(transfer.writer, cluster_id, transfer.recovery_point_ms, bases).await?;
     if let Some(name) = only {
-        let writer = receive(&client, &folder, node).await?;
-        let backup = block_in_place(|| writer.finish())?;
         // The user may not realize that `DWELL_NAMESPACE` is set.
         report.notice(&format!("this backup contains only namespace `{name}`"));
-        return Ok(backup);
     }
-    let mut taken = Vec::new();
-    for Namespace { name, group_id, .. } in namespaces(&client).await? {
-        let backup = take(&client, &name, &folder, node).await.with_context(|| format!("namespace `{name}`"))?;
-        taken.extend(backup.map(|backup| BackupNamespace {
-            name,
-            group_id,
-            backup_id: backup.description().backup_id,
-        }));
-    }
-    let writer = receive(&client, &folder, node).await?;
-    // Keep a namespace in the backup only if its Raft group ID has not changed since the backup started. This
-    // guarantees that the namespace is listed in the backed-up catalog and was not recreated under the same name.
-    let now = namespaces(&client).await?;
-    let (kept, deleted): (Vec<_>, Vec<_>) =
-        taken.into_iter().partition(|taken| now.iter().any(|now| now.group_id == taken.group_id));
-    deleted.iter().try_for_each(|deleted| block_in_place(|| folder.discard(&deleted.name)))?;
-    for new in now.iter().filter(|now| kept.iter().all(|kept| kept.group_id != now.group_id)) {
-        report.notice(&format!("namespace `{}` was created during the backup and is not included", new.name));
-    }
-    Ok(block_in_place(|| writer.finish_with(kept))?)
+    Ok(Created { backup, bytes_sent: repository.transferred().sent_bytes - sent_before })
 }
 
 /// Lists all namespaces except `default`.
@@ -72,54 +82,84 @@ async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
         .collect())
 }
 
-/// Backs up a namespace into its own directory. Returns `None` if the namespace has been deleted.
-async fn take(cluster: &Client, name: &str, top: &BackupFolder, node: Option<u64>) -> anyhow::Result<Option<Backup>> {
-    let (client, folder) = (cluster.with_namespace(name), top.namespace(name)?);
-    let mut attempts = 1;
-    loop {
-        let nodes = match cluster.describe_namespace(name).await {
-            Err(Error::NotFound(_)) => return Ok(top.discard(name).map(|()| None)?),
-            described => described?.node_ids,
-        };
-        match receive(&client, &folder, node.filter(|node| nodes.contains(node))).await {
-            Ok(writer) => return Ok(Some(block_in_place(|| writer.finish())?)),
-            Err(error) if attempts < ATTEMPTS && error.is::<Error>() => attempts += 1,
-            Err(error) => return Err(error),
+/// A backup in progress.
+struct Transfer<'a> {
+    cluster: &'a Client,
+    repository: &'a Repository,
+    report: &'a dyn Report,
+    writer: ChunkWriter,
+    cluster_id: Option<u64>,
+    /// The earliest recovery point of the namespaces so far.
+    recovery_point_ms: u64,
+    bytes_read: u64,
+    reported_at: Instant,
+}
+
+impl Transfer<'_> {
+    /// Copies every namespace. `default` is copied last, and returned first.
+    async fn copy_all(&mut self, node: Option<u64>) -> anyhow::Result<Vec<Base>> {
+        let mut bases = Vec::new();
+        for Namespace { name, .. } in namespaces(self.cluster).await? {
+            bases.extend(self.copy_with_retries(&name, node).await.with_context(|| format!("namespace `{name}`"))?);
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        let system = self.copy(DEFAULT_NAMESPACE, node).await?;
+        // A Raft group that existed both before and after the catalog was copied is listed in the copy.
+        let now = namespaces(self.cluster).await?;
+        bases.retain(|base: &Base| now.iter().any(|now| now.group_id == base.group_id));
+        for new in now.iter().filter(|now| bases.iter().all(|base| base.group_id != now.group_id)) {
+            self.report.notice(&format!("namespace `{}` was created during the backup and is not included", new.name));
+        }
+        bases.insert(0, system);
+        Ok(bases)
     }
-}
 
-/// Downloads the backup files for the client's namespace. The backup is not valid until the caller finalizes the
-/// returned `BackupWriter`.
-async fn receive(client: &Client, folder: &BackupFolder, node: Option<u64>) -> anyhow::Result<BackupWriter> {
-    let mut stream = client.create_backup(node).await?;
-    let manifest = std::mem::take(&mut stream.begin.manifest);
-    let description = backup_description(&stream.begin, client.namespace());
-    // `block_in_place` keeps the connection responsive if the disk is slow.
-    let mut writer = block_in_place(|| folder.begin(description, manifest))?;
-    while let Some(chunk) = stream.next().await? {
-        block_in_place(|| writer.write(&chunk.file, chunk.offset, &chunk.data))?;
+    /// Copies a namespace other than `default`. Returns `None` if it has been deleted.
+    async fn copy_with_retries(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Option<Base>> {
+        let mut attempts = 1;
+        loop {
+            let nodes = match self.cluster.describe_namespace(name).await {
+                Err(Error::NotFound(_)) => return Ok(None),
+                described => described?.node_ids,
+            };
+            match self.copy(name, node.filter(|node| nodes.contains(node))).await {
+                Err(error) if attempts < ATTEMPTS && error.is::<Error>() => attempts += 1,
+                copied => return copied.map(Some),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
-    Ok(writer)
-}
 
-fn backup_description(begin: &BackupBegin, namespace: &str) -> BackupDescription {
-    let members = begin.members.iter().map(|member| BackupMember {
-        node_id: member.node_id,
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-        voter: member.voter,
-    });
-    BackupDescription {
-        backup_id: begin.backup_id,
-        cluster_id: begin.cluster_id.clone(),
-        node_id: begin.node_id,
-        node_version: begin.node_version.clone(),
-        index: begin.index,
-        term: begin.term,
-        started_at_ms: u64::try_from(begin.started_at_ms).unwrap_or(0),
-        members: members.collect(),
-        namespace: if namespace == DEFAULT_NAMESPACE { String::new() } else { namespace.to_owned() },
+    async fn copy(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Base> {
+        let mut stream = self.cluster.with_namespace(name).create_backup(node).await?;
+        let begin = stream.begin.clone();
+        // The ID is empty in the first moments of a cluster.
+        if let Ok(id) = u64::from_str_radix(&begin.cluster_id, 16) {
+            let first = *self.cluster_id.get_or_insert(id);
+            ensure!(id == first, "the addresses lead to two clusters ({first:016x} and {id:016x}); check --server");
+        }
+        self.recovery_point_ms = self.recovery_point_ms.min(stream.recovery_point_ms);
+        let mut chunks = Vec::new();
+        while let Some(chunk) = stream.next().await? {
+            verify_chunk(&chunk).with_context(|| format!("invalid data from node {}", begin.node_id))?;
+            self.bytes_read += chunk.len() as u64;
+            chunks.push(self.writer.add(chunk).await?);
+            self.report_progress(name);
+        }
+        Ok(Base {
+            group_id: begin.group_id,
+            namespace: name.to_owned(),
+            position: Position { term: begin.term, node_id: begin.leader_id, index: begin.index },
+            time_ms: u64::try_from(begin.time_ms).unwrap_or(0),
+            chunks,
+            ..Base::default()
+        })
+    }
+
+    fn report_progress(&mut self, name: &str) {
+        if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
+            self.reported_at = Instant::now();
+            let (read, sent) = (ByteSize(self.bytes_read), ByteSize(self.repository.transferred().sent_bytes));
+            self.report.notice(&format!("{read} read, {sent} sent; copying namespace `{name}`"));
+        }
     }
 }

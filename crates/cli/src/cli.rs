@@ -136,7 +136,7 @@ pub enum Command {
     /// Import definitions and messages from another broker
     #[command(subcommand)]
     Import(import::ImportCommand),
-    /// Create, verify and restore backups
+    /// Create, manage and restore backups
     Backup(backup::BackupArguments),
     /// Measure throughput and latency
     ///
@@ -284,9 +284,11 @@ mod tests {
     }
 
     #[test]
-    fn backup_commands_require_a_directory() {
+    fn backup_commands_require_a_repository() {
         assert!(parse("backup create --to there --node 2").is_ok());
         assert!(parse("backup create").is_err());
+        assert!(parse("backup prune there --keep-within 7d").is_ok());
+        assert!(parse("backup prune there").is_err() && parse("backup prune there --keep 0").is_err());
         assert!(parse("backup verify there").is_ok());
         assert!(parse("backup restore there --data-dir d --member 1=a:1,a:2 --member 2=b:1,b:2").is_ok());
         assert!(parse("backup restore there --config dwell.toml --node-id 2").is_ok());

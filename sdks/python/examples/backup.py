@@ -1,4 +1,4 @@
-"""Backs up the cluster to a directory and verifies the backup, using the CLI."""
+"""Backs up the cluster to a directory or URL and verifies the backup, using the CLI."""
 
 import subprocess
 import sys

@@ -1,194 +1,163 @@
-//! `dwell backup`: creates, verifies and restores backups.
+//! `dwell backup`: creates, lists, verifies, prunes and restores backups.
 
-mod signature;
+mod list;
+pub(super) mod restore;
 
-use std::path::{Path, PathBuf};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use dwell_client::DEFAULT_NAMESPACE;
-use dwell_server::Config;
-use dwell_server::offline::backup::{self, Restored};
-use dwell_storage::backup::Backup;
-use serde_json::{Value, json};
+use dwell_admin::backup::{Created, PROGRESS_INTERVAL};
+use dwell_admin::plural;
+use dwell_backup::{Backup, Key, Location, Repository, Retention};
+use serde_json::json;
 
-pub(super) use self::signature::Key;
-use crate::arguments::{GlobalArguments, NodeArguments, local_directory};
-use crate::output::{self, OutputFormat, json_fields};
-use crate::time::format_time_ms;
+use self::restore::RestoreArguments;
+use crate::arguments::GlobalArguments;
+use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
+use crate::time::parse_duration;
 
 #[derive(Debug, Args)]
 pub struct BackupArguments {
     #[command(subcommand)]
     command: BackupCommand,
-    /// File containing the backup signing key (at least 32 bytes)
+    /// File containing the repository's encryption key (at least 32 bytes)
     ///
-    /// `create` signs the backup with this key. `verify` and `restore` fail if the backup has been modified or was not
-    /// signed with this key.
+    /// A repository that is created with a key is encrypted, and every later command needs the same key.
     #[arg(long, global = true, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up a running cluster to a directory
+    /// Back up a running cluster to object storage or a directory
     ///
-    /// The backup includes every write that was confirmed before the command started. Use --namespace to back up only
-    /// one namespace.
+    /// The backup includes every write that was confirmed before the command started. Data that an earlier backup in
+    /// the repository has is not sent again. Use --namespace to back up only one namespace.
+    ///
+    /// Credentials come from the usual `AWS_*`, `GOOGLE_*` and `AZURE_*` environment variables.
     Create {
-        /// Local destination directory, which must be empty or not exist yet
-        #[arg(long, value_name = "DIRECTORY", value_parser = local_directory())]
-        to: PathBuf,
+        /// Repository to create or add to: a directory, or an s3://, gs:// or az:// URL
+        #[arg(long, value_name = "URL")]
+        to: String,
         /// Node to copy from, if it hosts a replica of the namespace [default: a follower]
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
     },
-    /// Check a backup for corruption (works offline)
+    /// List a repository's backups and the periods that its archive covers (needs no cluster)
+    List(RepositoryArgument),
+    /// Check backups and the archive for missing or corrupt objects (needs no cluster)
     Verify {
-        /// Backup directory
-        #[arg(value_name = "DIRECTORY", value_parser = local_directory())]
-        directory: PathBuf,
+        #[command(flatten)]
+        repository: RepositoryArgument,
+        /// Backup to check [default: all backups and the archive]
+        #[arg(long, value_name = "ID")]
+        backup: Option<String>,
     },
-    /// Restore a backup into an empty data directory to bootstrap a new cluster (works offline)
+    /// Delete old backups (needs no cluster)
     ///
-    /// Restore the same backup on every initial member, using each node's `dwell server` settings. Then start the
-    /// nodes.
+    /// A backup is kept if either option keeps it, and the newest is always kept. Backups of different clusters, and of
+    /// single namespaces, are counted separately. The archive is not affected.
+    Prune {
+        #[command(flatten)]
+        repository: RepositoryArgument,
+        /// Number of most recent backups to keep
+        #[arg(long, value_name = "COUNT", required_unless_present = "keep_within")]
+        keep: Option<NonZeroUsize>,
+        /// Keep the backups that are younger than this, such as 30d
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        keep_within: Option<Duration>,
+    },
+    /// Restore a backup or the archive into an empty data directory to bootstrap a new cluster
+    ///
+    /// Restore the same point on every initial member, using each node's `dwell server` settings. Then start the nodes.
+    /// The cluster delivers nothing until you run `dwell cluster resume`.
     ///
     /// To restore into a running cluster, use `dwell namespace restore`.
     Restore(Box<RestoreArguments>),
 }
 
-/// Options for `dwell backup restore`. The node configuration is loaded in the same way as for `dwell server`.
 #[derive(Debug, Args)]
-struct RestoreArguments {
-    /// Backup directory
-    #[arg(value_name = "DIRECTORY", value_parser = local_directory())]
-    directory: PathBuf,
-    #[command(flatten)]
-    node: NodeArguments,
+struct RepositoryArgument {
+    /// Repository: a directory, or an s3://, gs:// or az:// URL
+    // Parsed later, because clap would print a rejected URL together with any password in it.
+    #[arg(value_name = "URL")]
+    url: String,
+}
+
+impl RepositoryArgument {
+    async fn open(&self, key: Option<Key>) -> anyhow::Result<Repository> {
+        Ok(Repository::open(&self.url.parse::<Location>()?, key.as_ref()).await?)
+    }
 }
 
 pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow::Result<()> {
-    let key = arguments.key_file.as_deref().map(Key::read).transpose()?;
-    let check_signed = |directory: &Path| key.as_ref().map_or(Ok(()), |key| key.verify(directory));
+    let (format, key_file) = (global.output, arguments.key_file.as_deref());
+    let key = || key_file.map(Key::read).transpose();
     match arguments.command {
         BackupCommand::Create { to, node } => {
-            let backup =
-                dwell_admin::backup::create(&global.client()?, global.named_namespace(), &to, node, &global.output)
-                    .await
-                    .with_context(|| format!("cannot create a backup in {}", to.display()))?;
-            if let Some(key) = &key {
-                key.sign(&to).with_context(|| format!("cannot sign the backup in {}", to.display()))?;
-            }
-            show(global, &to, &backup, "written", None)
+            let to: Location = to.parse()?;
+            let created = create(global, &to, key()?, node).await;
+            show_created(format, &created.with_context(|| format!("cannot create a backup in {to}"))?)
         }
-        BackupCommand::Verify { directory } => {
-            check_signed(&directory)?;
-            let backup = backup::verify(&directory)
-                .with_context(|| format!("backup {} failed verification", directory.display()))?;
-            show(global, &directory, &backup, "whole", None)
+        BackupCommand::List(repository) => list::run(format, &repository.open(key()?).await?).await,
+        BackupCommand::Verify { repository, backup } => {
+            verify(format, &repository.open(key()?).await?, backup.as_deref()).await
         }
-        BackupCommand::Restore(arguments) => {
-            check_signed(&arguments.directory).context("nothing was restored")?;
-            restore(global, *arguments)
+        BackupCommand::Prune { repository, keep, keep_within } => {
+            let retention =
+                Retention { keep: keep.map_or(1, NonZeroUsize::get), keep_within: keep_within.unwrap_or_default() };
+            prune(format, &repository.open(key()?).await?, retention).await
         }
+        BackupCommand::Restore(arguments) => restore::run(global, *arguments, key_file).await,
     }
 }
 
-fn restore(global: &GlobalArguments, arguments: RestoreArguments) -> anyhow::Result<()> {
-    let RestoreArguments { directory, node } = arguments;
-    let (file, overrides) = node.into_overrides();
-    let config = Config::load(file.as_deref(), overrides).context("nothing was restored")?;
-    let restored = backup::restore(&directory, &config);
-    let restored = restored.with_context(|| format!("nothing was restored to {}", config.data_dir.display()))?;
-    if !restored.omitted.is_empty() {
-        let names = restored.omitted.join(", ");
-        output::notice(global.output, &format!("the backup omits these namespaces of the original cluster: {names}"));
-    }
-    show(global, &directory, &restored.backup, "restored", Some((&restored, &config)))
-}
-
-fn show(
+async fn create(
     global: &GlobalArguments,
-    directory: &Path,
-    backup: &Backup,
-    outcome: &str,
-    restored: Option<(&Restored, &Config)>,
-) -> anyhow::Result<()> {
-    if global.output == OutputFormat::Json {
-        return output::line(to_json(directory, backup, outcome, restored));
-    }
-    let (about, (files, bytes)) = (backup.description(), totals(backup));
-    let mut rows = vec![
-        ("backup", directory.display().to_string()),
-        ("outcome", if outcome == "whole" { "intact" } else { outcome }.to_owned()),
-        ("started", format_time_ms(i64::try_from(about.started_at_ms).unwrap_or(i64::MAX))),
-        ("index", about.index.to_string()),
-        ("files", files.to_string()),
-        ("bytes", bytes.to_string()),
-        ("source cluster", about.cluster_id.clone()),
-        ("source node", format!("{} (version {})", about.node_id, about.node_version)),
-    ];
-    if !about.namespace.is_empty() {
-        rows.push(("namespace", format!("{} only (becomes `default` if restored as a new cluster)", about.namespace)));
-    }
-    for (namespace, part) in backup.namespaces() {
-        let (name, index, bytes) = (&namespace.name, part.description().index, part.snapshot().length());
-        let nodes = restored.and_then(|(restored, _)| restored.placed.get(&namespace.group_id));
-        let nodes = nodes.map(|nodes| format!(", on nodes {nodes:?}")).unwrap_or_default();
-        rows.push(("namespace", format!("{name}: index {index}, {bytes} bytes{nodes}")));
-    }
-    if let Some((restored, config)) = restored {
-        rows.push(("new cluster", restored.cluster_id.to_string()));
-        rows.push(("node", format!("{}, in {}", config.node_id, config.data_dir.display())));
-        let members = restored.members.iter().map(|(id, at)| format!("{id} at {} and {}", at.peer, at.client));
-        rows.push(("members", members.collect::<Vec<_>>().join("; ")));
-    }
-    output::rows(&rows)
+    to: &Location,
+    key: Option<Key>,
+    node: Option<u64>,
+) -> anyhow::Result<Created> {
+    let client = global.client()?;
+    let repository = Repository::open_or_create(to, key.as_ref()).await?;
+    dwell_admin::backup::create(&client, global.named_namespace(), &repository, node, &global.output).await
 }
 
-fn to_json(directory: &Path, backup: &Backup, outcome: &str, restored: Option<(&Restored, &Config)>) -> Value {
-    let (about, (files, bytes)) = (backup.description(), totals(backup));
-    let namespaces = backup.namespaces().iter().map(|(namespace, part)| {
-        let (about, (files, bytes)) = (part.description(), totals(part));
-        json_fields! {
-            about => started_at_ms, index, node_id;
-            "name": namespace.name,
-            "files": files,
-            "bytes": bytes,
+fn show_created(format: OutputFormat, created: &Created) -> anyhow::Result<()> {
+    let mut rows: Vec<_> = Backup::COLUMNS.into_iter().zip(created.backup.row()).collect();
+    rows.extend([("sent", bytes_text(created.bytes_sent)), ("outcome", "written".to_owned())]);
+    let mut value = created.backup.to_json();
+    value["bytes_sent"] = json!(created.bytes_sent);
+    value["outcome"] = json!("written");
+    output::record(format, &rows, value)
+}
+
+async fn verify(format: OutputFormat, repository: &Repository, backup: Option<&str>) -> anyhow::Result<()> {
+    let mut verifying = std::pin::pin!(repository.verify(backup));
+    let verified = loop {
+        if let Ok(verified) = tokio::time::timeout(PROGRESS_INTERVAL, &mut verifying).await {
+            break verified.with_context(|| format!("{} failed verification", repository.location()))?;
         }
-    });
-    let members =
-        about.members.iter().map(|member| json_fields!(member => node_id, peer_address, client_address, voter));
-    let mut value = json_fields! {
-        about => started_at_ms, index, term, cluster_id, node_id, node_version;
-        "backup": directory.display().to_string(),
-        "outcome": outcome,
-        "files": files,
-        "bytes": bytes,
-        "members": members.collect::<Vec<_>>(),
-        "namespace": if about.namespace.is_empty() { DEFAULT_NAMESPACE } else { &about.namespace },
-        "namespaces": namespaces.collect::<Vec<_>>(),
+        output::notice(format, &format!("{} verified", bytes_text(repository.transferred().received_bytes)));
     };
-    if let Some((restored, config)) = restored {
-        let placed = backup
-            .namespaces()
-            .iter()
-            .map(|(namespace, _)| (namespace.name.clone(), json!(restored.placed.get(&namespace.group_id))));
-        value["restored"] = json!({
-            "cluster_id": restored.cluster_id.to_string(),
-            "node_id": config.node_id,
-            "data_dir": config.data_dir.display().to_string(),
-            "members": restored.members.keys().collect::<Vec<_>>(),
-            "namespaces": Value::Object(placed.collect()),
-            "omitted": restored.omitted,
-        });
-    }
-    value
+    let rows = [
+        ("backups", verified.backups.len().to_string()),
+        ("objects", verified.objects.to_string()),
+        ("size", bytes_text(verified.bytes)),
+        ("outcome", "intact".to_owned()),
+    ];
+    output::record(format, &rows, json_fields!(verified => backups, objects, bytes; "outcome": "intact"))
 }
 
-/// Returns the number of files in a backup and their total size, including all namespaces.
-fn totals(backup: &Backup) -> (usize, u64) {
-    let parts = backup.namespaces().iter().map(|(_, part)| part).chain([backup]).map(Backup::snapshot);
-    parts.fold((0, 0), |(files, bytes), part| (files + part.files().len(), bytes + part.length()))
+async fn prune(format: OutputFormat, repository: &Repository, retention: Retention) -> anyhow::Result<()> {
+    let pruned = repository.prune_backups(retention).await?;
+    if pruned.deferred {
+        let text = "unused data was not deleted, because a backup is running or was interrupted; prune again later";
+        output::notice(format, text);
+    }
+    let text = format!("deleted {} and freed {}", plural(pruned.backups.len(), "backup"), bytes_text(pruned.bytes));
+    output::print(format, text, json_fields!(pruned => backups, objects, bytes, deferred; "outcome": "pruned"))
 }

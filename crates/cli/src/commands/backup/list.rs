@@ -1,0 +1,96 @@
+//! `dwell backup list`: shows what can be restored from a repository.
+
+use dwell_backup::{ArchivedNamespace, Backup, Repository};
+use serde_json::{Value, json};
+
+use crate::output::{self, Listed, OutputFormat, bytes_text};
+use crate::time::format_time_ms;
+
+pub async fn run(format: OutputFormat, repository: &Repository) -> anyhow::Result<()> {
+    let backups = repository.backups().await?;
+    let periods: Vec<Period> = repository.archive_ranges().await?.iter().flat_map(periods).collect();
+    if format == OutputFormat::Json {
+        let backups: Vec<Value> = backups.iter().map(Backup::to_json).collect();
+        let archive: Vec<Value> = periods.iter().map(Period::to_json).collect();
+        return output::line(json!({ "backups": backups, "archive": archive }));
+    }
+    output::list(format, &backups)?;
+    output::line("")?;
+    output::list(format, &periods)
+}
+
+impl Listed<5> for Backup {
+    const COLUMNS: [&str; 5] = ["backup", "recovery point", "cluster", "namespaces", "size"];
+    const EMPTY: &str = "no backups";
+
+    fn row(&self) -> [String; 5] {
+        let namespaces = match &self.bases[..] {
+            [only] => only.namespace.clone(),
+            bases => bases.len().to_string(),
+        };
+        let cluster = format!("{:016x}", self.cluster_id);
+        [self.id.clone(), time_text(self.recovery_point_ms), cluster, namespaces, bytes_text(self.size_bytes())]
+    }
+
+    fn to_json(&self) -> Value {
+        let bases = self.bases.iter();
+        let namespaces = bases
+            .map(|base| json!({ "name": base.namespace, "index": base.position.index, "bytes": base.size_bytes() }));
+        json!({
+            "backup": self.id,
+            "recovery_point": time_text(self.recovery_point_ms),
+            "cluster_id": format!("{:016x}", self.cluster_id),
+            "bytes": self.size_bytes(),
+            "namespaces": namespaces.collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// A period of a namespace's archive: either restorable or a gap.
+struct Period {
+    namespace: String,
+    from_ms: u64,
+    to_ms: u64,
+    state: &'static str,
+}
+
+fn periods(archived: &ArchivedNamespace) -> Vec<Period> {
+    let period = |from_ms, to_ms, state| Period { namespace: archived.namespace.clone(), from_ms, to_ms, state };
+    let mut periods: Vec<Period> = Vec::new();
+    for range in &archived.ranges {
+        let gap = periods.last().map(|previous| period(previous.to_ms, *range.start(), "gap"));
+        periods.extend(gap);
+        periods.push(period(*range.start(), *range.end(), "restorable"));
+    }
+    periods
+}
+
+impl Listed<4> for Period {
+    const COLUMNS: [&str; 4] = ["archived namespace", "from", "to", "state"];
+    const EMPTY: &str = "no archive";
+
+    fn row(&self) -> [String; 4] {
+        [self.namespace.clone(), time_text(self.from_ms), time_text(self.to_ms), self.state.to_owned()]
+    }
+
+    fn to_json(&self) -> Value {
+        let [namespace, from, to, state] = self.row();
+        json!({ "namespace": namespace, "from": from, "to": to, "state": state })
+    }
+}
+
+fn time_text(time_ms: u64) -> String {
+    format_time_ms(i64::try_from(time_ms).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_between_two_ranges_is_a_gap() {
+        let archived = ArchivedNamespace { group_id: 2, namespace: "shop".into(), ranges: vec![1..=3, 7..=9] };
+        let listed: Vec<_> = periods(&archived).iter().map(|it| (it.from_ms, it.to_ms, it.state)).collect();
+        assert_eq!(listed, [(1, 3, "restorable"), (3, 7, "gap"), (7, 9, "restorable")]);
+    }
+}
