@@ -19,6 +19,7 @@ pub(crate) mod storage_limits;
 mod schedule;
 pub(crate) mod admin;
 pub(crate) mod tick;
+mod pause;
 
 use crate::command::{Command, Stamp};
 use crate::reply::Applied;
@@ -73,6 +74,7 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::Nack(command) => settle::nack(step, &command),
         Command::Extend(command) => settle::extend(step, &command),
         Command::Release(release) => tick::run(step, release.limit as usize),
+        Command::ResumeNamespace(_) => pause::resume(step),
         Command::DeclareQueue(command) => declare_queue::declare(step, command),
         Command::UpdateQueue(command) => declare_queue::update(step, &command),
         Command::DeleteQueue(command) => delete_queue::delete(step, command),

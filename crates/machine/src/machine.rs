@@ -18,6 +18,7 @@ pub(crate) mod growth;
 pub(crate) mod authorization;
 mod held_count;
 pub(crate) mod forecast;
+pub(crate) mod pause;
 pub(crate) mod workload;
 mod period_counts;
 pub(crate) mod timeline;

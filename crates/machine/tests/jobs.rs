@@ -13,6 +13,7 @@ mod growth;
 mod held;
 mod history;
 mod isolation;
+mod pause;
 mod queue_limits;
 mod recall_permission;
 mod replace;

@@ -29,6 +29,7 @@ pub fn set(step: &mut Step<'_, impl Store>, limits: StorageLimits) -> ApplyResul
 pub fn allow_firing(meta: &Meta, queues: &Queues) -> bool {
     let StorageLimits { is_at_watermark, messages_max, bytes_max, .. } = meta.storage_limits();
     !is_at_watermark
+        && !meta.is_paused()
         && (messages_max == 0 || queues.occupancy().messages < messages_max)
         && (bytes_max == 0 || queues.occupancy().bytes < bytes_max)
 }

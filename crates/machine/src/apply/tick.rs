@@ -30,6 +30,10 @@ pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResu
     if requested_limit > 0 {
         limit = limit.min(requested_limit);
     }
+    if step.meta.is_paused() {
+        run_paused(step, limit)?;
+        return Ok(Reply::Done);
+    }
     limit -= fire_timers(step, limit)?;
     limit -= lease_expiry::run(step, limit)?;
     limit -= session::expire(step, limit)?;
@@ -39,6 +43,22 @@ pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResu
     follow_up::retry_retained(step)?;
     cleanup::run(step, limit)?;
     Ok(Reply::Done)
+}
+
+/// Does the work that a pause must not delay: returns the messages whose leases the restore invalidated, so that they
+/// can be recalled, and deletes the rows of removed messages.
+#[cold]
+fn run_paused(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()> {
+    limit -= lease_expiry::run(step, limit)?;
+    follow_up::run(step)?;
+    for queue_id in step.queues.awaiting_sweep() {
+        if limit == 0 {
+            break;
+        }
+        let garbage = &mut step.queues.modify(queue_id).garbage;
+        limit = limit.saturating_sub(garbage.sweep(step.store, step.meta, step.timers, step.clock, false)?);
+    }
+    cleanup::run(step, limit)
 }
 
 /// Returns the earliest cluster time at which a timer, expiration or cleanup may be due, or `None` if no work is
@@ -51,6 +71,10 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
     let backlog = (queues.next_cleanup().is_some() || !queues.behind().is_empty()).then_some(clock.now_ms());
     let policies = state.meta.row().policy_cursor.is_some().then_some(clock.now_ms());
     let lease = leases.next_expiry().map(|(deadline_ms, ..)| clock.to_cluster_time(deadline_ms));
+    if state.meta.is_paused() {
+        let sweep = (state.meta.row().garbage > 0).then_some(clock.now_ms());
+        return [backlog, policies, lease, sweep].into_iter().flatten().min();
+    }
     let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));
     let retained = retention::next_due_ms(&state.meta, clock);
     [retained, backlog, policies, lease, session, timers.next_due_ms(clock), due.next_due_ms()]

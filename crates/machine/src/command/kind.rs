@@ -7,7 +7,8 @@ use super::exchange::{Binding, DeclareExchange, DeleteExchange, Unbind};
 use super::message::{Publish, Transact};
 use super::mutation::{Mutate, MutateById, MutateMatching, RedriveMatching};
 use super::namespace::{
-    CreateNamespace, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace, SettleNamespace, UpdateNamespace,
+    CreateNamespace, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace, ResumeNamespace, SettleNamespace,
+    UpdateNamespace,
 };
 use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
 use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
@@ -101,6 +102,8 @@ pub enum Command {
     DrainNode(DrainNode),
     #[prost(message, tag = "48")]
     FinishDeletion(FinishDeletion),
+    #[prost(message, tag = "100")]
+    ResumeNamespace(ResumeNamespace),
     #[prost(message, boxed, tag = "60")]
     SetPolicy(Box<Policy>),
     #[prost(message, tag = "61")]

@@ -143,3 +143,8 @@ pub struct DrainNode {
     #[prost(bool, tag = "2")]
     pub cancel: bool,
 }
+
+/// A command that ends the pause after a restore. It is applied in the namespace's own Raft group, and does nothing if
+/// the namespace is running.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ResumeNamespace {}

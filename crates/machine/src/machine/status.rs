@@ -123,6 +123,11 @@ impl Machine {
         self.state.schedules.has_pending() && storage_limits::allow_firing(&self.state.meta, &self.state.queues)
     }
 
+    /// Returns whether the namespace has been restored and not yet resumed.
+    pub fn is_paused(&self) -> bool {
+        self.state.meta.is_paused()
+    }
+
     /// Returns the limits that a leader last replicated.
     pub fn storage_limits(&self) -> StorageLimits {
         self.state.meta.storage_limits()

@@ -237,7 +237,7 @@ impl Machine {
             policies: queue.policies().cloned(),
             counts: queue.counts(),
             totals: queue.totals,
-            deliverable: queue.deliverable(&self.state.clock),
+            deliverable: if self.is_paused() { 0 } else { queue.deliverable(&self.state.clock) },
             has_suspect: queue.ready.has_suspect(),
             is_draining: queue.throttle.drain.is_some_and(|drain| drain.consumer != 0),
             history_bytes: queue.history.row().bytes,

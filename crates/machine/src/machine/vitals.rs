@@ -27,7 +27,7 @@ pub struct Vitals {
     pub name: String,
     /// The cluster time at which the queue was created.
     pub created_at_ms: u64,
-    /// Whether the queue is paused.
+    /// Whether the queue or its namespace is paused.
     pub is_paused: bool,
     /// The current message counts.
     pub counts: Counts,
@@ -44,6 +44,8 @@ pub struct Vitals {
 pub enum Obstacle {
     /// The queue is paused.
     Paused,
+    /// The namespace is paused. This applies to all its queues, because due messages do not become ready.
+    NamespacePaused,
     /// The queue has this many leases, which is its limit.
     ConcurrencyLimit(u32),
     /// The queue's rate limit has no token.
@@ -144,11 +146,11 @@ impl<S: StoreRead> Probe<'_, S> {
             id: queue.id,
             name: queue.name.clone(),
             created_at_ms: queue.created_at_ms,
-            is_paused: queue.settings().paused,
+            is_paused: queue.settings().paused || self.machine.is_paused(),
             counts: queue.counts(),
             totals: queue.totals,
             waiting_since_ms,
-            obstacle,
+            obstacle: self.machine.is_paused().then_some(Obstacle::NamespacePaused).or(obstacle),
         })
     }
 

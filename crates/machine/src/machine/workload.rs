@@ -49,7 +49,7 @@ impl Machine {
     /// `waiting` is the number of jobs that unlimited idle workers would start by `now_ms + lead_time_ms`, inclusive,
     /// if no lease ended and no ready job expired meanwhile. The candidates are the ready, scheduled and held messages
     /// and the firings of schedules. A job that expires before it is due, a skipped firing and the jobs of a paused
-    /// queue are neither waiting nor blocked.
+    /// queue or namespace are neither waiting nor blocked.
     ///
     /// A rate limit spreads jobs out, so it admits fewer of them than it has tokens over the lead time:
     ///
@@ -68,7 +68,7 @@ impl Machine {
     ) -> StoreResult<Option<Workload>> {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
         let (state, leased, deliverable) = (&self.state, queue.leases.count(), queue.ready.deliverable());
-        if queue.settings().paused {
+        if queue.settings().paused || self.is_paused() {
             return Ok(Some(Workload { leased, ..Workload::default() }));
         }
         let mut tally = Tally::new(state, store, queue, now_ms, lead_time_ms);

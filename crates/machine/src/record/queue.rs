@@ -57,6 +57,9 @@ pub(crate) struct MetaRecord {
     /// The most recent restore or salvage, if any.
     #[prost(message, optional, tag = "15")]
     pub restore: Option<RestoreRecord>,
+    /// The pause that follows a restore, or `None` if the namespace is running.
+    #[prost(message, optional, tag = "16")]
+    pub pause: Option<PauseRecord>,
     /// The newest format that has been adopted.
     #[prost(uint32, tag = "20")]
     pub command_format: u32,
@@ -97,6 +100,17 @@ impl MetaRecord {
     pub fn initial() -> MetaRecord {
         MetaRecord { command_format: COMMAND_FORMAT, ..MetaRecord::default() }
     }
+}
+
+/// The state of a restored namespace that has not been resumed.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct PauseRecord {
+    /// The cluster time before which every confirmed change was restored.
+    #[prost(uint64, tag = "1")]
+    pub recovery_point_ms: u64,
+    /// The cluster time after which no timer has fired.
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
 }
 
 /// The bookkeeping for a restore, a salvage or an accepted data loss.

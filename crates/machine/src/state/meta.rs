@@ -92,6 +92,22 @@ impl Meta {
         self.0.set_default_queue_type(queue_type);
     }
 
+    /// Returns whether the namespace has been restored and not yet resumed.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.0.pause.is_some()
+    }
+
+    pub fn end_pause(&mut self) {
+        self.0.pause = None;
+    }
+
+    /// Returns the cluster time up to which messages have expired. It stands still during a pause.
+    #[inline]
+    pub fn expired_until_ms(&self, clock: &Clock) -> u64 {
+        self.0.pause.map_or(clock.now_ms(), |pause| pause.since_ms.min(clock.now_ms()))
+    }
+
     pub fn storage_limits(&self) -> StorageLimits {
         self.0.storage_limits.unwrap_or_default()
     }

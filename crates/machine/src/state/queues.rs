@@ -204,6 +204,11 @@ impl Queues {
         self.by_id.get(&id).is_none_or(|queue| queue.garbage.pages().start >= page)
     }
 
+    /// Returns the queues, even deleted ones, that have obsolete rows. Visits every queue.
+    pub fn awaiting_sweep(&self) -> BTreeSet<u64> {
+        self.by_id.values().filter(|queue| !queue.garbage.is_empty()).map(|queue| queue.id).collect()
+    }
+
     pub fn next_cleanup(&self) -> Option<u64> {
         self.cleanups.first().copied()
     }

@@ -317,6 +317,7 @@ impl Reference {
             Command::OpenConsoleSession(_) | Command::TouchConsoleSessions(_) | Command::EndConsoleSessions(_) => {
                 panic!("console sessions are tested separately")
             }
+            Command::ResumeNamespace(_) => panic!("pauses are tested separately"),
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),
             Command::RequestErasure(()) => panic!("erasure is tested separately"),
             Command::RenewTimeZones(_) => panic!("workloads contain no cron schedules or tzdb updates"),

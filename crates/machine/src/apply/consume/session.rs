@@ -11,7 +11,7 @@ use crate::command::{Attach, Demand, Detach, Lease, SetCredit};
 use crate::limits::CREDIT_MAX;
 use crate::record::HistoryEventKind;
 use crate::reply::{CloseReason, Effect, Reply};
-use crate::state::{Counter, Queue, Resource};
+use crate::state::{Counter, Meta, Queue, Resource};
 use crate::store::{Store, StoreResult};
 
 /// The maximum number of messages that one attach or detach command requeues. Only a consumer with extra credit can
@@ -127,7 +127,7 @@ pub fn set_credit(step: &mut Step<'_, impl Store>, command: &SetCredit) -> Apply
     let (queue_id, owns_queue) = (consumer.row.queue, consumer.row.exclusive_owner);
     step.consumer_handler(queue_id).set_credit(command);
     if command.cancel && !owns_queue && step.queues[queue_id].settings().amqp.is_some() {
-        if is_abandoned(&step.queues[queue_id]) {
+        if is_abandoned(step.meta, &step.queues[queue_id]) {
             delete_queue::remove(step, queue_id);
             return Ok(Reply::Done);
         }
@@ -138,10 +138,11 @@ pub fn set_credit(step: &mut Step<'_, impl Store>, command: &SetCredit) -> Apply
 }
 
 /// Returns whether an auto-delete queue has lost its last consumer. An AMQP queue does not wait for cancelled consumers
-/// to settle their messages.
-fn is_abandoned(queue: &Queue) -> bool {
+/// to settle their messages. A queue is kept if a pause has withheld its messages from that consumer.
+fn is_abandoned(meta: &Meta, queue: &Queue) -> bool {
     let (settings, roster) = (queue.settings(), &queue.roster);
     settings.auto_delete
+        && (!meta.is_paused() || queue.message_count() == 0)
         && if settings.amqp.is_some() { roster.subscriber_count() == 0 } else { !roster.has_consumers() }
 }
 
@@ -169,7 +170,7 @@ fn close(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode: Requeue)
     if held <= limit {
         step.consumer_handler(queue_id).remove(key);
         let queue = step.queues.modify(queue_id);
-        if owns_queue || is_abandoned(queue) {
+        if owns_queue || is_abandoned(step.meta, queue) {
             delete_queue::remove(step, queue_id);
             return Ok(held);
         }

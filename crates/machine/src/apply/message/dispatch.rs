@@ -39,8 +39,10 @@ pub fn admit(
     // Each new message allows one more to be trimmed, so that publishers cannot outpace a length limit.
     step.budget.trimmed = step.budget.trimmed.saturating_sub(1);
     let queue = step.queues.modify(queue_id);
-    let is_next =
-        !queue.ready.has_deliverable() && queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id);
+    let is_next = !queue.ready.has_deliverable()
+        && queue.may_deliver(step.clock)
+        && !step.suspended.contains(&queue_id)
+        && !step.meta.is_paused();
     if ticket.is_group_member() || queue.leases.is_successor(position.sequence) {
         if is_next
             && !queue.leases.is_successor(position.sequence)
@@ -102,7 +104,7 @@ pub fn run_and_wake(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResu
 }
 
 fn wake(step: &mut Step<'_, impl Store>, queue_id: u64) {
-    if step.queues[queue_id].has_deliverable() && step.woken.insert(queue_id) {
+    if step.queues[queue_id].has_deliverable() && !step.meta.is_paused() && step.woken.insert(queue_id) {
         step.emit(Effect::Wake { queue: queue_id });
     }
 }
@@ -165,7 +167,9 @@ pub fn take_next(
     let now_ms = step.clock.now_ms();
     for _ in 0..RELEASE_STEP_MAX {
         let queue = step.queues.modify(queue_id);
-        let is_open = |_: &Suspects| queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id);
+        let is_open = |_: &Suspects| {
+            queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id) && !step.meta.is_paused()
+        };
         let Some(suspects) = demand(queue).filter(is_open) else { break };
         match queue.next(step.store, suspects)? {
             None => break,

@@ -43,7 +43,7 @@ fn drop_oldest(step: &mut Step<'_, impl Store>, queue_id: u64, limit: usize) -> 
     let (queue, now_ms) = (&step.queues[queue_id], step.clock.elapsed_ms());
     let settings = queue.settings().failed.unwrap_or_default();
     let from = key::message(queue_id, queue.failed.row().oldest_ms);
-    let is_due = queue.failed.wait_ms(settings, now_ms) == Some(0);
+    let is_due = queue.failed.wait_ms(settings, now_ms) == Some(0) && !step.meta.is_paused();
     let rows =
         if is_due { step.store.scan(Table::FailedOrder, &from, &key::id(queue_id + 1), limit)? } else { Vec::new() };
     for (row_key, _) in rows {

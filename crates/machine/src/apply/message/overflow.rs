@@ -103,8 +103,8 @@ pub fn rejects_publish(queue: &Queue, size: Load) -> bool {
 /// next tick continues.
 pub fn trim(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     let is_over = |queue: &Queue| queue.settings().trims_front() && !queue.fits(Load::default(), Load::default());
-    // A suspended queue is trimmed later, after its consumers have taken what they can.
-    while is_over(&step.queues[queue_id]) && !step.suspended.contains(&queue_id) {
+    // In a transaction or a paused namespace, a queue is trimmed later, after its consumers have taken what they can.
+    while is_over(&step.queues[queue_id]) && !step.suspended.contains(&queue_id) && !step.meta.is_paused() {
         if step.budget.trimmed >= TRIMMED_MAX {
             step.queues.set_behind(queue_id, true);
             break;

@@ -70,7 +70,7 @@ pub fn requeue(
     {
         retry.expires_at_ms = message.expiry_if_ready_at(due_ms);
     }
-    let is_expired = retry.is_expired(now_ms) || ticket.zero_ttl;
+    let is_expired = retry.is_expired(step.meta.expired_until_ms(step.clock)) || ticket.zero_ttl;
     if delay_ms > 0 && !is_exhausted && lease.successor == 0 && !is_expired {
         event.due_at_ms = due_ms;
     }

@@ -1,0 +1,134 @@
+//! The pause with which a restored namespace starts.
+
+use dwell_machine::*;
+
+use super::fixture::*;
+
+const YEAR_MS: u64 = 365 * 24 * HOUR_MS;
+
+/// Restores the node's data, and starts it a year later.
+fn restore(node: &mut Node) {
+    let now_ms = node.machine.now_ms();
+    bootstrap_namespace(&mut node.store, COMMAND_FORMAT, 0).unwrap();
+    pause_restored(&mut node.store, COMMAND_FORMAT, now_ms).unwrap();
+    node.reopen();
+    node.runs.clear();
+    node.effects.clear();
+    node.machine.apply(&mut node.store, now_ms + YEAR_MS, vec![Command::DetachAll(DetachAll {})]).unwrap();
+    node.run_until(now_ms + YEAR_MS);
+    assert_eq!(node.machine.next_wake_ms(), None);
+}
+
+fn resume(node: &mut Node) {
+    node.apply(Command::ResumeNamespace(ResumeNamespace {}));
+    node.run_until(node.machine.now_ms());
+}
+
+fn status(node: &Node, is_visible: bool) -> Option<PauseStatus> {
+    node.machine.pause_status(&node.store, 0, |_| is_visible).unwrap()
+}
+
+#[test]
+fn a_paused_namespace_can_be_reconciled_and_delivers_nothing_until_it_resumes() {
+    let mut node = Node::plain();
+    node.publish(["done", "leased", "ready"].map(named));
+    node.publish(["overdue", "recalled", "postponed"].map(|id| PublishMessage { delay_ms: 100, ..named(id) }));
+    node.receive(2);
+    node.run_until(7);
+    restore(&mut node);
+    let nothing = PauseStatus { recovery_point_ms: 7, exact: true, ..PauseStatus::default() };
+    assert_eq!(status(&node, true), Some(PauseStatus { messages_due: 6, ..nothing }));
+    assert_eq!(status(&node, false), Some(nothing));
+
+    node.start_worker(10);
+    node.publish([named("new")]);
+    node.receive(10);
+    assert_eq!(["done", "recalled"].map(|id| node.recall(id)), [[MutationOutcome::Done]; 2]);
+    assert_eq!(node.mutate("postponed", postpone(HOUR_MS), false), [MutationOutcome::Done]);
+    node.reopen();
+    assert!(node.runs.is_empty() && !node.effects.iter().any(|effect| matches!(effect, Effect::Wake { .. })));
+    assert_eq!(node.machine.workload(&node.store, QUEUE, YEAR_MS, 0).unwrap().unwrap().waiting, 0);
+    assert_eq!(node.machine.vitals(&node.store, QUEUE).unwrap().unwrap().obstacle, Some(Obstacle::NamespacePaused));
+
+    resume(&mut node);
+    node.reopen();
+    assert_eq!(node.bodies(), ["leased", "ready", "overdue", "new"]);
+    assert_eq!(status(&node, true), None);
+}
+
+#[test]
+fn nothing_expires_during_a_pause_even_if_it_is_restored_again() {
+    let mut node = Node::new(QueueSettings { attempts_max: 1, ..QueueSettings::default() });
+    node.publish([named("failed")]);
+    node.receive(1);
+    node.fail(0, 0);
+    node.publish([0, 0, 100].map(|delay_ms| PublishMessage { delay_ms, ttl_ms: 1000, ..job("") }));
+    node.receive(1);
+    for _ in 0..2 {
+        restore(&mut node);
+        node.update("attempts_max", QueueSettings::default());
+        node.receive(10);
+        assert_eq!((node.machine.usage().messages, status(&node, true).unwrap().messages_expiring), (4, 3));
+    }
+    resume(&mut node);
+    node.run_until(3 * YEAR_MS);
+    assert_eq!((node.machine.usage().messages, node.runs.len()), (0, 0));
+    node.assert_deletes_cleanly();
+}
+
+#[test]
+fn a_pause_does_not_count_as_idle_time_and_resuming_wakes_receivers() {
+    let settings = QueueSettings { idle_ttl_ms: 1000, idle_discards: true, ..QueueSettings::default() };
+    let mut node = Node::new(settings);
+    node.publish([job("kept")]);
+    restore(&mut node);
+    resume(&mut node);
+    assert!(node.effects.iter().any(|effect| matches!(effect, Effect::Wake { .. })));
+    assert_eq!(node.view().counts.ready, 1);
+    node.run_until(YEAR_MS + 1000);
+    assert!(node.machine.queue(QUEUE).is_none());
+}
+
+#[test]
+fn a_consumer_that_leaves_during_a_pause_does_not_delete_the_messages() {
+    let mut node = Node::new(QueueSettings { auto_delete: true, ..QueueSettings::default() });
+    node.attach(1, 1);
+    node.publish([job("kept")]);
+    restore(&mut node);
+    node.attach(1, 1);
+    node.apply(Command::Detach(Detach { consumer: 1, attachment: 1, close: true, ..Detach::default() }));
+    assert_eq!((node.view().counts.ready, node.runs.len()), (1, 0));
+}
+
+#[test]
+fn pending_schedules_wait_for_the_end_of_a_pause() {
+    let mut node = Node::plain();
+    let recurrence = Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: YEAR_MS, anchor_ms: 0 })) };
+    let definition =
+        ScheduleDefinition { recurrence, message: job(""), misfire_after_ms: 9 * YEAR_MS, ..Default::default() };
+    let declare = DeclareSchedule { schedule: "yearly".into(), definition, ..Default::default() };
+    node.apply(Command::DeclareSchedule(Box::new(declare)));
+    node.apply(Command::SetStorageLimits(StorageLimits { is_at_watermark: true, ..StorageLimits::default() }));
+    node.run_until(YEAR_MS);
+    restore(&mut node);
+    node.apply(Command::SetStorageLimits(StorageLimits::default()));
+    node.apply(Command::FireSchedules(FireSchedules { turn: 0 }));
+    assert!(!node.machine.has_schedules_pending());
+    assert_eq!((node.view().counts.ready, status(&node, true).unwrap().schedules_due), (0, 1));
+    resume(&mut node);
+    node.apply(Command::FireSchedules(FireSchedules { turn: 0 }));
+    assert_eq!(node.view().counts.ready, 2);
+}
+
+#[test]
+fn removed_messages_are_deleted_during_a_pause() {
+    let mut node = Node::plain();
+    node.publish(["done", "ready"].map(|id| PublishMessage { delay_ms: 100, ..named(id) }));
+    node.run_until(100);
+    node.receive(1);
+    node.ack(0);
+    assert_eq!(node.rows(Table::Messages), 2);
+    restore(&mut node);
+    assert_eq!(node.rows(Table::Messages), 1);
+    node.assert_deletes_cleanly();
+}
