@@ -24,6 +24,7 @@ mod protocol_data;
 mod schedule_definition;
 mod schedules;
 mod permissions;
+mod pause;
 mod namespaces;
 mod cluster;
 mod connections;
@@ -71,6 +72,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(exchanges::routes())
         .merge(schedules::routes())
         .merge(permissions::routes())
+        .merge(pause::routes())
 }
 
 fn cluster_wide() -> OpenApiRouter<AppState> {

@@ -197,6 +197,35 @@ impl Client {
         self.read_pages(request, |page| (page.namespaces, page.next_page_token)).await
     }
 
+    /// Returns the recovery point of a restored namespace and what is overdue in it, or `None` if it is not paused.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the namespace does not exist.
+    pub async fn pause_status(&self, name: impl Into<String>) -> Result<Option<v1::PauseStatus>, Error> {
+        let client = self.with_namespace(name);
+        Ok(client.read(v1::GetPauseStatusRequest {}).await?.pause)
+    }
+
+    /// Lets a restored namespace deliver messages and fire schedules.
+    ///
+    /// Returns `false` if the namespace was not paused. This can also happen when a successful call is retried because
+    /// its response was lost.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the namespace does not exist.
+    /// - [`Error::InvalidArgument`] if `name` is empty.
+    pub async fn resume_namespace(&self, name: impl Into<String>) -> Result<bool, Error> {
+        let name: String = name.into();
+        // An empty name would select `default`, and resuming cannot be undone.
+        if name.is_empty() {
+            return Err(Error::InvalidArgument("`name` must not be empty".into()));
+        }
+        let client = self.with_namespace(name);
+        Ok(client.core.call(Policy::WRITE, v1::ResumeNamespaceRequest {}).await.result?.resumed)
+    }
+
     /// Starts moving all replicas off a node and stops placing new ones on it.
     ///
     /// Returns immediately with the number of replicas still on the node, excluding the `default` namespace.

@@ -37,6 +37,8 @@ pub struct Namespace {
     moving: bool,
     /// Whether a deletion is waiting for unreachable nodes.
     deleting: bool,
+    /// Whether the namespace has been restored and not yet resumed. False if there is no leader.
+    paused: bool,
     zones: Vec<String>,
     quotas: Quotas,
     /// Null if there is no leader, or if the user may not see all queues of the namespace.
@@ -79,6 +81,7 @@ impl From<v1::Namespace> for Namespace {
             node_ids,
             leader_id,
             deleting: namespace.deleting,
+            paused: namespace.paused,
             moving: namespace.r#move.is_some(),
             zones,
             quotas,

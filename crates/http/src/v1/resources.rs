@@ -8,6 +8,7 @@ pub use super::failures::{ErrorGroup, JobHistory};
 pub use super::finished_jobs::FinishedJob;
 pub use super::message::Message;
 pub use super::namespaces::Namespace;
+pub use super::pause::PauseStatus;
 pub use super::queue_health::{QueueConsumer, QueueSample};
 pub use super::queues::Queue;
 pub use super::schedules::{Firing, Schedule, ScheduleDetails, SchedulePreview};

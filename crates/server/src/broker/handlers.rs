@@ -10,6 +10,7 @@ pub mod inventory;
 pub mod leases;
 pub mod membership;
 pub mod namespaces;
+pub mod pause;
 pub mod policies;
 pub mod publish;
 pub mod queues;

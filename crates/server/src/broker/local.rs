@@ -22,6 +22,7 @@ use crate::broker::handlers::inventory::InventoryHandler;
 use crate::broker::handlers::leases::LeasesHandler;
 use crate::broker::handlers::membership::MembershipHandler;
 use crate::broker::handlers::namespaces::NamespacesHandler;
+use crate::broker::handlers::pause::PauseHandler;
 use crate::broker::handlers::policies::PoliciesHandler;
 use crate::broker::handlers::publish::PublishHandler;
 use crate::broker::handlers::queues::QueuesHandler;
@@ -47,6 +48,7 @@ pub struct LocalBroker {
     pub(super) leases: LeasesHandler,
     pub(super) membership: MembershipHandler,
     pub(super) namespaces: NamespacesHandler,
+    pub(super) pause: PauseHandler,
     pub(super) policies: PoliciesHandler,
     pub(super) publish: PublishHandler,
     pub(super) queues: QueuesHandler,
@@ -72,6 +74,7 @@ impl LocalBroker {
             leases: LeasesHandler::new(resources),
             membership: MembershipHandler::new(resources),
             namespaces: NamespacesHandler::new(resources),
+            pause: PauseHandler::new(resources),
             policies: PoliciesHandler::new(resources),
             publish: PublishHandler::new(resources),
             queues: QueuesHandler::new(resources),

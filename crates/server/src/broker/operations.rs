@@ -157,6 +157,8 @@ operations! {
         ForecastRequest => inventory.forecast, |it| vec![viewed(&it.queue)];
         GetTimelineRequest => inventory.get_timeline,
             |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];
+        GetPauseStatusRequest => pause.get_pause_status, |_| vec![Admitted];
+        ResumeNamespaceRequest => pause.resume_namespace, |_| vec![Administrator];
         GetTimeZonesRequest => zones.get_time_zones, |_| vec![User];
         TransferLeaderRequest => membership.transfer_leader, |_| vec![Administrator];
         AdvanceClockRequest => time.advance_clock, |_| vec![Administrator];

@@ -151,6 +151,7 @@ impl ReplicaState {
                 term,
                 idle_at_index: hibernation.idle_at_index,
                 settled_epoch,
+                paused: namespace.is_paused(),
                 queues,
                 messages,
                 bytes,

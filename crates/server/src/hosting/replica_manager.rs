@@ -339,13 +339,17 @@ async fn signal_election(mut leadership: watch::Receiver<Leadership>, elected: A
     }
 }
 
-/// Keeps the namespace's quota usage up to date while this node is its leader.
+/// Keeps the namespace's quota usage and pause flag up to date while this node is its leader.
 async fn count_usage(group: Group, namespace: Namespace) {
+    // The first report of a restored namespace can precede the first count.
+    namespace.set_paused(group.read(Consistency::Stale, dwell_machine::Machine::is_paused).await.unwrap_or_default());
     let (mut leadership, mut counted_at) = (group.leadership.clone(), 0);
     while leadership.wait_for(|now| now.is_local).await.is_ok() {
         let Some(applied) = group.progress().applied_beyond(counted_at).await else { return };
         counted_at = applied;
-        let Ok(usage) = group.read(Consistency::Stale, |machine| machine.usage()).await else { return };
+        let read = group.read(Consistency::Stale, |machine| (machine.usage(), machine.is_paused()));
+        let Ok((usage, is_paused)) = read.await else { return };
+        namespace.set_paused(is_paused);
         namespace.set_usage(usage);
         tokio::time::sleep(USAGE_INTERVAL).await;
     }

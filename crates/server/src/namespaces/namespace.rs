@@ -18,6 +18,7 @@ struct Inner {
     /// Whether the message quota or the byte quota has been reached. The value is cached so that the publish path can
     /// read it without taking the lock.
     is_full: AtomicBool,
+    is_paused: AtomicBool,
     declare_lock: Arc<RwLock<()>>,
     /// A copy of the quotas for subscribers.
     quotas: watch::Sender<Quotas>,
@@ -111,9 +112,9 @@ impl Namespace {
     /// Creates a namespace with zero recorded usage.
     pub fn new(name: &str, quotas: Quotas) -> Namespace {
         let accounting = Mutex::new(Accounting { quotas, usage: Usage::default() });
-        let (is_full, declare_lock) = Default::default();
+        let (is_full, is_paused, declare_lock) = Default::default();
         let quotas = watch::Sender::new(quotas);
-        Namespace(Arc::new(Inner { name: name.to_owned(), accounting, is_full, declare_lock, quotas }))
+        Namespace(Arc::new(Inner { name: name.to_owned(), accounting, is_full, is_paused, declare_lock, quotas }))
     }
 
     /// Returns the name of the namespace.
@@ -150,6 +151,16 @@ impl Namespace {
     /// Updates the cached usage, which is used to check publishes against the quotas.
     pub fn set_usage(&self, usage: Usage) {
         self.change(|accounting| accounting.usage = usage);
+    }
+
+    /// Returns whether the namespace was last recorded as paused. Only the leader keeps this up to date.
+    pub fn is_paused(&self) -> bool {
+        self.0.is_paused.load(Ordering::Relaxed)
+    }
+
+    /// Records whether the namespace is paused, for the leader's reports.
+    pub fn set_paused(&self, is_paused: bool) {
+        self.0.is_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// Rejects a publish if it would increase the usage of a quota that has been reached.

@@ -19,7 +19,8 @@ impl Assessment {
     /// Returns the most urgent status that applies.
     pub fn status(&self) -> QueueStatus {
         let Vitals { counts, is_paused, obstacle, .. } = &self.vitals;
-        let should_wait = matches!(obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
+        let should_wait =
+            matches!(obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry | Obstacle::NamespacePaused));
         if self.lateness_ms() >= LATE_AFTER_MS && !should_wait {
             QueueStatus::Late
         } else if counts.failed > 0 || counts.retained > 0 || self.fails_often() {
@@ -37,6 +38,7 @@ impl Assessment {
     pub fn cause(&self) -> WaitCause {
         self.obstacle().map_or(WaitCause::Unspecified, |obstacle| match obstacle {
             Obstacle::Paused => WaitCause::Paused,
+            Obstacle::NamespacePaused => WaitCause::NamespacePaused,
             Obstacle::ConcurrencyLimit(_) | Obstacle::Group(_, GroupObstacle::ConcurrencyLimit(_)) => {
                 WaitCause::ConcurrencyLimit
             }
@@ -117,6 +119,9 @@ impl Assessment {
     fn describe(&self, obstacle: &Obstacle, may_browse: bool) -> String {
         match obstacle {
             Obstacle::Paused => "The queue is paused. Resume it to deliver messages.".to_owned(),
+            Obstacle::NamespacePaused => {
+                "The namespace is paused after a restore. Resume it with `dwell namespace resume`.".to_owned()
+            }
             Obstacle::ConcurrencyLimit(max) => {
                 format!(
                     "The concurrency limit of {max} is reached. Check the leased messages, or raise `concurrency_max`."

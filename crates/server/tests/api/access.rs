@@ -357,6 +357,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Namespaces/DeleteNamespace", list(), "a"),
         ("Namespaces/DescribeNamespace", list(), ""),
         ("Namespaces/ListNamespaces", list(), ""),
+        ("Namespaces/GetPauseStatus", list(), ""),
+        ("Namespaces/ResumeNamespace", list(), "a"),
         ("Namespaces/DrainNode", list(), "a"),
         ("Namespaces/GetPlacement", list(), "a"),
         ("Policies/SetPolicy", list(), "a"),

@@ -307,7 +307,8 @@ impl NamespacesHandler {
     }
 
     async fn describe_default(&self) -> Result<v1::Namespace, RequestError> {
-        let usage = self.executor.group().read(Consistency::Stale, |machine| machine.usage()).await?;
+        let (usage, paused) =
+            self.executor.group().read(Consistency::Stale, |machine| (machine.usage(), machine.is_paused())).await?;
         let node_ids: Vec<_> = self.cluster_view.members().into_keys().collect();
         Ok(v1::Namespace {
             name: DEFAULT_NAMESPACE.to_owned(),
@@ -319,6 +320,7 @@ impl NamespacesHandler {
             queues: usage.queues,
             messages: usage.messages,
             bytes: usage.bytes,
+            paused,
             ..v1::Namespace::default()
         })
     }
@@ -370,6 +372,7 @@ fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
         r#move: move_to_proto(record, leads),
         usage_hidden: false,
         deleting: record.is_deleting,
+        paused: lead.paused,
     }
 }
 

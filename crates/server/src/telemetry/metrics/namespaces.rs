@@ -18,6 +18,8 @@ pub struct ReplicaSample<'a> {
     pub unapplied: u64,
     /// The namespace's usage, or `None` if its state machine did not respond.
     pub usage: Option<Usage>,
+    /// Whether the namespace is paused, or `None` if its state machine did not respond.
+    pub is_paused: Option<bool>,
 }
 
 /// The names and help strings for a pair of gauges. One gauge reports a value per namespace, and the other reports the
@@ -28,7 +30,7 @@ struct NamespaceGauge {
     read: fn(&ReplicaSample<'_>) -> Option<u64>,
 }
 
-const GAUGES: [NamespaceGauge; 6] = [
+const GAUGES: [NamespaceGauge; 7] = [
     NamespaceGauge {
         each: ("dwell_namespace_is_leader", "1 if this node leads the namespace."),
         all: ("dwell_node_leaders", "Namespaces that this node leads."),
@@ -38,6 +40,11 @@ const GAUGES: [NamespaceGauge; 6] = [
         each: ("dwell_namespace_leaderless", "1 if this node's replica of the namespace has no known leader."),
         all: ("dwell_node_leaderless", "Replicas on this node that have no known leader."),
         read: |it| Some((!it.has_leader).into()),
+    },
+    NamespaceGauge {
+        each: ("dwell_namespace_paused", "1 if the namespace has been restored and not yet resumed."),
+        all: ("dwell_node_paused", "Replicas on this node whose namespace has been restored and not yet resumed."),
+        read: |it| it.is_paused.map(u64::from),
     },
     NamespaceGauge {
         each: ("dwell_namespace_unapplied_entries", "Committed log entries that this node's replica has not applied."),
@@ -100,6 +107,7 @@ mod tests {
             is_leader: number % 4 == 0,
             has_leader: true,
             unapplied: 0,
+            is_paused: Some(number == 999),
             usage: (number != 1).then_some(Usage { queues: 1, messages: 2, bytes: 3 }),
         });
         let scrape = Registry::new();
@@ -111,6 +119,7 @@ mod tests {
         for line in [
             "dwell_node_replicas 1000",
             "dwell_node_leaders 250",
+            "dwell_node_paused 1",
             "dwell_node_messages 1998",
             r#"dwell_namespace_quota{namespace="n99",quota="messages"} 9"#,
         ] {

@@ -103,6 +103,7 @@ async fn with_timeout<T>(read: impl Future<Output = Result<T, ReadError>>) -> Op
 /// The values that a scrape reads from every state machine.
 struct Summary {
     usage: Usage,
+    is_paused: bool,
     schedules_pending: usize,
     queues_pending_dispatch: usize,
     garbage_entries: usize,
@@ -113,6 +114,7 @@ impl Summary {
     async fn read(group: &Group) -> Result<Summary, ReadError> {
         let read = group.read(Consistency::Stale, |machine| Summary {
             usage: machine.usage(),
+            is_paused: machine.is_paused(),
             schedules_pending: machine.schedules_pending(),
             queues_pending_dispatch: machine.queues_pending_dispatch(),
             garbage_entries: machine.garbage_entries(),
@@ -130,6 +132,7 @@ fn sample<'a>(replica: &'a Replica, summary: Option<&Summary>) -> ReplicaSample<
         has_leader: status.leader_id.is_some(),
         unapplied: status.committed_index.saturating_sub(status.applied_index),
         usage: summary.map(|summary| summary.usage),
+        is_paused: summary.map(|summary| summary.is_paused),
     }
 }
 

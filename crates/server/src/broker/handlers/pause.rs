@@ -1,0 +1,60 @@
+//! The operations that report and end the pause of a restored namespace.
+
+use dwell_consensus::clock::ClusterClock;
+use dwell_consensus::group::Consistency;
+use dwell_machine::{Command, Machine, ResumeNamespace};
+use dwell_proto::v1;
+
+use crate::auth::Requirement;
+use crate::broker::context::CallContext;
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::Executor;
+use crate::broker::resources::Resources;
+
+/// Handles requests about a namespace's pause.
+#[derive(Clone)]
+pub struct PauseHandler {
+    executor: Executor,
+    clock: ClusterClock,
+}
+
+impl PauseHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self { executor: Executor::new(resources), clock: resources.clock.clone() }
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn get_pause_status(
+        &self,
+        call: &CallContext,
+        _: v1::GetPauseStatusRequest,
+    ) -> Result<v1::GetPauseStatusResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        let (now_ms, caller) = (self.clock.now_ms(), call.caller.clone());
+        let read = permit.read(move |machine, store| {
+            caller.with_permissions(|meets| machine.pause_status(store, now_ms, |name| meets(&Requirement::List(name))))
+        });
+        let pause = read.await??.map(|status| v1::PauseStatus {
+            recovery_point_ms: signed(status.recovery_point_ms),
+            messages_due: status.messages_due,
+            messages_expiring: status.messages_expiring,
+            schedules_due: status.schedules_due,
+            exact: status.exact,
+        });
+        Ok(v1::GetPauseStatusResponse { pause })
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn resume_namespace(
+        &self,
+        _: &CallContext,
+        _: v1::ResumeNamespaceRequest,
+    ) -> Result<v1::ResumeNamespaceResponse, RequestError> {
+        let is_paused = self.executor.group().read(Consistency::Linearizable, Machine::is_paused).await?;
+        if is_paused {
+            self.executor.execute(Command::ResumeNamespace(ResumeNamespace {})).await?;
+        }
+        Ok(v1::ResumeNamespaceResponse { resumed: is_paused })
+    }
+}
