@@ -1,5 +1,7 @@
 //! The subcommands. Each module implements a command or a group of related commands.
 
+mod pause;
+
 pub mod amqp;
 pub mod attempts;
 pub mod backup;

@@ -16,6 +16,7 @@ use futures::future::join_all;
 use serde_json::json;
 
 use crate::arguments::{ConfirmArguments, GlobalArguments};
+use crate::commands::pause;
 use crate::output;
 use crate::time::parse_duration;
 
@@ -73,6 +74,10 @@ pub enum ClusterCommand {
         #[command(flatten)]
         confirm: ConfirmArguments,
     },
+    /// Let all restored namespaces deliver messages and fire schedules (idempotent)
+    ///
+    /// This cannot be undone. To resume only one namespace, use `dwell namespace resume`.
+    Resume,
     /// Transfer leadership to another voting member
     TransferLeader {
         /// ID of the new leader [default: the voter with the most up-to-date log]
@@ -142,6 +147,7 @@ pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::R
             let text = if changed { "was removed; stop it and never reuse its ID" } else { "is not a member" };
             print_change(node_id, changed, text)
         }
+        ClusterCommand::Resume => pause::resume_all(global).await,
         ClusterCommand::TransferLeader { node_id } => {
             let leader_id = global.client()?.transfer_leader(node_id).await?;
             output::print(

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use self::restore::Source;
 use crate::arguments::{ConfirmArguments, GlobalArguments, parse_bytes};
+use crate::commands::pause;
 use crate::output::render::{amount_text, nodes_text};
 use crate::output::{self, Listed, OutputFormat, bytes_text};
 use crate::time::format_time_ms;
@@ -41,6 +42,13 @@ pub enum NamespaceCommand {
         zones: Vec<String>,
         #[command(flatten)]
         settings: SettingsArguments,
+    },
+    /// Let a restored namespace deliver messages and fire schedules (idempotent)
+    ///
+    /// This cannot be undone. `dwell namespace describe` shows how recent the data is, and what is overdue.
+    Resume {
+        /// Namespace name
+        name: String,
     },
     /// Update the settings of a namespace
     ///
@@ -129,7 +137,8 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
             output::print(format, format!("namespace {name}: updated"), value)
         }
         NamespaceCommand::List => output::list(format, &client.list_namespaces().await?),
-        NamespaceCommand::Describe { name } => print_one(format, &client.describe_namespace(name).await?),
+        NamespaceCommand::Describe { name } => describe(&client, &name, format).await,
+        NamespaceCommand::Resume { name } => pause::print_resumed(format, &name, client.resume_namespace(&name).await?),
         NamespaceCommand::Delete { name, confirm } => delete(&client, &name, confirm, format).await,
     }
 }
@@ -164,7 +173,7 @@ impl Listed<7> for Namespace {
         [
             self.name.clone(),
             self.replicas.to_string(),
-            format!("{}{change}", nodes_text(&self.node_ids)),
+            format!("{}{change}{}", nodes_text(&self.node_ids), if self.paused { " (paused)" } else { "" }),
             leader_text(self),
             amount_text(queues, |count| count.to_string()),
             amount_text(messages, |count| count.to_string()),
@@ -177,9 +186,16 @@ impl Listed<7> for Namespace {
     }
 }
 
-fn print_one(format: OutputFormat, namespace: &Namespace) -> anyhow::Result<()> {
+async fn describe(client: &Client, name: &str, format: OutputFormat) -> anyhow::Result<()> {
+    let reported = client.describe_namespace(name).await?;
+    let status = if reported.paused { client.pause_status(name).await? } else { None };
+    let namespace = &Namespace { paused: status.is_some(), ..reported };
     if format == OutputFormat::Json {
-        return output::line(namespace.to_json());
+        let mut value = namespace.to_json();
+        if let Some(status) = status {
+            value["pause"] = json!(resources::PauseStatus::from(status));
+        }
+        return output::line(value);
     }
     let quotas = namespace.quotas.unwrap_or_default();
     let [queues, messages, bytes] = usage(namespace);
@@ -198,6 +214,7 @@ fn print_one(format: OutputFormat, namespace: &Namespace) -> anyhow::Result<()> 
         ("messages", of(messages, quotas.messages, |count| count.to_string())),
         ("bytes", of(bytes, quotas.bytes, bytes_text)),
     ];
+    rows.extend(status.into_iter().flat_map(|status| pause::rows(name, status)));
     if namespace.usage_hidden {
         rows.push(("usage", "hidden; requires the administrator role or the read pattern `.*`".to_owned()));
     }

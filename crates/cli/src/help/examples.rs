@@ -132,6 +132,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Create a namespace with a quota", "dwell namespace create shop --replicas 3 --messages-max 1000000"),
     ("List all namespaces", "dwell namespace list"),
     ("Show a namespace's usage and quotas", "dwell namespace describe shop"),
+    ("Start deliveries in a restored namespace", "dwell namespace resume shop"),
     ("Change a quota", "dwell namespace update shop --queues-max 500"),
     ("Restore a namespace under a new name", "dwell namespace restore shop-copy --backup ./backup --from shop"),
     ("Delete a namespace and everything in it", "dwell namespace delete shop"),
@@ -154,6 +155,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Show the status of all nodes", "dwell status"),
     ("Show the status of all nodes", "dwell cluster status"),
     ("Show the replicas of one namespace", "dwell cluster status --namespace shop"),
+    ("Start deliveries after a restore", "dwell cluster resume"),
     (
         "Add a node that was started with --join",
         "dwell cluster add 4 --peer-address dwell-4:7601 --client-address dwell-4:7600",

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use self::health::Health;
 use self::quorum::{Assessment, AtRisk};
 use crate::arguments::GlobalArguments;
+use crate::commands::pause;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
 
 /// A cluster member and the status that it reported.
@@ -61,6 +62,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let lost = assessment.at_risk.iter().filter(|group| group.is_majority_lost);
     let lost: Vec<_> = lost.map(|group| format!("`{}`", group.namespace)).collect();
     anyhow::ensure!(lost.is_empty(), "these namespaces have lost their majority: {}", lost.join(", "));
+    pause::print_notice(&client, global.output).await;
     Ok(())
 }
 

@@ -1,0 +1,73 @@
+//! Shows and ends the pause of restored namespaces, for `dwell namespace` and `dwell cluster`.
+
+use std::time::Duration;
+
+use dwell_client::{Client, PauseStatus};
+use futures::{StreamExt as _, stream};
+use serde_json::json;
+
+use crate::arguments::GlobalArguments;
+use crate::output::{self, OutputFormat, plural};
+use crate::time::format_time_ms;
+
+/// The number of namespaces that are resumed at a time.
+const CONCURRENCY: usize = 16;
+/// The time after which `dwell cluster status` stops waiting for the list of namespaces.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the rows that `dwell namespace describe` adds for a paused namespace.
+pub fn rows(name: &str, pause: PauseStatus) -> [(&'static str, String); 4] {
+    let caveat = if pause.exact { "" } else { " (not all messages were counted)" };
+    let (messages, schedules) = (plural(pause.messages_due, "message"), plural(pause.schedules_due, "schedule"));
+    [
+        ("paused", format!("nothing is delivered or fired until `dwell namespace resume {name}`")),
+        ("recovery point", format_time_ms(pause.recovery_point_ms)),
+        ("overdue", format!("{messages}, {schedules}{caveat}")),
+        ("expiring", format!("{} on resume{caveat}", plural(pause.messages_expiring, "message"))),
+    ]
+}
+
+/// Prints a notice if any namespaces are known to be paused.
+pub async fn print_notice(client: &Client, format: OutputFormat) {
+    let Ok(Ok(namespaces)) = tokio::time::timeout(LIST_TIMEOUT, client.list_namespaces()).await else { return };
+    let paused = namespaces.iter().filter(|namespace| namespace.paused).count();
+    if paused > 0 {
+        let remedy = "see `dwell namespace list`, then run `dwell cluster resume`";
+        output::notice(format, &format!("{} paused after a restore; {remedy}", plural(paused, "namespace")));
+    }
+}
+
+pub fn print_resumed(format: OutputFormat, name: &str, resumed: bool) -> anyhow::Result<()> {
+    let state = if resumed { "resumed" } else { "already running" };
+    output::print(format, format!("namespace {name}: {state}"), json!({ "namespace": name, "resumed": resumed }))
+}
+
+/// Resumes every namespace. If one fails, resumes the others and then fails.
+pub async fn resume_all(global: &GlobalArguments) -> anyhow::Result<()> {
+    if let Some(name) = global.named_namespace() {
+        anyhow::bail!(
+            "this command resumes all namespaces, but `{name}` is selected; omit --namespace and DWELL_NAMESPACE, or \
+             run `dwell namespace resume {name}`"
+        );
+    }
+    let client = &global.client()?;
+    // The listed `paused` flag is not used, because it is false while a namespace has no leader.
+    let mut calls = Vec::new();
+    for namespace in client.list_namespaces().await?.into_iter().filter(|namespace| !namespace.deleting) {
+        calls.push(async move { (client.resume_namespace(namespace.name.clone()).await, namespace.name) });
+    }
+    let results: Vec<_> = stream::iter(calls).buffered(CONCURRENCY).collect().await;
+    let mut failed = Vec::new();
+    for (result, name) in results {
+        match result {
+            Ok(resumed) => print_resumed(global.output, &name, resumed)?,
+            Err(error) => {
+                let value = json!({ "namespace": name, "error": error.to_string() });
+                output::print(global.output, format!("namespace {name}: {error}"), value)?;
+                failed.push(format!("`{name}`"));
+            }
+        }
+    }
+    anyhow::ensure!(failed.is_empty(), "these namespaces may still be paused: {}", failed.join(", "));
+    Ok(())
+}
