@@ -50,7 +50,6 @@ async fn get_shows_errors_snoozes_and_endings_of_a_reused_id() {
     assert_eq!(states, ["recalled", "acknowledged"]);
     let finished = shell.query("finished jobs --outcome acknowledged --limit 1").await;
     assert_eq!(finished[0]["id"], "a");
-    shell.run_failing("finished jobs --outcome delivered", "must end a job").await;
     shell.run_failing("recall jobs --message-id a", "already acknowledged").await;
 }
 

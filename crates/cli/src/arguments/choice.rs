@@ -5,7 +5,13 @@ use dwell_proto::enums::ApiEnum;
 
 /// Returns a parser for the values of `E`. Their comments in the proto are the help.
 pub fn one_of<E: ApiEnum>() -> impl TypedValueParser<Value = E> {
-    let choices = E::VALUES.iter().map(|it| PossibleValue::new(it.dashed).help(help(it.doc)));
+    one_of_matching(|_: E| true)
+}
+
+/// Like [`one_of`], but accepts only the values that pass `filter`.
+pub fn one_of_matching<E: ApiEnum>(filter: fn(E) -> bool) -> impl TypedValueParser<Value = E> {
+    let choices =
+        E::VALUES.iter().filter(|it| filter(it.value)).map(|it| PossibleValue::new(it.dashed).help(help(it.doc)));
     PossibleValuesParser::new(choices).map(|name| E::from_public_name(&name.replace('-', "_")).unwrap_or_default())
 }
 

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 use dwell_client::{BrowseOptions, Client, Error, ErrorReason, Forecast, MessageState, StoredMessage};
 use dwell_http::resources;
 use futures::{Stream, StreamExt, TryStreamExt as _};
@@ -31,7 +32,7 @@ pub struct BrowseArguments {
     #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with = "conditions")]
     message_id: Option<String>,
     /// Maximum number of messages to list
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: usize,
     /// Show message headers (always included in JSON output)
     #[arg(long)]

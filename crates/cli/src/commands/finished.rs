@@ -2,12 +2,13 @@
 
 use anyhow::ensure;
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 use dwell_client::{FinishedJob, HistoryEventKind};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
 use super::get::render::disposition_text;
-use crate::arguments::{GlobalArguments, ReadArguments, one_of};
+use crate::arguments::{GlobalArguments, ReadArguments, one_of_matching};
 use crate::output::render::value_name;
 use crate::output::{self, Listed, body_text};
 use crate::time::format_time_ms;
@@ -16,15 +17,18 @@ use crate::time::format_time_ms;
 pub struct FinishedArguments {
     /// Queue name
     queue: String,
-    /// Select jobs that ended this way, such as acknowledged, exhausted, rejected, expired or recalled (repeatable)
-    #[arg(long = "outcome", value_name = "OUTCOME", value_parser = one_of::<HistoryEventKind>())]
-    #[arg(hide_possible_values = true)]
+    /// Select jobs that ended this way (repeatable)
+    #[arg(long = "outcome", value_name = "OUTCOME", value_parser = one_of_matching(ends_job))]
     outcomes: Vec<HistoryEventKind>,
     /// Maximum number of jobs to list
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: usize,
     #[command(flatten)]
     read: ReadArguments,
+}
+
+fn ends_job(kind: HistoryEventKind) -> bool {
+    kind >= HistoryEventKind::Acknowledged
 }
 
 pub async fn run(global: &GlobalArguments, arguments: FinishedArguments) -> anyhow::Result<()> {
@@ -64,5 +68,19 @@ impl Listed<6> for FinishedJob {
 
     fn to_json(&self) -> Value {
         json!(resources::FinishedJob::from(self.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_of_zero_is_rejected_and_the_help_lists_only_valid_outcomes() {
+        let mut command = FinishedArguments::augment_args(clap::Command::new("finished"));
+        assert!(command.render_help().to_string().contains("evicted"));
+        let accepts = |flag: &str| command.clone().try_get_matches_from(["finished", "jobs", flag]).is_ok();
+        assert_eq!(["--limit=0", "--limit=1"].map(accepts), [false, true]);
+        assert_eq!(["--outcome=delivered", "--outcome=acknowledged"].map(accepts), [false, true]);
     }
 }
