@@ -19,6 +19,7 @@ test("a page loads each resource once, and polls only while it is visible", asyn
   expect(requests.sort()).toEqual([
     "cluster",
     "namespaces",
+    "pause",
     "queues/emails",
     "queues/emails/bindings",
     "queues/emails/consumers",

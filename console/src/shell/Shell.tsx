@@ -8,6 +8,7 @@ import { closeDialog, DialogOutlet } from "../ui/dialog";
 import { Notice } from "../ui/feedback";
 import { isAdministrator } from "../ui/Permitted";
 import { dismissToast, ToastOutlet } from "../ui/toast";
+import { PauseBanner } from "./PauseBanner";
 import { TopBar } from "./TopBar";
 
 const SECTIONS = [
@@ -61,6 +62,7 @@ export function Shell({ user, children }: RenderableProps<{ user?: string | null
             <strong>The cluster is not responding.</strong> This page shows earlier data, and will update automatically.
           </Notice>
         )}
+        <PauseBanner />
         {children}
       </main>
       <DialogOutlet />

@@ -84,10 +84,13 @@ const NAMESPACE_COLUMNS: Column<Namespace>[] = [
   {
     title: "Name",
     layout: "text",
-    cell: ({ name }) => (
-      <a href={href("/", { namespace: name })} target="_top">
-        {name}
-      </a>
+    cell: ({ name, paused }) => (
+      <>
+        <a href={href("/", { namespace: name })} target="_top">
+          {name}
+        </a>{" "}
+        {paused && <Badge tone="warning">Paused</Badge>}
+      </>
     ),
   },
   { title: "Leader", cell: ({ leader_id }) => (leader_id ? `Node ${leader_id}` : <Badge tone="danger">None</Badge>) },
