@@ -127,6 +127,18 @@ impl LocalCluster {
         join_all(self.responsive().map(LocalNode::poll_status)).await.into_iter().flatten().collect()
     }
 
+    /// Returns the largest value of a metric without labels on any running, unpaused node, or NaN if none exports it.
+    pub async fn metric_max(&self, name: &str) -> Result<f64, LocalClusterError> {
+        let mut largest = f64::NAN;
+        for node in self.responsive() {
+            let (_, text) = node.http_get("/metrics").await?;
+            let values =
+                text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
+            largest = values.fold(largest, f64::max);
+        }
+        Ok(largest)
+    }
+
     /// Kills all running nodes simultaneously and waits for them to exit.
     pub async fn kill_all(&self) -> Result<(), LocalClusterError> {
         let running: Vec<&LocalNode> = self.nodes.iter().filter(|node| node.is_running()).collect();

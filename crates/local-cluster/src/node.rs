@@ -151,17 +151,30 @@ impl LocalNode {
         std::fs::create_dir_all(&self.directory).map_err(file_error("create", &self.directory))?;
         let log = self.open_log()?;
         let errors = log.try_clone().map_err(file_error("write", &self.log_path()))?;
-        let child =
-            self.command().envs(environment.iter().copied()).stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
+        let child = self
+            .command()
+            .args(&self.arguments)
+            .envs(environment.iter().copied())
+            .stdin(Stdio::null())
+            .stdout(log)
+            .stderr(errors)
+            .spawn();
         let child = child.map_err(|source| LocalClusterError::Spawn { binary: self.binary.clone(), source })?;
         tracing::debug!(node = self.id, process = child.id(), "started");
         *process = Some(Process { child, paused: false });
         Ok(())
     }
 
+    /// Returns the `dwell backup restore` command that fills this node's data directory from the repository at `url`.
+    pub fn restore_command(&self, url: &str) -> Command {
+        let mut command = self.command();
+        // The options are those of `dwell server`.
+        command.args(["backup", "restore", url]).args(&self.arguments[1..]);
+        command
+    }
+
     fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
-        command.args(&self.arguments);
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"DWELL_") {
                 command.env_remove(name);
