@@ -32,6 +32,7 @@ mod placement;
 mod recall_races;
 mod replica_lifecycle;
 mod rolling_restart;
+mod s3;
 mod schedule_failover;
 mod snapshot_catch_up;
 mod stale_catalog;
