@@ -60,11 +60,12 @@ impl Network {
     /// Returns the IP address of a node or of the clients.
     pub fn address(&self, place: u64) -> Ipv4Addr {
         let host = if place == CLIENTS { CLIENTS_HOST } else { u8::try_from(place).unwrap_or(CLIENTS_HOST - 1) };
-        if self.switch.is_none() {
-            return Ipv4Addr::new(127, NETWORK[0], NETWORK[2], host);
-        }
-        let [first, second, third] = NETWORK;
-        Ipv4Addr::new(first, second, third, host)
+        host_address(host, self.is_switched())
+    }
+
+    /// Returns the IP address that the clients will have once the network exists.
+    pub fn clients_address(abilities: &Capabilities) -> Ipv4Addr {
+        host_address(CLIENTS_HOST, abilities.network.is_ok())
     }
 
     /// Returns true if traffic passes through the user-space switch. Network faults can only be injected in that case.
@@ -141,6 +142,11 @@ impl Drop for Network {
             }
         }
     }
+}
+
+fn host_address(host: u8, is_switched: bool) -> Ipv4Addr {
+    let [first, second, third] = NETWORK;
+    if is_switched { Ipv4Addr::new(first, second, third, host) } else { Ipv4Addr::new(127, first, third, host) }
 }
 
 fn namespace_name(node: NodeId) -> String {

@@ -31,6 +31,8 @@ pub enum BreakCommand {
     Suite(SuiteArguments),
     /// Run one cluster for a long time to detect resource leaks
     Soak(SoakArguments),
+    /// Destroy all nodes under load and faults, restore them from the archive, and check what is in effect
+    Disaster(DisasterArguments),
 }
 
 #[derive(Debug, Clone, Args)]
@@ -39,7 +41,7 @@ pub struct CheckArguments {
     pub directory: PathBuf,
 }
 
-/// Options shared by `run`, `suite` and `soak`.
+/// Options shared by the subcommands that start a cluster.
 #[derive(Debug, Clone, Args)]
 pub struct CommonArguments {
     /// Path to the `dwell` binary
@@ -118,6 +120,16 @@ pub struct SuiteArguments {
     /// Use a non-default namespace for the workload in every run (by default, only some runs do)
     #[arg(long)]
     pub namespaces: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct DisasterArguments {
+    #[command(flatten)]
+    pub common: CommonArguments,
+
+    /// Duration of the random faults that precede the bucket outage and the loss of the cluster
+    #[arg(long, default_value = "40s", value_parser = dwell_proto::duration::parse)]
+    pub time_limit: Duration,
 }
 
 #[derive(Debug, Clone, Args)]

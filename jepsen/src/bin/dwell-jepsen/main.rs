@@ -3,6 +3,7 @@
 
 mod arguments;
 mod check;
+mod disaster;
 mod outcome;
 mod run;
 mod scenarios;
@@ -57,6 +58,7 @@ async fn run_faults(command: &BreakCommand, sandbox: &Sandbox) -> anyhow::Result
     match command {
         BreakCommand::Run(arguments) => run::run(arguments, sandbox).await,
         BreakCommand::Suite(arguments) => suite::suite(arguments, sandbox).await,
+        BreakCommand::Disaster(arguments) => disaster::run(arguments, sandbox).await.map(|()| true),
         BreakCommand::Soak(arguments) => soak::soak(arguments, sandbox).await,
     }
 }

@@ -110,7 +110,7 @@ pub async fn once(common: &CommonArguments, planned: &PlannedRun, sandbox: &Sand
     begin(&recorder, common.nodes - u64::from(act.plan.count(Fault::Membership) > 0));
     let spares = act.plan.count(Fault::Membership).min(NEW_NODES_MAX);
     let has_watermark = Fault::all().iter().any(|fault| fault.needs_watermark() && act.plan.count(*fault) > 0);
-    let cast = Requirements { spares, spared: None, has_watermark };
+    let cast = Requirements { spares, has_watermark, ..Requirements::default() };
     let cluster = start(common, &planned.directory, planned.seed, cast, &recorder, sandbox).await?;
     act.perform(common, planned, &cluster, &recorder).await
 }
@@ -132,6 +132,8 @@ pub struct Requirements {
     pub spared: Option<NodeId>,
     /// Whether nodes reject publishes once their disk is half full. If `false`, the disks can fill completely.
     pub has_watermark: bool,
+    /// Additional environment variables for the servers.
+    pub environment: Vec<(&'static str, String)>,
 }
 
 /// Starts a cluster and waits until it is healthy.
@@ -139,7 +141,7 @@ pub async fn start(
     common: &CommonArguments,
     directory: &Path,
     seed: u64,
-    Requirements { spares, spared, has_watermark }: Requirements,
+    Requirements { spares, spared, has_watermark, environment }: Requirements,
     recorder: &Recorder,
     sandbox: &Sandbox,
 ) -> anyhow::Result<Arc<Cluster>> {
@@ -151,7 +153,7 @@ pub async fn start(
     let events = listen(recorder, directory)?;
     let disk_bytes = common.disk_mib << 20;
     let watermark_bytes = if has_watermark { watermark_bytes(disk_bytes) } else { 0 };
-    let options = ClusterOptions {
+    let mut options = ClusterOptions {
         binary: common.binary.clone(),
         nodes: common.nodes,
         spares,
@@ -166,6 +168,7 @@ pub async fn start(
             ("DWELL_DISK_FREE_WATERMARK_BYTES".into(), watermark_bytes.to_string().into()),
         ],
     };
+    options.environment.extend(environment.into_iter().map(|(name, value)| (name.into(), value.into())));
     let cluster = Cluster::start(options, sandbox, events).await?;
     let first = cluster.wait_recovered(UP_TIMEOUT, UP_TIMEOUT).await;
     anyhow::ensure!(first.missing.is_empty(), "the cluster failed to start: {}", first.missing.join(", "));
@@ -280,7 +283,7 @@ fn announce(sandbox: &Sandbox) {
 }
 
 /// Splits `selection` into supported and unsupported faults. Each unsupported fault is returned with an explanation.
-fn possible(selection: &Selection, sandbox: &Sandbox, binary: &Path) -> (Selection, Vec<(Fault, String)>) {
+pub fn possible(selection: &Selection, sandbox: &Sandbox, binary: &Path) -> (Selection, Vec<(Fault, String)>) {
     let mut not_run = Vec::new();
     let mut filter = |faults: &[Fault]| {
         let possible = faults.iter().copied().filter(|fault| match fault.possible(sandbox.abilities(), binary) {

@@ -61,7 +61,8 @@ async fn rewind(cluster: &Cluster, backup: &str) -> anyhow::Result<()> {
     let (mut handles, mut lease) = (publish_delayed(&client).await?, receive(&client).await?);
     for _ in 0..2 {
         client.delete_namespace(NAMESPACE).await?;
-        dwell(&["namespace", "restore", NAMESPACE, "--backup", backup])?;
+        dwell(&["namespace", "restore", NAMESPACE, "--from", backup])?;
+        dwell(&["namespace", "resume", NAMESPACE])?;
         let (new_handles, new_lease) = (publish_delayed(&client).await?, receive(&client).await?);
         let matched = recall(&client, &handles).await?;
         ensure!(matched == 0, "{matched} handles from before the restore recalled other messages");
