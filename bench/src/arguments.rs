@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::assignment::Kind;
 use crate::attacks::AttackArguments;
+use crate::backup::BackupArguments;
 use crate::console::ConsoleArguments;
 use crate::namespaces::NamespaceArguments;
 use crate::systems::{NODES, Programs};
@@ -41,6 +42,8 @@ pub enum Command {
     Namespaces(NamespaceArguments),
     /// Benchmark the web console: timeline latency, and the effect of open consoles on throughput
     Console(ConsoleArguments),
+    /// Benchmark backups to S3: the cost of the archive, the speed of replay, and the size of a second backup
+    Backup(BackupArguments),
     /// Generate tables and plots from earlier results
     Report(ReportArguments),
     /// Generate the load described on standard input

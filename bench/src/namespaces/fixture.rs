@@ -1,4 +1,4 @@
-//! The local cluster that the namespace and console benchmarks run against.
+//! The local cluster that the namespace, console and backup benchmarks run against.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,9 +48,20 @@ pub struct Fixture {
 impl Fixture {
     /// Starts a cluster with the given number of nodes.
     pub async fn start(dwell: &Path, nodes: usize, leaders: Leaders) -> anyhow::Result<Fixture> {
+        Fixture::start_with(dwell, nodes, leaders, &[]).await
+    }
+
+    /// Like [`Fixture::start`], with additional environment variables for every node.
+    pub async fn start_with(
+        dwell: &Path,
+        nodes: usize,
+        leaders: Leaders,
+        environment: &[(&str, String)],
+    ) -> anyhow::Result<Fixture> {
         let directory = tempfile::tempdir()?;
-        let options = LocalClusterOptions::new(dwell, nodes, directory.path())
+        let mut options = LocalClusterOptions::new(dwell, nodes, directory.path())
             .with_environment("DWELL_BALANCE_LEADERS", (leaders == Leaders::Balanced).to_string());
+        options.environment.extend(environment.iter().map(|(name, value)| (name.into(), value.into())));
         let cluster = LocalCluster::start(LocalClusterOptions { api: true, ..options }).await?;
         let client = Client::connect(cluster.client_addresses())?;
         // Wait until all nodes are reachable, because the cluster places namespaces only on reachable nodes.
