@@ -74,7 +74,7 @@ pub use client::incomplete_reads::IncompleteReads;
 pub use client::inventory::{
     BrowseOptions, BulkMutation, Filter, Mutation, MutationResult, NewTime, Selection, Target, TimelineOptions,
 };
-pub use client::namespaces::NamespaceSettings;
+pub use client::namespaces::{NamespaceSettings, RestorePart};
 pub use client::schedules::ScheduleDefinition;
 pub use client::transaction::Transaction;
 pub use config::login::{Login, Token};
@@ -86,6 +86,7 @@ pub use dwell_proto::duration;
 pub use dwell_proto::limits;
 pub use dwell_proto::rate;
 pub use dwell_proto::v1::GetErasureStatusResponse as ErasureStatus;
+pub use dwell_proto::v1::RestorePoint;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, AuthMethods, BackupBegin, BrowseMessagesResponse as BrowsePage, ClockStatus,
     ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,

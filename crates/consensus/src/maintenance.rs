@@ -4,5 +4,6 @@ pub mod backup;
 pub mod digest;
 pub mod erasure;
 pub mod reclaim;
+pub mod replay;
 pub mod scrub;
 pub mod salvage;

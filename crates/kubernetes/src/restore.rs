@@ -30,11 +30,10 @@ pub struct RestoreSource {
 
 impl RestoreSource {
     /// Opens the repository and finds the target in it.
-    pub(crate) async fn plan(&self) -> Result<(Repository, Plan), dwell_backup::Error> {
+    pub(crate) async fn plan(&self) -> Result<Plan, dwell_backup::Error> {
         let key = self.key_file.as_deref().map(Key::read).transpose()?;
         let repository = Repository::open(&self.location, key.as_ref()).await?;
-        let plan = repository.plan(&self.target).await?;
-        Ok((repository, plan))
+        repository.plan(&self.target).await
     }
 }
 
@@ -51,10 +50,9 @@ impl Restore {
     pub(crate) async fn run(&self, enrolment: Enrolment) -> anyhow::Result<()> {
         let context = || format!("cannot restore {} to {}", self.source.location, self.config.data_dir.display());
         let staging = stage(&self.config.data_dir).with_context(context)?;
-        let (repository, plan) = self.source.plan().await.with_context(context)?;
+        let plan = self.source.plan().await.with_context(context)?;
         let config = Config { data_dir: staging.clone(), ..self.config.clone() };
-        let restored =
-            dwell_server::offline::restore::restore(&repository, &plan, &config).await.with_context(context)?;
+        let restored = dwell_server::offline::restore::restore(&plan, &config).await.with_context(context)?;
         if !restored.omitted.is_empty() {
             tracing::warn!(namespaces = ?restored.omitted, "the repository lacks namespaces of the original cluster");
         }

@@ -1,4 +1,4 @@
 //! Operations on the data directory of a stopped node.
 
-pub mod backup;
+pub mod restore;
 pub mod salvage;

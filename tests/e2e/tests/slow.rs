@@ -29,6 +29,7 @@ mod node_authentication;
 mod operating_system;
 mod peer_trust;
 mod placement;
+mod point_in_time;
 mod recall_races;
 mod replica_lifecycle;
 mod rolling_restart;

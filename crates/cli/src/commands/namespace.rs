@@ -29,9 +29,10 @@ pub enum NamespaceCommand {
         #[command(flatten)]
         settings: SettingsArguments,
     },
-    /// Restore a backed-up namespace into a running cluster
+    /// Restore a namespace from a backup or an archive into a running cluster
     ///
-    /// Waits until all replicas have been created. Users are not restored.
+    /// Waits until all replicas have been created. Users are not restored. The namespace delivers nothing until you run
+    /// `dwell namespace resume`.
     Restore {
         /// Name for the restored namespace; must not already be in use
         name: String,
@@ -124,9 +125,14 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
         }
         NamespaceCommand::Restore { name, source, zones, settings } => {
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
-            let namespace = source.restore(&client, &name, settings, format, global.timeout).await?;
-            let text = format!("namespace {name}: restored on {}", placement_text(&namespace));
-            output::print(format, text, namespace.to_json())
+            let (namespace, recovery_point_ms) = source.restore(&client, &name, settings, global).await?;
+            let (point, nodes) = (format_time_ms(recovery_point_ms.cast_signed()), placement_text(&namespace));
+            let text = format!(
+                "namespace {name}: restored as of {point} on {nodes}; paused until `dwell namespace resume {name}`"
+            );
+            let mut value = namespace.to_json();
+            value["recovery_point"] = json!(point);
+            output::print(format, text, value)
         }
         NamespaceCommand::Update { name, settings } => {
             let settings = settings.settings();

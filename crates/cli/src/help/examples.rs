@@ -134,7 +134,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Show a namespace's usage and quotas", "dwell namespace describe shop"),
     ("Start deliveries in a restored namespace", "dwell namespace resume shop"),
     ("Change a quota", "dwell namespace update shop --queues-max 500"),
-    ("Restore a namespace under a new name", "dwell namespace restore shop-copy --backup ./backup --from shop"),
+    ("Restore a namespace under a new name", "dwell namespace restore shop-copy --from ./backup --source shop"),
     ("Delete a namespace and everything in it", "dwell namespace delete shop"),
     ("Run a single node", "dwell server"),
     ("Run a node with a configuration file", "dwell server --config dwell.toml"),

@@ -14,8 +14,38 @@ use crate::types::error::Error;
 
 /// The time allowed for a new namespace to elect a leader.
 const CREATE_WAIT: Duration = Duration::from_secs(20);
-/// The minimum throughput assumed when computing the timeout for a restore.
-const RESTORED_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+/// The time allowed for a restore. The duration of a replay is not known in advance.
+const RESTORE_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
+/// The maximum amount of data in one request of a restore.
+const RESTORE_REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// A part of the data for [`Client::restore_namespace`], in the order of the variants.
+#[derive(Debug, Clone)]
+pub enum RestorePart {
+    /// A chunk of the base.
+    Chunk(Bytes),
+    /// The next archived log entry.
+    Entry(Bytes),
+    /// The end marker. The cluster discards an upload that lacks it.
+    End,
+}
+
+impl RestorePart {
+    /// Splits the part into requests that the server accepts.
+    fn split(self) -> Vec<Part> {
+        let (mut data, last): (Bytes, fn(Bytes) -> Part) = match self {
+            RestorePart::Chunk(data) => (data, Part::Chunk),
+            RestorePart::Entry(data) => (data, Part::Entry),
+            RestorePart::End => return vec![Part::End(v1::RestoreEnd {})],
+        };
+        let mut parts = Vec::new();
+        while data.len() > RESTORE_REQUEST_BYTES_MAX {
+            parts.push(Part::Prefix(data.split_to(RESTORE_REQUEST_BYTES_MAX)));
+        }
+        parts.push(last(data));
+        parts
+    }
+}
 
 /// Settings for creating or updating a namespace.
 ///
@@ -111,10 +141,9 @@ impl Client {
         self.core.call(Policy { server_wait: CREATE_WAIT, ..Policy::DECLARE }, message).await.result
     }
 
-    /// Creates a namespace from a backup.
+    /// Creates a paused namespace from a backup or an archive.
     ///
-    /// `manifest` comes from the backup's [`v1::BackupBegin`], and `bytes` is the total size of the backup's chunks.
-    /// Each call to `chunks` must return a stream of the entire backup. This method completes once the namespace
+    /// Each call to `parts` must return a stream of all the data. This method completes once the namespace
     /// accepts requests on one node; the other replicas are added afterward.
     ///
     /// # Errors
@@ -123,19 +152,19 @@ impl Client {
     /// - [`Error::InvalidArgument`] if the backup is incomplete or corrupt.
     /// - [`Error::Unknown`] if the call was interrupted. It is not retried.
     /// - Any other error from [`Client::create_namespace`].
-    pub async fn restore_namespace<S: Stream<Item = v1::BackupChunk> + Send + 'static>(
+    pub async fn restore_namespace<S: Stream<Item = RestorePart> + Send + 'static>(
         &self,
         name: impl Into<String>,
         settings: NamespaceSettings,
-        (manifest, bytes): (Bytes, u64),
-        chunks: impl Fn() -> S,
+        point: v1::RestorePoint,
+        parts: impl Fn() -> S,
     ) -> Result<v1::Namespace, Error> {
-        let begin = v1::RestoreBegin { namespace: Some(settings.creation(name.into())), manifest };
+        let begin = v1::RestoreBegin { namespace: Some(settings.creation(name.into())), point: Some(point) };
         // The restore request is never retried, so first make a retryable call to locate the leader.
         self.describe_namespace(DEFAULT_NAMESPACE).await?;
-        let server_wait = CREATE_WAIT + Duration::from_secs(bytes / RESTORED_BYTES_PER_SECOND_MIN);
-        let outcome = self.core.call_with(Policy { server_wait, ..Policy::ONCE }, || {
-            let parts = stream::iter([Part::Begin(begin.clone())]).chain(chunks().map(Part::Chunk));
+        let outcome = self.core.call_with(Policy { server_wait: RESTORE_WAIT, ..Policy::ONCE }, || {
+            let parts =
+                stream::iter([Part::Begin(begin.clone())]).chain(parts().flat_map(|part| stream::iter(part.split())));
             tonic::Request::new(MessageStream::new(
                 parts.map(|part| Ok(v1::RestoreNamespaceRequest { part: Some(part) })),
             ))

@@ -1,6 +1,6 @@
 //! Restores a backup as the first replica of a new namespace, on a running node.
 //!
-//! The backup's files are installed as a state store under a random ID, called the *origin*. The namespace is then
+//! The base and log are replayed into a state store under a random ID, called the *origin*. The namespace is then
 //! added to the catalog with that origin and with this node as its only initial node. This node's [replica
 //! manager](crate::hosting) starts a replica from the restored store, and the other replicas are added afterward.
 //!
@@ -16,16 +16,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dwell_consensus::maintenance::backup::{covered, first_applied};
-use dwell_consensus::raft::codec::CodecError;
+use dwell_consensus::maintenance::backup::first_applied;
+use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
+use dwell_consensus::raft::codec::{COUNT_MAX, CodecError};
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{NodeAddress, NodeId};
-use dwell_machine::{Command, Identify, Machine, StoreError, bootstrap_namespace};
+use dwell_machine::{Command, Identify, Machine, StoreError, bootstrap_namespace, pause_restored};
 use dwell_metrics::RegistryExt as _;
-use dwell_proto::v1::BackupChunk;
+use dwell_proto::v1::RestorePoint;
 use dwell_storage::corruption::CorruptionSignal;
 use dwell_storage::data_directory::replicas::ReplicaDirectories;
-use dwell_storage::snapshot::{SnapshotError, SnapshotReceiver};
+use dwell_storage::snapshot::SnapshotError;
 use dwell_storage::state::{StateError, StateResources, StateStore};
 use prometheus::{IntCounterVec, Registry};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
@@ -37,6 +38,10 @@ use crate::namespaces::cluster_view::ClusterView;
 const AHEAD_MS_MAX: u64 = 60_000;
 /// The delay before a failed proposal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The maximum size of a chunk or log entry. A node holds only one at a time.
+const ITEM_BYTES_MAX: usize = 256 << 20;
+/// The highest accepted log index of a base, which leaves room for the log to grow.
+const BASE_INDEX_MAX: u64 = COUNT_MAX / 2;
 const COMPLETED: &str = "completed";
 const FAILED: &str = "failed";
 
@@ -44,7 +49,7 @@ const FAILED: &str = "failed";
 #[derive(Debug, thiserror::Error)]
 pub enum NamespaceRestoreError {
     /// The stream's requests are incomplete or in the wrong order.
-    #[error("the first request must contain `begin` with a `namespace`, and later requests must contain `chunk`")]
+    #[error("the upload must consist of `begin` with `namespace` and `point`, whole chunks and entries, and `end`")]
     OutOfOrder,
     /// The client stopped sending data during the upload.
     #[error("upload timed out: no backup data received for {0:?}")]
@@ -52,15 +57,24 @@ pub enum NamespaceRestoreError {
     /// The namespace already exists. A restore never overwrites data.
     #[error("namespace `{0}` already exists; restore under a different name")]
     Exists(String),
-    /// The files do not match the manifest or could not be written.
-    #[error("failed to receive the backup's files: {0}")]
-    Files(#[from] SnapshotError),
-    /// The files do not form a valid state store.
-    #[error("failed to load the backup's state store: {0}")]
+    /// A chunk or log entry exceeds the size limit.
+    #[error("a chunk or log entry must be at most {ITEM_BYTES_MAX} bytes")]
+    TooLarge,
+    /// The log index of the base is out of range.
+    #[error("`base_index` must be at most {BASE_INDEX_MAX} (got {0})")]
+    BaseIndex(u64),
+    /// The base could not be loaded, or the log could not be applied to it.
+    #[error("failed to restore the uploaded data: {0}")]
+    Replay(#[from] ReplayError),
+    /// The state store could not be written.
+    #[error("failed to write the restored state: {0}")]
     State(#[from] StateError),
-    /// The backup's last applied log ID could not be decoded.
-    #[error("failed to decode the backup's log position: {0}")]
-    Applied(#[from] CodecError),
+    /// The first snapshot could not be written.
+    #[error("failed to create a snapshot of the restored state: {0}")]
+    Snapshot(#[from] SnapshotError),
+    /// The new group's membership is invalid.
+    #[error(transparent)]
+    Membership(#[from] CodecError),
     /// The backup's records are unreadable or have an unsupported format.
     #[error("failed to read the backup's data: {0}")]
     Rows(#[from] StoreError),
@@ -89,12 +103,23 @@ struct Inner {
     outcomes: IntCounterVec,
 }
 
+/// The kind of data in one request of an upload.
+pub enum Piece {
+    /// Leading bytes of the next chunk or entry.
+    Prefix,
+    /// A chunk of the base, or its remainder.
+    Chunk,
+    /// A log entry, or its remainder.
+    Entry,
+}
+
 /// A backup that is being received.
 pub struct PendingRestore {
     // Dropping the guard allows the files to be deleted, so they must be closed first. Fields are dropped in
     // declaration order, so `guard` must come last.
-    receiver: SnapshotReceiver,
-    state: StateStore,
+    replay: Box<Replay>,
+    prefix: Vec<u8>,
+    recovery_point_ms: u64,
     guard: RestoreGuard,
 }
 
@@ -153,16 +178,19 @@ impl Restorer {
         Ok(restorer)
     }
 
-    /// Waits for any other restore to finish, then starts receiving the files listed in `manifest`.
-    pub async fn begin(&self, manifest: Bytes) -> Result<PendingRestore, NamespaceRestoreError> {
+    /// Waits for any other restore to finish, then starts receiving the data for `point`.
+    pub async fn begin(&self, point: RestorePoint) -> Result<PendingRestore, NamespaceRestoreError> {
+        if point.base_index > BASE_INDEX_MAX {
+            return Err(NamespaceRestoreError::BaseIndex(point.base_index));
+        }
         let _guard = self.0.guard.clone().lock_owned().await;
         let guard =
             RestoreGuard { origin: rand::random::<u64>().max(1), is_completed: false, restorer: self.clone(), _guard };
         on_disk(move || {
             let Inner { directories, resources, .. } = &*guard.restorer.0;
             let state = StateStore::open(&directories.restored_path(guard.origin), resources)?;
-            let receiver = SnapshotReceiver::new(state.snapshot_directory(), manifest)?;
-            Ok(PendingRestore { receiver, state, guard })
+            let replay = Box::new(Replay::new(state, LogCursor::new(point.base_index, point.until_ms)));
+            Ok(PendingRestore { replay, prefix: Vec::new(), recovery_point_ms: point.recovery_point_ms, guard })
         })
         .await
     }
@@ -191,28 +219,37 @@ impl Restorer {
 }
 
 impl PendingRestore {
-    /// Writes one chunk of a backup file.
-    pub async fn write(mut self, chunk: BackupChunk) -> Result<PendingRestore, NamespaceRestoreError> {
+    /// Processes the data of one request.
+    pub async fn write(mut self, piece: Piece, data: Bytes) -> Result<PendingRestore, NamespaceRestoreError> {
         on_disk(move || {
-            self.receiver.check_space(u64::MAX)?;
-            self.receiver.write(&chunk.file, chunk.offset, &chunk.data)?;
+            if self.prefix.len() + data.len() > ITEM_BYTES_MAX {
+                return Err(NamespaceRestoreError::TooLarge);
+            }
+            self.prefix.extend_from_slice(&data);
+            match piece {
+                Piece::Prefix => {}
+                Piece::Chunk => self.replay.import(&Bytes::from(std::mem::take(&mut self.prefix)))?,
+                Piece::Entry => self.replay.apply(Bytes::from(std::mem::take(&mut self.prefix)))?,
+            }
             Ok(self)
         })
         .await
     }
 
-    /// Verifies all received files and durably installs them as the state store of a new Raft group. This node is the
-    /// group's only voter.
+    /// Durably turns the replayed state into that of a new, paused Raft group. This node is the group's only voter.
     pub async fn finish(self, node_id: NodeId, address: NodeAddress) -> Result<RestoreGuard, NamespaceRestoreError> {
         on_disk(move || {
-            let (guard, mut state) = (self.guard, self.state);
-            let snapshot = self.receiver.finish()?;
-            state.install(&snapshot)?;
+            let guard = self.guard;
+            let (mut state, index) = self.replay.finish();
+            if !self.prefix.is_empty() {
+                return Err(NamespaceRestoreError::OutOfOrder);
+            }
             let Inner { cluster_view, directories, .. } = &*guard.restorer.0;
             let system = cluster_view.system();
             let newest_format = state.resources().newest_format();
             bootstrap_namespace(&mut state, newest_format, system.clock.status().settings)?;
-            state.commit(&first_applied(covered(&snapshot)?.index, BTreeMap::from([(node_id, address)]))?)?;
+            pause_restored(&mut state, newest_format, self.recovery_point_ms)?;
+            state.commit(&first_applied(index, BTreeMap::from([(node_id, address)]))?)?;
             let machine = Machine::open_supporting(&state, newest_format)?;
             if !system.proposer.supports_format(machine.command_format_applied()) {
                 return Err(NamespaceRestoreError::TooNew(machine.command_format_applied()));
@@ -222,7 +259,7 @@ impl PendingRestore {
                 return Err(NamespaceRestoreError::Ahead(ahead_ms / 1000));
             }
             state.flush()?;
-            // Build a new snapshot, because the snapshot in the backup refers to the original group's Raft log.
+            // The group has no log, so the other replicas start from this snapshot.
             state.snapshot_builder().build()?;
             directories.sync_restored()?;
             Ok(guard)

@@ -220,11 +220,17 @@ impl Fresh {
     }
 
     pub async fn restore(&self, from: &Path, node: u64) -> Result<Value, String> {
+        self.restore_with(from, node, &[]).await
+    }
+
+    /// Like [`Fresh::restore`], with additional command-line flags.
+    pub async fn restore_with(&self, from: &Path, node: u64, flags: &[&str]) -> Result<Value, String> {
         let data = self.data(node);
         let mut arguments = ["restore", from.to_str().unwrap(), "--data-dir", data.to_str().unwrap(), "--node-id"]
             .map(str::to_owned)
             .to_vec();
         arguments.push(node.to_string());
+        arguments.extend(flags.iter().copied().map(str::to_owned));
         for member in self.cluster.nodes() {
             let (id, peer, client) = (member.id(), member.peer_address(), member.client_address());
             arguments.extend(["--member".to_owned(), format!("{id}={peer},{client}")]);
@@ -241,33 +247,41 @@ impl Fresh {
         self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
         Client::connect_with(self.cluster.client_addresses(), patient()).unwrap()
     }
+
+    /// Starts the nodes and resumes every namespace that is paused.
+    pub async fn start_and_resume(&self) -> Client {
+        let client = self.start().await;
+        for namespace in client.list_namespaces().await.unwrap() {
+            client.resume_namespace(namespace.name.as_str()).await.unwrap();
+        }
+        client
+    }
 }
 
-/// Checks that a restore is refused if a table file is corrupt or truncated, or if the `BACKUP` file is missing. Each
-/// error must name the file, and nothing may be restored.
+/// Returns the entries of a directory, or none if it does not exist.
+pub fn files_in(directory: &Path) -> Vec<PathBuf> {
+    std::fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+}
+
+/// Checks that a restore is refused if a chunk or the manifest is corrupt or truncated. Each error must name the object,
+/// and nothing may be restored.
 async fn check_incomplete_backups_are_refused(directory: &Path, fresh: &Fresh) {
-    let tables = std::fs::read_dir(directory.join("snapshot")).unwrap().map(|entry| entry.unwrap().path());
-    let table = tables.into_iter().find(|path| path.extension().is_some_and(|name| name == "sst")).unwrap();
-    let name = table.file_name().unwrap().to_str().unwrap();
-    let whole = std::fs::read(&table).unwrap();
-    let mut flipped = whole.clone();
-    flipped[whole.len() / 2] ^= 0x10;
-    for corrupt in [flipped, whole[..whole.len() - 1].to_vec()] {
-        std::fs::write(&table, corrupt).unwrap();
-        for refused in [verify(directory).await.unwrap_err(), fresh.restore(directory, 1).await.unwrap_err()] {
-            assert!(refused.contains(name), "{name}: {refused}");
+    for kind in ["backups/chunks", "backups/manifests"] {
+        let object = files_in(&directory.join(kind)).remove(0);
+        let name = object.file_name().unwrap().to_str().unwrap();
+        let whole = std::fs::read(&object).unwrap();
+        let mut flipped = whole.clone();
+        flipped[whole.len() / 2] ^= 0x10;
+        for corrupt in [flipped, whole[..whole.len() - 1].to_vec()] {
+            std::fs::write(&object, corrupt).unwrap();
+            for refused in [verify(directory).await.unwrap_err(), fresh.restore(directory, 1).await.unwrap_err()] {
+                assert!(refused.contains(name), "{name}: {refused}");
+            }
+            assert!(files_in(&fresh.data(1)).is_empty(), "the failed restore left files behind");
         }
-        assert_eq!(std::fs::read_dir(fresh.data(1)).unwrap().count(), 0, "the failed restore left files behind");
+        std::fs::write(&object, whole).unwrap();
     }
-    std::fs::write(&table, whole).unwrap();
-    let end = directory.join("BACKUP");
-    let hidden = directory.join("hidden");
-    std::fs::rename(&end, &hidden).unwrap();
-    for refused in [verify(directory).await.unwrap_err(), fresh.restore(directory, 1).await.unwrap_err()] {
-        assert!(refused.contains("has no BACKUP file"), "{refused}");
-    }
-    std::fs::rename(&hidden, &end).unwrap();
-    assert_eq!(verify(directory).await.unwrap()["outcome"], "whole");
+    assert_eq!(verify(directory).await.unwrap()["outcome"], "intact");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -289,16 +303,14 @@ async fn a_restored_cluster_has_everything_confirmed_before_the_backup() {
     let published_meanwhile = load.ids(|_, confirmed| (started..ended).contains(&confirmed)).len();
     assert!(published_meanwhile > 0, "publishing should continue during the backup");
     println!(
-        "backup of index {}: {} files, {} bytes, took {:?}; {published_meanwhile} messages confirmed during the \
+        "backup of {} bytes, took {:?}; {published_meanwhile} messages confirmed during the \
          backup, longest confirm gap {:?} ({:?} in an equal period before it)",
-        made["index"],
-        made["files"],
         made["bytes"],
         ended - started,
         load.longest_gap(started, ended),
         load.longest_gap(started - (ended - started).min(started - before), started),
     );
-    check_created(&old, &directory, &to, &made, started).await;
+    check_created(&old, &directory, &made, started).await;
     // These later changes must not appear in the backup.
     publish(&client, (0..100).map(|id| numbered(KEPT, AFTERWARDS + id)).collect()).await;
     acknowledge(&client.receive(KEPT, 100, WAIT).await.unwrap()).await;
@@ -314,11 +326,11 @@ async fn a_restored_cluster_has_everything_confirmed_before_the_backup() {
     let restoring = Instant::now();
     for node in 1..=3 {
         let restored = fresh.restore(&to, node).await.unwrap();
-        assert_eq!((&restored["outcome"], &restored["index"]), (&"restored".into(), &made["index"]));
+        assert_eq!((&restored["outcome"], &restored["recovery_point"]), (&"restored".into(), &made["recovery_point"]));
     }
     let refused = fresh.restore(&to, 2).await.unwrap_err();
     assert!(refused.contains("is not empty"), "second restore: {refused}");
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     println!("three nodes were restored and ready in {:?}", restoring.elapsed());
 
     check_times(&client, &due).await;
@@ -327,18 +339,23 @@ async fn a_restored_cluster_has_everything_confirmed_before_the_backup() {
     check_cluster(&fresh, &client, &old_id).await;
 }
 
-/// Checks the summary and metrics of a new backup. Also checks that the leader can create a backup, and that the
-/// command rejects a non-empty directory or an unknown node.
-async fn check_created(old: &LocalCluster, directory: &TempDir, to: &Path, made: &Value, started: Instant) {
+/// Checks the metrics of a new backup. Also checks that the leader can create a backup, and that the
+/// command rejects an unknown node.
+async fn check_created(old: &LocalCluster, directory: &TempDir, made: &Value, started: Instant) {
     let leader = old.leader(READY_TIMEOUT).await.unwrap();
-    let from = made["node_id"].as_u64().unwrap();
+    let has_sent = async |node: u64| {
+        let (_, text) = old.node(node).unwrap().http_get("/metrics").await.unwrap();
+        text.contains("dwell_backups_total{outcome=\"completed\"} 1")
+    };
+    let mut from = leader;
+    until("a node has counted the backup", async || {
+        from = from % 3 + 1;
+        has_sent(from).await
+    })
+    .await;
     assert_ne!(from, leader, "a follower should create the backup");
-    let verified = verify(to).await.unwrap();
-    assert_eq!((&verified["outcome"], &verified["bytes"]), (&"whole".into(), &made["bytes"]));
-    let refused = create(to, &old.client_addresses(), None).await.unwrap_err();
-    assert!(refused.contains("is not empty"), "{refused}");
-    let from_leader = create(&directory.path().join("from-leader"), &old.client_addresses(), Some(leader)).await;
-    assert_eq!(from_leader.unwrap()["node_id"], leader);
+    create(&directory.path().join("from-leader"), &old.client_addresses(), Some(leader)).await.unwrap();
+    until("the leader has counted its backup", async || has_sent(leader).await).await;
     let refused = create(&directory.path().join("from-nobody"), &old.client_addresses(), Some(99)).await.unwrap_err();
     assert!(refused.contains("node 99 is not a member"), "{refused}");
     let (_, text) = old.node(from).unwrap().http_get("/metrics").await.unwrap();
@@ -421,7 +438,7 @@ async fn check_cluster(fresh: &Fresh, client: &Client, old_id: &str) {
     fresh.cluster.node(leader).unwrap().kill().await.unwrap();
     publish(client, vec![numbered(KEPT, AFTERWARDS)]).await;
     fresh.cluster.kill_all().await.unwrap();
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     let kept = take_all(&client, KEPT, 1).await;
     assert_eq!(kept.into_keys().collect::<Vec<_>>(), [AFTERWARDS]);
     let digest = client.digest().await.unwrap();
@@ -434,8 +451,7 @@ async fn small_backup(to: &Path) {
     let client = old.client();
     client.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
     publish(&client, (0..100).map(|id| numbered(KEPT, id)).collect()).await;
-    let made = create(to, &old.client_addresses(), None).await.unwrap();
-    assert_eq!(made["node_id"], 1, "the only node should create the backup");
+    create(to, &old.client_addresses(), None).await.unwrap();
     old.kill_all().await.unwrap();
 }
 
@@ -446,7 +462,7 @@ async fn a_restored_single_node_accepts_new_members() {
     small_backup(&to).await;
     let mut fresh = Fresh::new(1);
     fresh.restore(&to, 1).await.unwrap();
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     let added = fresh.cluster.add_node().unwrap();
     let node = fresh.cluster.node(added).unwrap();
     node.start().unwrap();
@@ -462,7 +478,7 @@ async fn a_client_outlives_two_restores_and_its_old_ids_match_nothing_new() {
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let to = directory.path().join("one");
     let fresh = Fresh::new(1);
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     for queue in [KEPT, LATER, JOBS] {
         client.declare_queue(queue, QueueSettings::default()).await.unwrap();
     }
@@ -491,7 +507,7 @@ async fn a_client_outlives_two_restores_and_its_old_ids_match_nothing_new() {
         fresh.cluster.kill_all().await.unwrap();
         std::fs::remove_dir_all(fresh.data(1)).unwrap();
         fresh.restore(&to, 1).await.unwrap();
-        fresh.start().await;
+        fresh.start_and_resume().await;
         let mut new = client.receive(KEPT, 1, WAIT).await.unwrap();
         new.push(tokio::time::timeout(WAIT, consumer.next()).await.unwrap().unwrap().unwrap());
         assert_eq!(new.len(), 2);
@@ -530,7 +546,7 @@ async fn an_unrestored_member_reports_it_and_can_be_restored_later() {
     assert!(log.contains("cannot safely rejoin cluster"), "{log}");
     std::fs::remove_dir_all(fresh.data(3)).unwrap();
     fresh.restore(&to, 3).await.unwrap();
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     assert!(client.digest().await.unwrap().is_equal());
     assert_eq!(take_all(&client, KEPT, 100).await.len(), 100);
 }
@@ -548,7 +564,7 @@ async fn a_partially_restored_data_directory_is_rejected() {
     let log = std::fs::read_to_string(node.log_path()).unwrap();
     assert!(log.contains("empty the directory and restore again"), "{log}");
     fresh.restore(&to, 1).await.unwrap();
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     assert_eq!(take_all(&client, KEPT, 100).await.len(), 100);
 }
 
@@ -570,7 +586,7 @@ async fn setting_cluster_time_repairs_a_backup_with_a_future_clock() {
     for node in 1..=3 {
         fresh.restore(&to, node).await.unwrap();
     }
-    let client = fresh.start().await;
+    let client = fresh.start_and_resume().await;
     let mut seen = None;
     until("the clocks agree", async || {
         seen = leader_status(&client).await.clock.filter(|clock| clock.error_us.is_some());
@@ -592,7 +608,7 @@ async fn setting_cluster_time_repairs_a_backup_with_a_future_clock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_was_signed_with_another_key_is_not_restored() {
+async fn a_backup_that_was_encrypted_with_another_key_is_not_restored() {
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let [to, data, right, wrong] =
         ["backup", "data", "right", "wrong"].map(|name| directory.path().join(name).display().to_string());
@@ -604,7 +620,7 @@ async fn a_backup_that_was_signed_with_another_key_is_not_restored() {
     backup(&["create", "--to", &to, "--key-file", &right, "--server", &cluster.client_addresses()[0]]).await.unwrap();
     for command in [&["verify", &to][..], &["restore", &to, "--data-dir", &data]] {
         let refused = backup(&[command, &["--key-file", &wrong]].concat()).await.unwrap_err();
-        assert!(refused.contains("signed with a different key") && !Path::new(&data).exists(), "{refused}");
+        assert!(refused.contains("different key") && !Path::new(&data).exists(), "{refused}");
         backup(&[command, &["--key-file", &right]].concat()).await.unwrap();
     }
 }
@@ -622,7 +638,7 @@ async fn a_single_node_is_restored_with_the_addresses_from_its_flags() {
     let (peer, client) = (node.peer_address().to_string(), node.client_address().to_string());
     backup(&["restore", to, "--data-dir", &data, "--peer-address", &peer, "--client-address", &client]).await.unwrap();
 
-    let members = leader_status(&fresh.start().await).await.members;
+    let members = leader_status(&fresh.start_and_resume().await).await.members;
     let recorded: Vec<_> = members.into_iter().map(|member| (member.peer_address, member.client_address)).collect();
     assert_eq!(recorded, [(peer, client)]);
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
+use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings, RestorePoint};
 use dwell_local_cluster::{LocalCluster, LocalNode};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, patient, until};
 use futures::stream;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command_line::Shell;
-use crate::slow::backup::{Fresh, backup};
+use crate::slow::backup::{Fresh, backup, files_in};
 use crate::slow::corrupt_files::{flip_in_snapshots, roll_back_state};
 
 const QUEUE: &str = "kept";
@@ -118,28 +118,30 @@ async fn all_namespaces_restore_into_a_cluster_of_any_size() {
     let (to, all) = (directory.path().join("all"), NAMESPACES.map(|(name, _)| name));
     // Node 1 hosts only some of the namespaces.
     let made = create(&old, &to, &["--node", "1"]).await.unwrap();
-    assert_eq!(names(&made["namespaces"]), all);
+    assert_eq!(BTreeSet::from_iter(names(&made["namespaces"])), all.into_iter().chain(["default"]).collect());
     old.kill_all().await.unwrap();
 
     let three = Fresh::new(3);
-    let (part, aside) = (to.join("namespaces/c"), directory.path().join("aside"));
-    std::fs::rename(&part, &aside).unwrap();
-    for refused in [backup(&["verify", to.to_str().unwrap()]).await, three.restore(&to, 1).await] {
-        assert!(refused.as_ref().is_err_and(|refused| refused.contains("namespaces/c")), "{refused:?}");
+    // A node also checks the namespaces that it will not host.
+    for chunk in files_in(&to.join("backups/chunks")) {
+        let aside = directory.path().join("aside");
+        std::fs::rename(&chunk, &aside).unwrap();
+        let refused = three.restore(&to, 1).await.unwrap_err();
+        assert!(refused.contains(chunk.file_name().unwrap().to_str().unwrap()), "{refused}");
+        std::fs::rename(&aside, &chunk).unwrap();
     }
-    std::fs::rename(&aside, &part).unwrap();
     for node in 1..=3 {
         let restored = three.restore(&to, node).await.unwrap();
-        assert_eq!(restored["restored"]["namespaces"], json!({ "a": [1], "b": [2], "c": [3], "wide": [1, 2, 3] }));
+        assert_eq!(restored["namespaces"], json!({ "a": [1], "b": [2], "c": [3], "wide": [1, 2, 3] }));
     }
-    let client = three.start().await;
+    let client = three.start_and_resume().await;
     check_namespaces(&client, &all).await;
     wait_for_equal_digests(&client, "wide").await;
     drop(three);
 
     let mut one = Fresh::new(1);
     one.restore(&to, 1).await.unwrap();
-    let client = one.start().await;
+    let client = one.start_and_resume().await;
     check_namespaces(&client, &all).await;
     add_two_nodes(&mut one.cluster, &client).await;
     wait_for_equal_digests(&client, "wide").await;
@@ -152,18 +154,18 @@ async fn an_unavailable_namespace_prevents_only_full_backups() {
     let host = old.client().describe_namespace("b").await.unwrap().node_ids[0];
     old.node(host).unwrap().stop().await.unwrap();
     let refused = create(&old, &all, &[]).await.unwrap_err();
-    assert!(refused.contains("namespace `b`") && !all.join("BACKUP").exists(), "{refused}");
-    assert_eq!(create(&old, &wide, &["--namespace", "wide"]).await.unwrap()["namespace"], "wide");
+    assert!(refused.contains("namespace `b`") && files_in(&all.join("backups/manifests")).is_empty(), "{refused}");
+    assert_eq!(names(&create(&old, &wide, &["--namespace", "wide"]).await.unwrap()["namespaces"]), ["wide"]);
     create(&old, &default, &["--namespace", "default"]).await.unwrap();
     old.kill_all().await.unwrap();
 
     let fresh = Fresh::new(1);
     fresh.restore(&wide, 1).await.unwrap();
-    check_messages(&fresh.start().await, "wide").await;
+    check_messages(&fresh.start_and_resume().await, "wide").await;
     let fresh = Fresh::new(1);
     let restored = fresh.restore(&default, 1).await.unwrap();
-    assert_eq!(restored["restored"]["omitted"], json!(NAMESPACES.map(|(name, _)| name)));
-    check_namespaces(&fresh.start().await, &[]).await;
+    assert_eq!(restored["omitted"], json!(NAMESPACES.map(|(name, _)| name)));
+    check_namespaces(&fresh.start_and_resume().await, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,14 +174,14 @@ async fn a_namespace_restores_under_a_new_name_into_a_running_cluster() {
     let (client, shell) = (cluster.client(), Shell { servers: cluster.client_addresses() });
     let to = directory.path().join("all");
     create(&cluster, &to, &[]).await.unwrap();
-    let restore = |what: &str| format!("namespace restore {what} --backup {}", to.display());
+    let restore = |what: &str| format!("namespace restore {what} --from {}", to.display());
 
     shell.run_failing(&restore("wide"), "namespace `wide` already exists").await;
     shell.run_failing(&restore("default"), "namespace `default` already exists").await;
-    shell.run_failing(&restore("copy"), "--from (available: default, a, b, c, wide)").await;
-    shell.run_failing(&restore("copy --from a --replicas 5"), "`replicas` is 5, but only 3").await;
-    let manifest = (client.create_backup(None).await.unwrap().begin.manifest, 0);
-    let cut_short = client.restore_namespace("copy", NamespaceSettings::default(), manifest, stream::empty).await;
+    shell.run_failing(&restore("copy"), "select a namespace with --source").await;
+    shell.run_failing(&restore("copy --source a --replicas 5"), "`replicas` is 5, but only 3").await;
+    let point = RestorePoint::default();
+    let cut_short = client.restore_namespace("copy", NamespaceSettings::default(), point, stream::empty).await;
     assert!(matches!(cut_short, Err(Error::InvalidArgument(_))), "{cut_short:?}");
     assert_eq!(client.list_namespaces().await.unwrap().len(), NAMESPACES.len() + 1);
     for node in cluster.nodes() {
@@ -188,7 +190,8 @@ async fn a_namespace_restores_under_a_new_name_into_a_running_cluster() {
 
     client.delete_namespace("wide").await.unwrap();
     shell.run_ok(&restore("wide")).await;
-    shell.run_ok(&restore("copy --from default")).await;
+    shell.run_ok(&restore("copy --source default")).await;
+    shell.run_ok("cluster resume").await;
     // Each restored namespace already has three replicas, so any two nodes can serve it.
     cluster.kill_all().await.unwrap();
     for node in [2, 3] {
@@ -212,7 +215,8 @@ async fn a_restore_waits_until_the_namespace_has_moved_to_its_zone() {
     create(&cluster, &to, &[]).await.unwrap();
 
     let follower = cluster.leader(READY_TIMEOUT).await.unwrap() % 3 + 1;
-    let restore = format!("namespace restore copy --backup {} --replicas 1 --zone zone-{follower}", to.display());
+    let restore =
+        format!("namespace restore copy --source default --from {} --replicas 1 --zone zone-{follower}", to.display());
     Shell { servers: cluster.client_addresses() }.run_ok(&restore).await;
     assert_eq!(client.describe_namespace("copy").await.unwrap().node_ids, [follower]);
 }
@@ -221,9 +225,8 @@ async fn a_restore_waits_until_the_namespace_has_moved_to_its_zone() {
 async fn an_interrupted_restore_is_cleaned_up() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (client, node) = (cluster.client(), cluster.node(1).unwrap());
-    let manifest = (client.create_backup(None).await.unwrap().begin.manifest, 0);
-    let restoring =
-        client.restore_namespace("copy", NamespaceSettings::default().replicas(1), manifest, stream::pending);
+    let point = RestorePoint::default();
+    let restoring = client.restore_namespace("copy", NamespaceSettings::default().replicas(1), point, stream::pending);
     let killing = async {
         until("the restore has started", async || has_part_of_a_backup(node)).await;
         node.kill().await.unwrap();

@@ -107,7 +107,7 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_adopts_the_next_format_w
 
     backup::create(&after, &cluster.client_addresses(), None).await.unwrap();
     let shell = Shell { servers: cluster.client_addresses() };
-    shell.run_ok(&format!("namespace restore copy --from shop --backup {}", after.display())).await;
+    shell.run_ok(&format!("namespace restore copy --source shop --from {}", after.display())).await;
     check_kept(&client, "copy").await;
     cluster.kill_all().await.unwrap();
 

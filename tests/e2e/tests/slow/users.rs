@@ -187,12 +187,14 @@ async fn namespace_restore_requires_an_administrator_and_grants_no_permissions()
     let by = |user: &str, key: &str| format!("--key-file {key} --user {user} --password-file {password}");
     shell.run_ok(&format!("backup create --to {to} {}", by("admin", &right))).await;
 
-    let restore = |user, key| format!("namespace restore copy --backup {to} --replicas 1 {}", by(user, key));
+    let restore =
+        |user, key| format!("namespace restore copy --source default --from {to} --replicas 1 {}", by(user, key));
     shell.run_failing(&restore("shop", &right), "administrator").await;
-    shell.run_failing(&restore("admin", &wrong), "signed with a different key").await;
+    shell.run_failing(&restore("admin", &wrong), "different key").await;
     shell.run_ok(&restore("admin", &right)).await;
     let denied = shop.with_namespace("copy").receive("jobs", 1, Duration::ZERO).await.unwrap_err();
     assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
+    admin.resume_namespace("copy").await.unwrap();
     let copy = admin.with_namespace("copy");
     until("the restored schedule is paused", async || copy.list_schedules("").await.unwrap()[0].paused).await;
     assert!(!admin.list_schedules("").await.unwrap()[0].paused, "the original schedule should not be paused");

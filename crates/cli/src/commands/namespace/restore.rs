@@ -1,82 +1,69 @@
-//! Restores one namespace from a backup into a running cluster.
+//! Restores one namespace from a backup or an archive into a running cluster.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use dwell_admin::MoveTimeout;
-use dwell_client::{BackupChunk, Client, DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
-use dwell_storage::backup::Backup;
-use dwell_storage::snapshot::{Snapshot, SnapshotFile};
-use futures::{Stream, stream};
-use tokio::task::block_in_place;
+use dwell_backup::{Error, GroupPlan};
+use dwell_client::{Client, Namespace, NamespaceSettings, RestorePart, RestorePoint};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _, future};
 
-use crate::arguments::local_directory;
-use crate::commands::backup::Key;
-use crate::output::{self, OutputFormat};
+use crate::arguments::GlobalArguments;
+use crate::commands::backup::restore::{PointArguments, open, with_progress};
+use crate::output;
 
-const CHUNK_BYTES: usize = 1 << 20;
 /// The interval between checks of the replica placement.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct Source {
-    /// Backup directory written by `dwell backup create`
-    #[arg(long, value_name = "DIRECTORY", value_parser = local_directory())]
-    backup: PathBuf,
-    /// Namespace to read from the backup [default: the only namespace in the backup, or NAME if there are several]
+    /// Repository: a directory, or an s3://, gs:// or az:// URL
+    #[arg(long, value_name = "URL")]
+    from: String,
+    /// Namespace to read from the repository [default: NAME]
     #[arg(long, value_name = "NAMESPACE")]
-    from: Option<String>,
-    /// Verify the backup's signature with the key in this file
+    source: Option<String>,
+    #[command(flatten)]
+    point: PointArguments,
+    /// File containing the repository's encryption key
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
 
 impl Source {
-    /// Restores a namespace, waits until all of its replicas are in the allowed zones, and returns the namespace.
+    /// Restores a namespace and waits until all of its replicas are in the allowed zones. Returns the namespace and its
+    /// recovery point, in milliseconds since the Unix epoch.
     pub async fn restore(
         &self,
         client: &Client,
         name: &str,
         settings: NamespaceSettings,
-        format: OutputFormat,
-        timeout: Option<Duration>,
-    ) -> anyhow::Result<Namespace> {
-        let snapshot = block_in_place(|| self.open(name)).context("nothing was restored")?;
-        let manifest = (snapshot.manifest_bytes(), snapshot.length());
-        let mut namespace = client.restore_namespace(name, settings, manifest, || chunks(snapshot.clone())).await?;
+        global: &GlobalArguments,
+    ) -> anyhow::Result<(Namespace, u64)> {
+        let (format, source) = (global.output, self.source.as_deref().unwrap_or(name));
+        let repository = open(&self.from, self.key_file.as_deref()).await.context("nothing was restored")?;
+        let plan = match repository.plan_namespace(&self.point.target(global)?, source).await {
+            Err(error @ Error::NoNamespace { .. }) => bail!("{error}; select a namespace with --source"),
+            plan => plan.context("nothing was restored")?,
+        };
+        let mut namespace = with_progress(format, &repository, upload(client, name, settings, &plan)).await?;
         if !is_placed(client, &namespace).await? {
             output::notice(
                 format,
                 "restored to one node; replication to the others continues even if you interrupt this command",
             );
         }
-        let mut timeout = MoveTimeout::new(timeout);
+        let mut timeout = MoveTimeout::new(global.timeout);
         while !is_placed(client, &namespace).await? {
             timeout.check(&client.placement().await?)?;
             tokio::time::sleep(POLL_INTERVAL).await;
             namespace = client.describe_namespace(name).await?;
         }
-        Ok(namespace)
-    }
-
-    /// Opens the snapshot of the selected namespace and verifies all its files.
-    fn open(&self, name: &str) -> anyhow::Result<Snapshot> {
-        if let Some(file) = &self.key_file {
-            Key::read(file)?.verify(&self.backup)?;
-        }
-        let backup = Backup::open(&self.backup)?;
-        let own = Some(&*backup.description().namespace).filter(|own| !own.is_empty()).unwrap_or(DEFAULT_NAMESPACE);
-        let others = backup.namespaces().iter().map(|(namespace, part)| (&*namespace.name, part));
-        let parts: Vec<(&str, &Backup)> = std::iter::once((own, &backup)).chain(others).collect();
-        let wanted = self.from.as_deref().unwrap_or(if parts.len() == 1 { own } else { name });
-        let Some((_, part)) = parts.iter().find(|(name, _)| *name == wanted) else {
-            let names: Vec<&str> = parts.iter().map(|(name, _)| *name).collect();
-            bail!("the backup has no namespace `{wanted}`; select one with --from (available: {})", names.join(", "));
-        };
-        part.verify_own()?;
-        Ok(part.snapshot().clone())
+        Ok((namespace, plan.recovery_point_ms))
     }
 }
 
@@ -90,14 +77,34 @@ async fn is_placed(client: &Client, namespace: &Namespace) -> anyhow::Result<boo
     Ok(is_in_zones && node_ids.len() == *replicas as usize && r#move.is_none())
 }
 
-/// Streams the snapshot's files in chunks. If a read fails, the stream ends early, which causes the cluster to reject
-/// the upload.
-fn chunks(snapshot: Snapshot) -> impl Stream<Item = BackupChunk> + Send + 'static {
-    let places = |file: SnapshotFile| (0..file.length).step_by(CHUNK_BYTES).map(move |offset| (file.clone(), offset));
-    let files = snapshot.files().to_vec();
-    stream::iter(files.into_iter().flat_map(places).map_while(move |(file, offset)| {
-        let data = block_in_place(|| snapshot.read(&file, offset, CHUNK_BYTES));
-        let data = data.inspect_err(|error| eprintln!("{error}")).ok()?;
-        Some(BackupChunk { file: file.name, offset, data })
-    }))
+/// Sends the base and the log to the cluster, which replays them.
+async fn upload(
+    client: &Client,
+    name: &str,
+    settings: NamespaceSettings,
+    plan: &GroupPlan,
+) -> anyhow::Result<Namespace> {
+    let point = RestorePoint {
+        base_index: plan.base.position.index,
+        recovery_point_ms: plan.recovery_point_ms,
+        until_ms: plan.until_ms,
+    };
+    let failure = Arc::new(OnceLock::new());
+    let restored = client.restore_namespace(name, settings, point, || parts(plan, failure.clone())).await;
+    match (restored, failure.get()) {
+        (Err(_), Some(error)) => bail!("nothing was restored: {error}"),
+        (restored, _) => Ok(restored?),
+    }
+}
+
+/// Streams the plan's data. If a read fails, the stream stores the error in `failure` and omits the end marker, which
+/// causes the cluster to reject the upload.
+fn parts(plan: &GroupPlan, failure: Arc<OnceLock<String>>) -> BoxStream<'static, RestorePart> {
+    let chunks = plan.chunks().map_ok(|chunk| vec![RestorePart::Chunk(chunk)]);
+    let entries = plan.entries().map_ok(|entries| entries.into_iter().map(RestorePart::Entry).collect::<Vec<_>>());
+    let batches = chunks.chain(entries).chain(stream::iter([Ok(vec![RestorePart::End])]));
+    let intact = batches.scan(failure, |failure, batch| {
+        future::ready(batch.map_err(|error| failure.set(format!("{:#}", anyhow::Error::from(error)))).ok())
+    });
+    intact.flat_map(stream::iter).boxed()
 }

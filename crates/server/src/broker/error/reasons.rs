@@ -2,6 +2,7 @@
 
 use dwell_consensus::leader::error::MembershipError;
 use dwell_consensus::maintenance::backup::BackupError;
+use dwell_consensus::maintenance::replay::ReplayError;
 use dwell_consensus::raft::error::DigestError;
 use dwell_consensus::replica::snapshots::SnapshotError;
 use dwell_machine::Refusal;
@@ -123,17 +124,21 @@ pub fn of_restore(error: &NamespaceRestoreError) -> Reason {
     match error {
         NamespaceRestoreError::Exists(_) => Reason::NamespaceConflict,
         NamespaceRestoreError::Stalled(_) => Reason::DeadlineExceeded,
-        NamespaceRestoreError::Rows(_) | NamespaceRestoreError::TooNew(_) | NamespaceRestoreError::Ahead(_) => {
-            Reason::BackupIncompatible
+        NamespaceRestoreError::Rows(_)
+        | NamespaceRestoreError::Replay(ReplayError::Rows(_))
+        | NamespaceRestoreError::TooNew(_)
+        | NamespaceRestoreError::Ahead(_) => Reason::BackupIncompatible,
+        NamespaceRestoreError::State(error) | NamespaceRestoreError::Replay(ReplayError::State(error)) => {
+            if error.is_disk_full() { Reason::OutOfSpace } else { Reason::Internal }
         }
-        NamespaceRestoreError::Files(error) if error.is_disk_full() => Reason::OutOfSpace,
-        NamespaceRestoreError::Io(_)
-        | NamespaceRestoreError::Files(dwell_storage::snapshot::SnapshotError::Io { .. }) => Reason::Internal,
-        NamespaceRestoreError::State(error) if !error.is_corruption() => Reason::Internal,
+        NamespaceRestoreError::Snapshot(error) if error.is_disk_full() => Reason::OutOfSpace,
+        NamespaceRestoreError::Snapshot(_) | NamespaceRestoreError::Io(_) | NamespaceRestoreError::Membership(_) => {
+            Reason::Internal
+        }
         NamespaceRestoreError::OutOfOrder
-        | NamespaceRestoreError::Files(_)
-        | NamespaceRestoreError::State(_)
-        | NamespaceRestoreError::Applied(_) => Reason::InvalidRequest,
+        | NamespaceRestoreError::TooLarge
+        | NamespaceRestoreError::BaseIndex(_)
+        | NamespaceRestoreError::Replay(_) => Reason::InvalidRequest,
     }
 }
 

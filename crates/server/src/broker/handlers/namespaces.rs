@@ -23,7 +23,7 @@ use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::cluster_view::{ClusterView, Leads, placed};
-use crate::namespaces::restore::{NamespaceRestoreError, Restorer};
+use crate::namespaces::restore::{NamespaceRestoreError, Piece, Restorer};
 
 /// The maximum time to wait for a new namespace to elect a leader before returning a retryable error.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ impl NamespacesHandler {
             Err(_) => Err(RequestError::from(NamespaceRestoreError::Stalled(CHUNK_TIMEOUT)).into()),
         };
         let out_of_order = || RequestError::from(NamespaceRestoreError::OutOfOrder);
-        let Some(Part::Begin(v1::RestoreBegin { namespace: Some(namespace), manifest })) =
+        let Some(Part::Begin(v1::RestoreBegin { namespace: Some(namespace), point: Some(point) })) =
             next().await?.and_then(|request| request.part)
         else {
             return Err(out_of_order());
@@ -86,11 +86,17 @@ impl NamespacesHandler {
         let mut command = validate::create_namespace(namespace)?;
         self.deleter.finish(&command.name).await?;
         let address = self.check_restoration(&mut command).await?;
-        let mut restoration = self.restorer.begin(manifest).await?;
-        while let Some(request) = next().await? {
-            let Some(Part::Chunk(chunk)) = request.part else { return Err(out_of_order()) };
-            let _room = self.admission.admit_bytes(chunk.data.len())?;
-            restoration = restoration.write(chunk).await?;
+        let mut restoration = self.restorer.begin(point).await?;
+        loop {
+            let (piece, data) = match next().await?.and_then(|request| request.part) {
+                Some(Part::Prefix(data)) => (Piece::Prefix, data),
+                Some(Part::Chunk(data)) => (Piece::Chunk, data),
+                Some(Part::Entry(data)) => (Piece::Entry, data),
+                Some(Part::End(_)) => break,
+                Some(Part::Begin(_)) | None => return Err(out_of_order()),
+            };
+            let _room = self.admission.admit_bytes(data.len())?;
+            restoration = restoration.write(piece, data).await?;
         }
         let turn = restoration.finish(self.executor.group().node_id, address).await?;
         command.origin = turn.origin;

@@ -1,0 +1,114 @@
+//! `dwell backup restore`, and what it shares with `dwell namespace restore`.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use clap::Args;
+use dwell_admin::backup::PROGRESS_INTERVAL;
+use dwell_backup::{Key, Location, Repository, Target};
+use dwell_server::Config;
+use dwell_server::offline::restore::{Restored, restore};
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use crate::arguments::{GlobalArguments, NodeArguments, Time};
+use crate::output::{self, OutputFormat, bytes_text};
+use crate::time::format_time_ms;
+
+/// Options for `dwell backup restore`. The node configuration is loaded in the same way as for `dwell server`.
+#[derive(Debug, Args)]
+pub struct RestoreArguments {
+    /// Repository: a directory, or an s3://, gs:// or az:// URL
+    #[arg(value_name = "URL")]
+    url: String,
+    #[command(flatten)]
+    point: PointArguments,
+    #[command(flatten)]
+    node: NodeArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct PointArguments {
+    /// Restore this backup [default: the latest moment in the repository]
+    #[arg(long, value_name = "ID", conflicts_with = "time")]
+    backup: Option<String>,
+    /// Restore the state at this cluster time from the archive
+    #[arg(long, value_name = "TIME")]
+    time: Option<Time>,
+}
+
+impl PointArguments {
+    pub fn target(&self, global: &GlobalArguments) -> anyhow::Result<Target> {
+        Ok(match (&self.backup, global.zone().resolve_optional(self.time)?) {
+            (Some(id), _) => Target::Backup(id.clone()),
+            (None, Some(at_ms)) => Target::Time(u64::try_from(at_ms).ok().context("`--time` must not be before 1970")?),
+            (None, None) => Target::Latest,
+        })
+    }
+}
+
+/// Opens an existing repository.
+pub async fn open(url: &str, key_file: Option<&Path>) -> anyhow::Result<Repository> {
+    let key = key_file.map(Key::read).transpose()?;
+    Ok(Repository::open(&url.parse::<Location>()?, key.as_ref()).await?)
+}
+
+/// Runs `work`, and meanwhile reports how much it has read from the repository.
+pub async fn with_progress<T>(format: OutputFormat, repository: &Repository, work: impl Future<Output = T>) -> T {
+    // A replay blocks its own task for long periods.
+    let (mut reporter, repository) = (JoinSet::<()>::new(), repository.clone());
+    reporter.spawn(async move {
+        loop {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            output::notice(format, &format!("restoring: {} read", bytes_text(repository.transferred().received_bytes)));
+        }
+    });
+    work.await
+}
+
+pub async fn run(global: &GlobalArguments, arguments: RestoreArguments, key_file: Option<&Path>) -> anyhow::Result<()> {
+    let RestoreArguments { url, point, node } = arguments;
+    let (file, overrides) = node.into_overrides();
+    let config = Config::load(file.as_deref(), overrides).context("nothing was restored")?;
+    let failed = || format!("nothing was restored to {}", config.data_dir.display());
+    let repository = open(&url, key_file).await.with_context(failed)?;
+    let plan = repository.plan(&point.target(global)?).await.with_context(failed)?;
+    let restored = with_progress(global.output, &repository, restore(&plan, &config)).await.with_context(failed)?;
+    if !restored.omitted.is_empty() {
+        let names = restored.omitted.join(", ");
+        output::notice(global.output, &format!("the source omits these namespaces of the original cluster: {names}"));
+    }
+    show(global.output, &plan.target, &restored, &config)?;
+    output::notice(
+        global.output,
+        "every member must report the same new cluster; it starts paused, until you run `dwell cluster resume`",
+    );
+    Ok(())
+}
+
+fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Config) -> anyhow::Result<()> {
+    let backup = if let Target::Backup(id) = target { Some(id) } else { None };
+    let recovery_point = format_time_ms(restored.recovery_point_ms.cast_signed());
+    let members = restored.members.iter().map(|(id, at)| format!("{id} at {} and {}", at.peer, at.client));
+    let mut rows = vec![
+        ("outcome", "restored".to_owned()),
+        ("source", backup.map_or_else(|| "archive".to_owned(), |id| format!("backup {id}"))),
+        ("recovery point", recovery_point.clone()),
+        ("new cluster", restored.cluster_id.to_string()),
+        ("node", format!("{}, in {}", config.node_id, config.data_dir.display())),
+        ("members", members.collect::<Vec<_>>().join("; ")),
+    ];
+    rows.extend(restored.placed.iter().map(|(name, nodes)| ("namespace", format!("{name}, on nodes {nodes:?}"))));
+    let value = json!({
+        "outcome": "restored",
+        "backup": backup,
+        "recovery_point": recovery_point,
+        "cluster_id": restored.cluster_id.to_string(),
+        "node_id": config.node_id,
+        "data_dir": config.data_dir.display().to_string(),
+        "members": restored.members.keys().collect::<Vec<_>>(),
+        "namespaces": restored.placed,
+        "omitted": restored.omitted,
+    });
+    output::record(format, &rows, value)
+}

@@ -1,0 +1,282 @@
+//! Bootstraps a new cluster from a backup or an archive.
+
+use std::collections::BTreeMap;
+use std::hash::Hasher as _;
+
+use dwell_backup::{GroupPlan, Key, Location, Plan, Repository, Target};
+use dwell_consensus::identity::ClusterId;
+use dwell_consensus::maintenance::backup::first_applied;
+use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
+use dwell_consensus::raft::codec::CodecError;
+use dwell_consensus::runtime::blocking;
+use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
+use dwell_machine::{StoreError, pause_restored, read_catalog, rebootstrap};
+use dwell_storage::data_directory::{DataDirectory, StageError, StagedStores};
+use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
+use futures::TryStreamExt as _;
+use siphasher::sip::SipHasher13;
+
+use crate::admission::memory_budget::MemoryBudget;
+use crate::config::Config;
+use crate::node::format::{TestFormatError, newest_format};
+
+type Members = BTreeMap<NodeId, NodeAddress>;
+
+/// An error from restoring a node.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The repository is unreachable, or an object in it is missing, corrupt or foreign.
+    #[error(transparent)]
+    Repository(#[from] dwell_backup::Error),
+    /// The base could not be loaded, or the log could not be applied to it.
+    #[error(transparent)]
+    Replay(#[from] ReplayError),
+    /// The members do not form a valid Raft membership.
+    #[error(transparent)]
+    Membership(#[from] CodecError),
+    /// The configuration sets `join`, so there are no members to bootstrap the cluster with.
+    #[error("cannot restore a backup when `join` is set; run the restore on the new cluster's initial members")]
+    Joins,
+    /// The restored cluster could never write its archive.
+    #[error("`archive_url` holds the archive of another cluster; give the restored cluster a new location")]
+    ArchiveClaimed,
+    /// The location of the restored cluster's archive could not be read.
+    #[error("cannot check that `archive_url` is unused: {0}")]
+    Archive(dwell_backup::Error),
+    /// The data directory has already been used by a node, or is not writable.
+    #[error(transparent)]
+    Stage(#[from] StageError),
+    /// The state store could not be written.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The restored records are unreadable or have an unsupported format.
+    #[error(transparent)]
+    Rows(#[from] StoreError),
+    /// One namespace could not be restored.
+    #[error("namespace `{name}`: {reason}")]
+    Namespace {
+        /// The name of the namespace.
+        name: String,
+        /// The underlying error.
+        reason: Box<RestoreError>,
+    },
+    /// The test format was requested from a production build.
+    #[error(transparent)]
+    TestFormat(#[from] TestFormatError),
+}
+
+/// The result of a successful restore.
+#[derive(Debug)]
+pub struct Restored {
+    /// The ID of the new cluster.
+    pub cluster_id: ClusterId,
+    /// The cluster time before which every confirmed write was restored, in milliseconds since the Unix epoch.
+    pub recovery_point_ms: u64,
+    /// The initial members of the new cluster.
+    pub members: BTreeMap<NodeId, NodeAddress>,
+    /// The nodes that host each restored namespace other than `default`.
+    pub placed: BTreeMap<String, Vec<NodeId>>,
+    /// The namespaces that existed in the old cluster but were not backed up or archived.
+    pub omitted: Vec<String>,
+}
+
+/// The point to which a Raft group was restored, and its new members.
+#[derive(Clone)]
+struct RestoredGroup {
+    index: u64,
+    recovery_point_ms: u64,
+    voters: Members,
+}
+
+/// Executes `plan` in an unused data directory, making the node an initial member of a new cluster whose namespaces are
+/// paused. Every configured member must be restored to the same point with the same member list.
+///
+/// A node refuses to start from the data directory until the restore has succeeded.
+///
+/// # Correctness
+///
+/// All members must start with identical data (see [`first_applied`]), and must not join the old cluster or another
+/// restored cluster. The new cluster ID is therefore derived from the old one, and from each group's log position,
+/// recovery point and members. Nodes that differ in any of these get different cluster IDs and reject each other. All
+/// members are recorded as holding data, so a member that starts with an empty disk is detected and exits.
+pub async fn restore(plan: &Plan, config: &Config) -> Result<Restored, RestoreError> {
+    let members = config.first_members();
+    if members.is_empty() {
+        return Err(RestoreError::Joins);
+    }
+    let stores = Stores::stage(config)?;
+    let owner = archive_owner(config).await.map_err(RestoreError::Archive)?;
+    if owner == Some(plan.cluster_id) {
+        return Err(RestoreError::ArchiveClaimed);
+    }
+    let restored = stores.build(plan, members).await?;
+    // Members that were restored earlier may already be writing the new cluster's archive.
+    if owner.is_some_and(|owner| owner != restored.cluster_id.0) {
+        return Err(RestoreError::ArchiveClaimed);
+    }
+    stores.staged.take_over(restored.cluster_id.0).map_err(StageError::from)?;
+    Ok(restored)
+}
+
+/// Returns the ID of the cluster that has claimed the configured archive, if any.
+async fn archive_owner(config: &Config) -> Result<Option<u64>, dwell_backup::Error> {
+    let Some(url) = &config.archive_url else { return Ok(None) };
+    let key = config.archive_key_file.as_deref().map(Key::read).transpose()?;
+    let repository = match Repository::open(&url.parse::<Location>()?, key.as_ref()).await {
+        Err(dwell_backup::Error::NoRepository { .. }) => return Ok(None),
+        opened => opened?,
+    };
+    Ok(repository.claimant().await?.map(|claim| claim.cluster_id))
+}
+
+/// The staged state stores of one node. Only one is open at a time, which bounds memory and file descriptors.
+struct Stores {
+    node_id: NodeId,
+    resources: StateResources,
+    staged: StagedStores,
+}
+
+impl Stores {
+    fn stage(config: &Config) -> Result<Stores, RestoreError> {
+        let staged = DataDirectory::new(&config.data_dir).stage()?;
+        let options = StateOptions {
+            memory_bytes: MemoryBudget::new(config).state_bytes,
+            newest_format: newest_format()?,
+            ..StateOptions::default()
+        };
+        Ok(Stores {
+            node_id: config.node_id,
+            resources: StateResources::new(options).map_err(StateError::from)?,
+            staged,
+        })
+    }
+
+    fn open(&self, group_id: GroupId) -> Result<StateStore, StateError> {
+        StateStore::open(&self.staged.groups().join(group_id.to_string()), &self.resources)
+    }
+
+    /// Builds the state stores for the system Raft group and for the namespaces assigned to this node.
+    async fn build(&self, plan: &Plan, members: Members) -> Result<Restored, RestoreError> {
+        let system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone()).await?;
+        let namespaces: Vec<_> = read_catalog(&self.open(DEFAULT_GROUP)?)?.namespaces().cloned().collect();
+        let mut recovery_point_ms = system.recovery_point_ms;
+        let mut groups = BTreeMap::from([(DEFAULT_GROUP, system)]);
+        let (mut placed, mut omitted) = (BTreeMap::new(), Vec::new());
+        // Use round-robin placement, so that all members compute the same result even if they run different versions.
+        // Zones are not known yet, so the cluster rebalances across them later.
+        let mut round_robin = members.iter().cycle();
+        for record in namespaces {
+            let within = |reason| RestoreError::Namespace { name: record.name.clone(), reason: Box::new(reason) };
+            let Some(part) = plan.group(record.group_id).await.map_err(RestoreError::from).map_err(within)? else {
+                // A backup can leave a namespace out on request. In an archive, its absence means that writes are lost.
+                if !matches!(plan.target, Target::Backup(_)) {
+                    recovery_point_ms = recovery_point_ms.min(record.created_at_ms);
+                }
+                omitted.push(record.name.clone());
+                continue;
+            };
+            let replicas = members.len().min(record.replicas as usize);
+            let voters: Members = round_robin.by_ref().take(replicas).map(|(id, at)| (*id, at.clone())).collect();
+            placed.insert(record.name.clone(), voters.keys().copied().collect());
+            recovery_point_ms = recovery_point_ms.min(part.recovery_point_ms);
+            groups.insert(record.group_id, self.restore_group(record.group_id, &part, voters).await.map_err(within)?);
+        }
+        let cluster_id = new_cluster_id(plan.cluster_id, &groups);
+        blocking::in_place(|| self.bootstrap(cluster_id, &groups))?;
+        Ok(Restored { cluster_id: ClusterId(cluster_id), recovery_point_ms, members, placed, omitted })
+    }
+
+    async fn restore_group(
+        &self,
+        group_id: GroupId,
+        plan: &GroupPlan,
+        voters: Members,
+    ) -> Result<RestoredGroup, RestoreError> {
+        let is_hosted = voters.contains_key(&self.node_id);
+        let index = if is_hosted { replay(self.open(group_id)?, plan).await? } else { verify(plan).await? };
+        Ok(RestoredGroup { index, recovery_point_ms: plan.recovery_point_ms, voters })
+    }
+
+    /// Durably turns each replayed store into the initial state of a group of the new cluster.
+    fn bootstrap(&self, cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>) -> Result<(), RestoreError> {
+        let namespaces = groups.iter().filter(|(group_id, _)| **group_id != DEFAULT_GROUP);
+        let placed = namespaces.map(|(group_id, group)| (*group_id, group.voters.keys().copied().collect())).collect();
+        let newest_format = self.resources.newest_format();
+        for (group_id, group) in groups.iter().filter(|(_, group)| group.voters.contains_key(&self.node_id)) {
+            let mut state = self.open(*group_id)?;
+            // Only the system group has a catalog, so `placed` has no effect on the others.
+            rebootstrap(&mut state, newest_format, cluster_id, group.voters.keys().copied().collect(), &placed)?;
+            pause_restored(&mut state, newest_format, group.recovery_point_ms)?;
+            state.commit(&first_applied(group.index, group.voters.clone())?)?;
+            state.flush()?;
+        }
+        Ok(())
+    }
+}
+
+/// Loads the base into `state` and applies the log, while the plan's streams download ahead. Returns the index of the
+/// last restored entry.
+async fn replay(state: StateStore, plan: &GroupPlan) -> Result<u64, RestoreError> {
+    let mut replay = Replay::new(state, LogCursor::new(plan.base.position.index, plan.until_ms));
+    let mut chunks = plan.chunks();
+    while let Some(chunk) = chunks.try_next().await? {
+        blocking::in_place(|| replay.import(&chunk))?;
+    }
+    let mut segments = plan.entries();
+    while let Some(entries) = segments.try_next().await? {
+        blocking::in_place(|| entries.into_iter().try_for_each(|entry| replay.apply(entry)))?;
+    }
+    let (state, index) = replay.finish();
+    blocking::in_place(|| state.flush())?;
+    Ok(index)
+}
+
+/// Reads a group that this node does not host, so that all members agree on whether it can be restored. Returns the same
+/// index as [`replay`].
+async fn verify(plan: &GroupPlan) -> Result<u64, RestoreError> {
+    let mut chunks = plan.chunks();
+    while chunks.try_next().await?.is_some() {}
+    let mut cursor = LogCursor::new(plan.base.position.index, plan.until_ms);
+    let mut segments = plan.entries();
+    while let Some(entries) = segments.try_next().await? {
+        blocking::in_place(|| entries.into_iter().try_for_each(|entry| cursor.advance(entry).map(drop)))?;
+    }
+    Ok(cursor.index())
+}
+
+fn new_cluster_id(old_cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>) -> u64 {
+    let mut hasher = SipHasher13::new();
+    hasher.write(&old_cluster_id.to_be_bytes());
+    for (group_id, group) in groups {
+        let numbers = [*group_id, group.index, group.recovery_point_ms, group.voters.len() as u64];
+        hasher.write(numbers.map(u64::to_be_bytes).as_flattened());
+        for (node_id, address) in &group.voters {
+            hasher.write(&node_id.to_be_bytes());
+            for text in [&address.peer, &address.client] {
+                hasher.write(&(text.len() as u64).to_be_bytes());
+                hasher.write(text.as_bytes());
+            }
+        }
+    }
+    // 0 is reserved to mean "no cluster".
+    hasher.finish().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_id_depends_on_the_source_and_on_the_point_and_members_of_every_group() {
+        let at = |client: &str| Members::from([(1, NodeAddress { peer: "a:1".into(), client: client.into() })]);
+        let group = RestoredGroup { index: 5, recovery_point_ms: 100, voters: at("a:2") };
+        let id = |source, second| new_cluster_id(source, &BTreeMap::from([(1, group.clone()), (2, second)]));
+        let others = [
+            id(8, group.clone()),
+            id(7, RestoredGroup { index: 6, ..group.clone() }),
+            id(7, RestoredGroup { recovery_point_ms: 101, ..group.clone() }),
+            id(7, RestoredGroup { voters: at("a:3"), ..group.clone() }),
+        ];
+        assert!(!others.contains(&id(7, group.clone())));
+    }
+}
