@@ -200,6 +200,9 @@ impl Group {
             namespace_announcements: (!is_system).then(|| announcements.clone()),
         });
         let ReplicaStores { mut log, state, gate } = options.stores;
+        if options.raft.is_archived {
+            log.keep_from(0)?;
+        }
         let (reader, corruption) = (state.reader(), state.resources().corruption().clone());
         let (tasks, retention) = (TaskScope::default(), LogRetention::default());
         let disk_full = DiskFullRetry::new(tasks.clone());
@@ -391,6 +394,11 @@ impl Group {
     /// Returns the signal that is raised when the state store or a snapshot is found to be corrupt.
     pub fn corruption(&self) -> &CorruptionSignal {
         &self.inner.corruption
+    }
+
+    /// Returns this replica's Raft log.
+    pub fn log(&self) -> &LogStore {
+        &self.inner.log
     }
 
     /// Returns the Raft logs of all groups on this node.

@@ -31,6 +31,8 @@ const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PURGE_TARGET_DIVISOR: u64 = 4;
 /// While a follower is receiving a snapshot, the log may grow to this multiple of its size limit before it is purged.
 const RETENTION_FACTOR: u64 = 2;
+/// How long a purge waits for the archive while disk space is low. A reachable archive needs less, and gets no gap.
+const ARCHIVE_GRACE: Duration = Duration::from_secs(10);
 
 /// An error that prevented some disk space from being reclaimed.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +43,9 @@ pub enum ReclaimError {
     /// A log operation failed.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// Entries that were kept for the archive could not be deleted.
+    #[error("failed to purge the log: {0}")]
+    Purge(#[from] std::io::Error),
     /// A new snapshot could not be created.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -53,6 +58,7 @@ pub enum ReclaimError {
 pub async fn reclaim(groups: &[Group]) -> Result<(), ReclaimError> {
     let mut outcome = Ok(());
     for group in groups {
+        outcome = outcome.and(group.log().force_purges(ARCHIVE_GRACE).map_err(ReclaimError::from));
         outcome = outcome.and(reclaim_state(group).await);
     }
     outcome.and(shrink_log(groups, 0).await)
@@ -103,6 +109,10 @@ async fn shrink_log(groups: &[Group], limit: u64) -> Result<(), ReclaimError> {
     }
     let (mut outcome, mut purging) = (Ok(()), Vec::new());
     for group in groups.iter().filter(|group| used > retained_up_to || !group.snapshots().retains_log()) {
+        // Another snapshot would free nothing while the previous purge waits for the archive.
+        if group.log().has_deferred_purges() {
+            continue;
+        }
         match purge_log(group, limit as f64 / used as f64).await {
             Ok(purge_index) => purging.push((group, purge_index)),
             // Record the error and continue, so that the logs of the other Raft groups are still purged.

@@ -150,6 +150,7 @@ impl ReplicaScrub {
         let wait = self.group.raft().wait(Some(REPAIR_TIMEOUT));
         let purged = wait.metrics(|metrics| metrics.purged.is_some_and(|purged| purged.index >= covered), "log purge");
         purged.await.map_err(|error| SnapshotError::Failed(error.to_string()))?;
+        self.group.log().force_purges(Duration::ZERO).map_err(|error| SnapshotError::Failed(error.to_string()))?;
         self.group.logs().clean(self.group.group_id)?;
         self.entries.start = covered + 1;
         Ok(true)

@@ -32,6 +32,8 @@ pub struct RaftOptions {
     pub snapshot_stall_timeout: Duration,
     /// The rate limit for sending a namespace's snapshot. Snapshots of the system group are not rate limited.
     pub move_bytes_per_second: u64,
+    /// Whether purged entries stay on disk until an archiver [releases](super::log_store::LogStore::keep_from) them.
+    pub is_archived: bool,
 }
 
 impl Default for RaftOptions {
@@ -53,6 +55,7 @@ impl Default for RaftOptions {
             snapshot_stall_timeout: Duration::from_secs(20),
             // This is half the throughput of a gigabit link or a small cloud volume.
             move_bytes_per_second: 64 << 20,
+            is_archived: false,
         }
     }
 }
