@@ -122,7 +122,8 @@ impl ClusterMonitor {
         if offered == 0 && new.is_empty() && adopted == 0 {
             return;
         }
-        let command = Command::Identify(Identify { cluster_id: offered, holders: new, format: adopted });
+        let command =
+            Command::Identify(Identify { cluster_id: offered, holders: new, format: adopted, incarnation: 0 });
         match self.proposer.submit(command, Batching::Linger).await.wait().await {
             Ok(_) => self.announcements.record_applied(adopted),
             Err(error) => tracing::debug!(%error, "failed to commit the cluster ID, data holders or command format"),

@@ -13,6 +13,9 @@ pub struct Identify {
     /// must support the new format.
     #[prost(uint32, tag = "3")]
     pub format: u32,
+    /// The [incarnation](crate::Machine::incarnation) to assign, or 0 to assign none. Ignored if there is one.
+    #[prost(fixed64, tag = "4")]
+    pub incarnation: u64,
 }
 
 /// A command that advances every ID counter, such as that of message sequence numbers, to a value derived from the

@@ -25,7 +25,7 @@ pub fn rebootstrap(
     placed: &BTreeMap<u64, Vec<u64>>,
 ) -> StoreResult<()> {
     let holders = holders.into_iter().take(HOLDERS_MAX).collect();
-    let meta = MetaRecord { cluster_id, holders, ..read_meta(store, newest_format)? };
+    let meta = MetaRecord { cluster_id, incarnation: 0, holders, ..read_meta(store, newest_format)? };
     mark_restored(store, meta)?;
     let (mut catalog, mut users) = (read_catalog(store)?, Users::load(store)?);
     catalog.reset_placement(store, placed);
@@ -41,7 +41,8 @@ pub fn rebootstrap(
 /// # Errors
 /// Fails if the data cannot be read, or if a node that supports the formats up to `newest_format` cannot use it.
 pub fn bootstrap_namespace(store: &mut impl Store, newest_format: u32, time_changes: u64) -> StoreResult<()> {
-    let mut meta = MetaRecord { cluster_id: 0, holders: Vec::new(), ..read_meta(store, newest_format)? };
+    let mut meta =
+        MetaRecord { cluster_id: 0, incarnation: 0, holders: Vec::new(), ..read_meta(store, newest_format)? };
     // Each cluster counts the number of times that its cluster time has been set. If the backup's count is higher than
     // this cluster's, the state machine would ignore this cluster's log timestamps as stale. Record the difference
     // between the counts to prevent that.
@@ -99,6 +100,16 @@ mod tests {
     }
 
     #[test]
+    fn the_first_incarnation_lasts_until_a_restore() {
+        let mut store = MemoryStore::default();
+        let identify = |incarnation| Command::Identify(Identify { incarnation, ..Identify::default() });
+        Machine::open(&store).unwrap().apply(&mut store, 1, vec![identify(5), identify(6)]).unwrap();
+        assert_eq!(Machine::open(&store).unwrap().incarnation(), Some(5));
+        rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &BTreeMap::new()).unwrap();
+        assert_eq!(Machine::open(&store).unwrap().incarnation(), None);
+    }
+
+    #[test]
     fn the_list_of_holders_is_bounded() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
@@ -113,7 +124,12 @@ mod tests {
     fn a_restore_replaces_the_cluster_identity() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
-        let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1, 2, 3], format: COMMAND_FORMAT });
+        let identify = Command::Identify(Identify {
+            cluster_id: 7,
+            holders: vec![1, 2, 3],
+            format: COMMAND_FORMAT,
+            incarnation: 0,
+        });
         machine.apply(&mut store, 99, vec![identify]).unwrap();
         let before: MetaRecord = decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
         rebootstrap(&mut store, COMMAND_FORMAT, 8, [5, 4].into(), &BTreeMap::new()).unwrap();
@@ -126,7 +142,11 @@ mod tests {
         assert_eq!((machine.now_ms(), machine.cluster_id()), (99, Some(8)));
         // The new cluster has no record of the old cluster's members.
         machine
-            .apply(&mut store, 1, vec![Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0 })])
+            .apply(
+                &mut store,
+                1,
+                vec![Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0, incarnation: 0 })],
+            )
             .unwrap();
         assert_eq!((machine.cluster_id(), machine.holders()), (Some(8), &[1, 4, 5][..]));
         assert_eq!(machine.command_format_applied(), COMMAND_FORMAT, "the adopted format must survive a restore");

@@ -69,6 +69,12 @@ impl Machine {
         Some(self.state.meta.row().cluster_id).filter(|id| *id != 0)
     }
 
+    /// Returns a random number that tells apart clusters that were restored from the same data, and so share an ID. It
+    /// is assigned before the cluster first claims an archive.
+    pub fn incarnation(&self) -> Option<u64> {
+        Some(self.state.meta.row().incarnation).filter(|incarnation| *incarnation != 0)
+    }
+
     /// Returns the sorted IDs of the nodes that hold or have held the cluster's data.
     pub fn holders(&self) -> &[u64] {
         &self.state.meta.row().holders

@@ -48,6 +48,9 @@ pub(crate) struct MetaRecord {
     /// The cluster ID, or 0 if none has been assigned yet.
     #[prost(fixed64, tag = "12")]
     pub cluster_id: u64,
+    /// The cluster's [incarnation](crate::Machine::incarnation), or 0 if none has been assigned yet.
+    #[prost(fixed64, tag = "110")]
+    pub incarnation: u64,
     /// The IDs of all nodes that have ever stored the cluster's data, in ascending order.
     #[prost(uint64, repeated, tag = "13")]
     pub holders: Vec<u64>,

@@ -206,6 +206,9 @@ impl Meta {
         if meta.cluster_id == 0 {
             meta.cluster_id = command.cluster_id;
         }
+        if meta.incarnation == 0 {
+            meta.incarnation = command.incarnation;
+        }
         for holder in &command.holders {
             if let Err(place) = meta.holders.binary_search(holder)
                 && meta.holders.len() < HOLDERS_MAX
