@@ -88,8 +88,8 @@ pub use dwell_proto::rate;
 pub use dwell_proto::v1::GetErasureStatusResponse as ErasureStatus;
 pub use dwell_proto::v1::RestorePoint;
 pub use dwell_proto::v1::{
-    AmqpOverflow, AmqpSettings, AuthMethods, BackupBegin, BrowseMessagesResponse as BrowsePage, ClockStatus,
-    ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,
+    AmqpOverflow, AmqpSettings, ArchiveStatus, AuthMethods, BackupBegin, BrowseMessagesResponse as BrowsePage,
+    ClockStatus, ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,
     DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, EndSessionsResponse as SessionsEnded,
     Exchange, ExchangeKind, ExclusiveOwner, Firing, FiringOutcome, ForecastResponse as Forecast,
     GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,

@@ -9,6 +9,7 @@
 //! | `lifecycle` | graceful shutdown and pause detection |
 //! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
+//! | `archive` | continuous upload of the log to object storage |
 //! | `queue_health` | samples of queue statistics, and the status of queues |
 //! | `telemetry` | metrics, traces and the list of open connections |
 //! | `audit` | the audit log |
@@ -27,6 +28,7 @@ mod status;
 mod lifecycle;
 mod admission;
 mod namespaces;
+mod archive;
 mod queue_health;
 mod telemetry;
 mod audit;

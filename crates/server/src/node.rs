@@ -40,6 +40,7 @@ use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::resource_usage::ResourceMeter;
 use crate::admission::watermarks::{WatermarkLimits, Watermarks};
+use crate::archive::Archiver;
 use crate::auth::{Access, AccessMetrics, TokenSettings, Tokens};
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::namespace_deleter::NamespaceDeleter;
@@ -151,6 +152,8 @@ impl Node {
         let amqp_incoming = amqp_incoming.map(|incoming| connections.track(incoming, ClientProtocol::Amqp));
         let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
         let api = HttpApi::bind(&config, environment.api_transport.as_deref(), &registry).await?;
+        let archived = replicas.clone();
+        let archiver = Archiver::start(&config, &cluster_view, move || archived.groups(), &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let restorer =
             Restorer::start(cluster_view.clone(), storage.directories.clone(), &storage.resources, &registry)?;
@@ -173,6 +176,7 @@ impl Node {
             cluster_view,
             catalog_sync,
             replica_health,
+            archiver,
             restorer,
             eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &registry)?,
             queue_monitor: QueueMonitor::default(),

@@ -1,5 +1,6 @@
 //! Tests of failures, recovery and load. `make test` skips this module, and `make test-cluster` runs it.
 
+mod archive;
 mod audit;
 mod backup;
 mod bulk_recall;

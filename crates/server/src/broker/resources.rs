@@ -11,6 +11,7 @@ use dwell_pools::DeliveryMemory;
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::watermarks::Watermarks;
+use crate::archive::Archiver;
 use crate::auth::Access;
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::dispatcher::Dispatcher;
@@ -66,6 +67,8 @@ pub struct Resources {
     pub catalog_sync: CatalogSync,
     /// The replication health of this node's replicas.
     pub replica_health: ReplicaHealth,
+    /// The writer of the continuous archive.
+    pub archiver: Archiver,
     /// The component that restores namespaces from backups.
     pub restorer: Restorer,
     /// The scrubber, which verifies the checksums of this node's replicas.

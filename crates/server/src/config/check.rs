@@ -55,6 +55,7 @@ impl Config {
         self.check_oidc(&mut problems);
         self.check_amqp(&mut problems);
         self.check_api(&mut problems);
+        self.check_archive(&mut problems);
         let proxies = TrustedProxies::parse(&self.trusted_proxies);
         problems.extend(proxies.err().map(|error| Problem::new("trusted_proxies", error.to_string())));
         let endpoint = self.otlp_endpoint().map(parse_otlp_endpoint).transpose();
@@ -88,6 +89,16 @@ impl Config {
         {
             let problem = format!("is {}: must be outside `data_dir`, or both would be lost together", file.display());
             problems.push(Problem::new("cluster_id_file", problem));
+        }
+    }
+
+    fn check_archive(&self, problems: &mut Vec<Problem>) {
+        match self.archive_url.as_deref().map(str::parse::<dwell_backup::Location>) {
+            Some(Err(error)) => problems.push(Problem::new("archive_url", format!("is invalid: {error}"))),
+            None if self.archive_key_file.is_some() => {
+                problems.push(Problem::new("archive_key_file", "requires `archive_url`"));
+            }
+            _ => {}
         }
     }
 

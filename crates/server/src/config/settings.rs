@@ -142,6 +142,18 @@ settings! {
     /// Whether to balance namespace leaders across the nodes by transferring leadership automatically. If disabled,
     /// leadership changes only through an election or at an operator's request.
     balance_leaders: bool = true;
+    /// The location of the continuous archive: an `s3://`, `gs://` or `az://` URL, or a directory that all nodes share.
+    /// It must be the same on every node. See docs/operations/backup.md.
+    archive_url: Option<String> = None, example = r#""s3://backups/dwell""#;
+    /// The file with the key that encrypts the archive: at least 32 random bytes. A restore needs the same key.
+    archive_key_file: Option<PathBuf> = None, example = r#""/etc/dwell/archive.key""#;
+    /// The interval between uploads to the archive. The recovery point is up to three intervals old.
+    archive_interval_ms: u64 = 2000, limits = 100..=HOUR_MS;
+    /// How far back the archive can restore. Data that is needed only for earlier times is deleted.
+    archive_retention_ms: u64 = 604_800_000, limits = 1000..=3650 * 24 * HOUR_MS;
+    /// The size up to which the node's Raft log grows to keep entries that are not archived yet. Beyond it, or if disk
+    /// space is low, they are purged as usual, and the archive has a gap.
+    archive_backlog_bytes_max: u64 = 8 << 30, limits = MIB..=TIB;
     /// The PEM file with the TLS certificate presented to clients, followed by any intermediate certificates. Setting
     /// it enables TLS for clients and requires `client_tls_key_file`. See docs/operations/tls.md.
     client_tls_certificate_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.crt""#;
@@ -341,6 +353,7 @@ impl Config {
             snapshot_log_bytes: self.snapshot_log_bytes,
             snapshot_log_entries_kept: self.snapshot_log_entries_kept,
             move_bytes_per_second: self.move_bytes_per_second,
+            is_archived: self.archive_url.is_some(),
             ..RaftOptions::default()
         }
     }

@@ -181,6 +181,7 @@ impl ReplicaManager {
             Resources { group: group.clone(), dispatcher, clock, published, namespace, access, ..system.clone() };
         group.spawn(SchedulePermissions::new(&resources).enforce(schedule_gate));
         group.spawn(storage_limits::replicate(resources.clone()));
+        system.archiver.follow(&group, &record.name);
         let served = resources.clone();
         let broker = Box::new(move || LocalBroker::new(&served));
         self.replicas.insert(Replica { resources, broker: LazyLock::new(broker), registry });
@@ -196,6 +197,7 @@ impl ReplicaManager {
         self.replicas.remove(group.group_id);
         group.stop().await;
         self.groups.remove(group.group_id).await;
+        self.resources.archiver.close(&group).await;
         group.close().await;
     }
 }

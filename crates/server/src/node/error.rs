@@ -7,6 +7,7 @@ use dwell_consensus::identity::IdentityError;
 use dwell_consensus::maintenance::salvage::SalvageError;
 use dwell_storage::corruption::Corruption;
 
+use crate::archive::ArchiveError;
 use crate::auth::KeysError;
 use crate::config::Problem;
 use crate::node::stores::StoresError;
@@ -57,6 +58,9 @@ pub enum ServerError {
     /// A new cluster could not be created from the node's data.
     #[error(transparent)]
     Salvage(#[from] SalvageError),
+    /// The archive's location or key is invalid.
+    #[error("failed to start the archiver: {0}")]
+    Archive(#[from] ArchiveError),
     /// The JWKS file is unreadable or invalid.
     #[error("failed to load the JWT verification keys: {0}")]
     Keys(#[from] KeysError),

@@ -26,6 +26,9 @@ pub fn preflight(config: &Config) -> Vec<Problem> {
     if let Some(Err(error)) = TokenSettings::new(config).map(Tokens::open) {
         problems.push(Problem::new("jwks_file", error.to_string()));
     }
+    if let Some(Err(error)) = config.archive_key_file.as_deref().map(dwell_backup::Key::read) {
+        problems.push(Problem::new("archive_key_file", error.to_string()));
+    }
     problems.extend(GroupMapping::new(&config.oidc_groups).err());
     let files = connection_limits::files_max();
     if files < connection_limits::FILES_MIN {

@@ -81,7 +81,7 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
     hosts.follow(&group, &node.resources.catalog_sync);
     let stopping = node.resources.stopping.clone();
     let (traces, replicas) = (node.resources.traces.clone(), node.host.replicas.clone());
-    let access = node.resources.access.clone();
+    let (access, archiver) = (node.resources.access.clone(), node.resources.archiver.clone());
     group.spawn(tls.watch());
     let (interval, scrubbed) = (Duration::from_millis(node.config.scrub_interval_ms), replicas.clone());
     group.spawn(node.resources.scrubber.clone().run_periodically(interval, move || scrubbed.groups()));
@@ -103,6 +103,9 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
         () = stopping.on_signal(signals, || replicas.groups(), stop_timeout) => Ok(()),
     };
     tracing::info!("node is stopping");
+    if outcome.is_ok() {
+        archiver.flush(&replicas.groups()).await;
+    }
     traces.flush(TRACE_FLUSH_TIMEOUT).await;
     join_all(replicas.groups().iter().map(Group::stop)).await;
     access.flush_audit();

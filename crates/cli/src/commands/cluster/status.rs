@@ -6,7 +6,7 @@ mod quorum;
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::Table;
-use dwell_client::{ClusterStatus, DiskSpace, Error};
+use dwell_client::{ArchiveStatus, ClusterStatus, DiskSpace, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -15,6 +15,7 @@ use self::quorum::{Assessment, AtRisk};
 use crate::arguments::GlobalArguments;
 use crate::commands::pause;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
+use crate::time::{format_duration_ms, format_time_ms};
 
 /// A cluster member and the status that it reported.
 struct Node {
@@ -56,6 +57,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         OutputFormat::Table => {
             output::line(format!("{health}\n"))?;
             print(&nodes)?;
+            print_archive(&nodes)?;
             print_next_steps(&newest.draining_node_ids, &assessment)?;
         }
     }
@@ -154,6 +156,27 @@ fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
     output::print_table(&disk_table(statuses))
 }
 
+/// Prints the archive's progress for the namespaces that each node leads, if there is an archive.
+fn print_archive(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
+    let mut table = output::table(&["node", "archived until", "lag", "gaps"]);
+    for (id, node) in nodes {
+        if let Ok(ClusterStatus { archive: Some(archive), .. }) = &node.status {
+            let until = archive.recovery_point_ms.map_or("-".to_owned(), format_time_ms);
+            table.add_row(vec![id.to_string(), until, format_duration_ms(archive.lag_ms), archive.gaps.to_string()]);
+        }
+    }
+    if table.is_empty() {
+        return Ok(());
+    }
+    output::line("")?;
+    output::print_table(&table)
+}
+
+fn archive_json(archive: &ArchiveStatus) -> Value {
+    let ArchiveStatus { recovery_point_ms, lag_ms, error, gaps } = archive;
+    json!({ "recovery_point": recovery_point_ms.map(format_time_ms), "lag_ms": lag_ms, "error": error, "gaps": gaps })
+}
+
 fn role(id: u64, node: &Node) -> &'static str {
     match &node.status {
         Err(_) => "unreachable",
@@ -172,6 +195,7 @@ fn to_json(id: u64, node: &Node) -> Value {
                 snapshot_index, purged_index, version, cluster_id, command_format, tzdb_version, build_tzdb_version,
                 exhausted, replication_fault);
             value["disk"] = json!(status.disk.as_ref().map(disk_json));
+            value["archive"] = json!(status.archive.as_ref().map(archive_json));
         }
         Err(error) => value["error"] = json!(error.to_string()),
     }

@@ -15,6 +15,7 @@ use dwell_storage::data_directory::Space;
 
 use crate::admission::principal::Principal;
 use crate::admission::watermarks::{DiskSpace, Watermarks};
+use crate::archive::Archiver;
 use crate::broker::context::{AbsentReplica, CallContext};
 use crate::broker::error::{NamespaceError, RequestError};
 use crate::broker::executor::Executor;
@@ -44,6 +45,7 @@ pub struct ClusterHandler {
     eraser: Eraser,
     executor: Executor,
     announcer: Announcer,
+    archiver: Archiver,
     clock: ClusterClock,
     cluster_view: ClusterView,
     replica_health: ReplicaHealth,
@@ -59,6 +61,7 @@ impl ClusterHandler {
             eraser: resources.eraser.clone(),
             executor: Executor::new(resources),
             announcer: resources.announcer.clone(),
+            archiver: resources.archiver.clone(),
             clock: resources.clock.clone(),
             cluster_view: resources.cluster_view.clone(),
             replica_health: resources.replica_health.clone(),
@@ -110,6 +113,7 @@ impl ClusterHandler {
             degraded_namespaces: self.degraded_namespaces(call),
             draining_node_ids: self.cluster_view.catalog().draining().collect(),
             disk: Some(disk_space(self.watermarks.disk())),
+            archive: self.archiver.status().filter(|_| self.executor.group().is_system()),
             user: match &call.principal {
                 Principal::User(user) => user.to_string(),
                 _ => String::new(),
@@ -126,6 +130,7 @@ impl ClusterHandler {
             applied_index: 0,
             snapshot_index: 0,
             purged_index: 0,
+            archive: None,
             tzdb_version: String::new(),
             replication_fault: String::new(),
             ..status

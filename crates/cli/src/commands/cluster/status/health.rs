@@ -64,10 +64,12 @@ fn problems(response: &Result<ClusterStatus, Error>) -> Vec<String> {
         Ok(status) => status,
         Err(error) => return vec![format!("did not report its status: {error}")],
     };
+    let failing_archive = status.archive.as_ref().filter(|archive| !archive.error.is_empty());
     let problems = [
         status.leader_id.is_none().then(|| "knows no leader".to_owned()),
         (!status.replication_fault.is_empty()).then(|| format!("cannot replicate: {}", status.replication_fault)),
         (!status.exhausted.is_empty()).then(|| format!("has reached a resource limit: {}", status.exhausted)),
+        failing_archive.map(|archive| format!("cannot update the archive: {}", archive.error)),
     ];
     problems.into_iter().flatten().collect()
 }

@@ -1,0 +1,121 @@
+//! The continuous archive: uploads each namespace's committed log, and a base from time to time.
+//!
+//! - [`uploader`] runs for each replica. The leader uploads, and a follower steps in if the leader cannot.
+//! - [`session`] runs for the node. It claims the archive, exchanges progress with other nodes and applies retention.
+//!
+//! # Correctness
+//!
+//! Only applied entries are uploaded, and segments are never overwritten, so concurrent writers cannot fork the
+//! archive. A recovery point is read from the clock before a majority confirms the leader's applied index, and is
+//! published after the log up to that index is archived.
+
+mod error;
+mod progress;
+mod context;
+mod base;
+mod uploader;
+mod session;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_consensus::group::Group;
+use dwell_proto::v1;
+use futures::future::join_all;
+use prometheus::Registry;
+
+use self::context::Context;
+pub use self::error::ArchiveError;
+use self::progress::Progress;
+use self::uploader::Uploader;
+use crate::config::Config;
+use crate::namespaces::cluster_view::ClusterView;
+
+/// The time for which a last upload may delay a shutdown or the removal of a replica.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between checks of the log size.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// This node's part in writing the archive. It does nothing unless `archive_url` is set. Cheap to clone.
+#[derive(Clone)]
+pub struct Archiver(Option<Arc<Context>>);
+
+impl Archiver {
+    /// Starts archiving the system group, without waiting for the store. `groups` returns the node's replicas.
+    pub fn start(
+        config: &Config,
+        cluster_view: &ClusterView,
+        groups: impl Fn() -> Vec<Group> + Send + 'static,
+        registry: &Registry,
+    ) -> Result<Archiver, ArchiveError> {
+        let system = cluster_view.system();
+        let progress = Progress::register(system.clock.clone(), registry)?;
+        let Some(url) = &config.archive_url else { return Ok(Archiver(None)) };
+        let context = Arc::new(Context::new(url.parse()?, config, progress)?);
+        system.spawn(session::run(context.clone(), cluster_view.clone()));
+        system.spawn(session::expire(context.clone(), cluster_view.clone()));
+        system.spawn(bound_backlog(system.clone(), groups, config.archive_backlog_bytes_max));
+        let archiver = Archiver(Some(context));
+        archiver.follow(system, dwell_proto::DEFAULT_NAMESPACE);
+        Ok(archiver)
+    }
+
+    /// Archives a replica until it stops.
+    pub fn follow(&self, group: &Group, namespace: &str) {
+        if let Some(context) = &self.0 {
+            group.spawn(Uploader::new(context.clone(), group.clone()).run(namespace.to_owned()));
+        }
+    }
+
+    /// Tries to upload what is left of a stopped replica's log, which may be about to be deleted.
+    pub async fn close(&self, group: &Group) {
+        let Some(context) = &self.0 else { return };
+        best_effort(Uploader::new(context.clone(), group.clone()).flush()).await;
+        context.progress.forget_replica(group.group_id);
+    }
+
+    /// Tries to upload what is left of all logs before the node stops.
+    pub async fn flush(&self, groups: &[Group]) {
+        let Some(context) = &self.0 else { return };
+        let flushes: Vec<_> = groups.iter().map(|it| Uploader::new(context.clone(), it.clone()).flush()).collect();
+        best_effort(async {
+            let outcomes = join_all(flushes).await;
+            if let Some(archive) = context.archive() {
+                archive.write_status(context.node_id, context.progress.statuses()).await?;
+            }
+            outcomes.into_iter().collect::<Result<(), ArchiveError>>()
+        })
+        .await;
+    }
+
+    /// Returns this node's status, or `None` if there is no archive.
+    pub fn status(&self) -> Option<v1::ArchiveStatus> {
+        self.0.as_ref().map(|context| context.progress.summary())
+    }
+}
+
+async fn best_effort(upload: impl Future<Output = Result<(), ArchiveError>>) {
+    match tokio::time::timeout(FLUSH_TIMEOUT, upload).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "failed to archive the last log entries"),
+        Err(_) => tracing::warn!("timed out archiving the last log entries"),
+    }
+}
+
+/// Deletes the entries that are kept only for the archive whenever the node's log exceeds `bytes_max`.
+async fn bound_backlog(system: Group, groups: impl Fn() -> Vec<Group>, bytes_max: u64) {
+    loop {
+        tokio::time::sleep(BACKLOG_INTERVAL).await;
+        if system.logs().used_bytes() <= bytes_max.max(system.logs().idle_bytes()) {
+            continue;
+        }
+        for group in groups().iter().filter(|group| group.log().has_deferred_purges()) {
+            let group_id = group.group_id;
+            tracing::warn!(group_id, "the log exceeds `archive_backlog_bytes_max`; purging unarchived entries");
+            let purged = group.log().force_purges(Duration::ZERO);
+            if let Err(error) = purged.and_then(|()| group.logs().clean(group_id).map_err(std::io::Error::from)) {
+                tracing::warn!(group_id, %error, "failed to purge the log");
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Uploads bases, and decides when a new one is due.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_backup::{Archive, Base, ChunkWriter, Head, Position};
+use dwell_consensus::group::Group;
+use dwell_consensus::maintenance::backup::export;
+
+use super::context::Context;
+use super::error::ArchiveError;
+use super::progress::Task;
+
+/// The amount of log that is always acceptable to replay.
+const REPLAY_BYTES_MIN: u64 = 1 << 30;
+/// The cost of fetching a segment, as an amount of log that takes as long to replay.
+const SEGMENT_COST_BYTES: u64 = 256 << 10;
+/// The time limit for starting an export.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The number of upload intervals to wait after a failed renewal, because each attempt reads the whole state.
+const RETRY_INTERVALS: u32 = 30;
+
+/// Returns whether the log after the newest base is too long or too old. The allowed length grows with the base, so
+/// that bases take a bounded share of the work.
+pub fn is_due(head: &Head, age_max: Duration) -> bool {
+    let replay_bytes = head.log_bytes + head.segments * SEGMENT_COST_BYTES;
+    let is_old = head.base_written.elapsed().is_ok_and(|age| age >= age_max);
+    head.position.index > head.base.index && (is_old || replay_bytes > REPLAY_BYTES_MIN.max(2 * head.base_bytes))
+}
+
+/// Uploads the chunks of the replica's current state. The caller commits the base.
+pub async fn upload(archive: &Archive, group: &Group, namespace: &str) -> Result<(ChunkWriter, Base), ArchiveError> {
+    let mut writer = archive.begin_base(group.group_id).await?;
+    let mut rows = export(group, 0, EXPORT_TIMEOUT).await?;
+    let mut chunks = Vec::new();
+    while let Some(chunk) = rows.next().await? {
+        chunks.push(writer.add(chunk).await?);
+    }
+    let (group_id, time_ms) = (group.group_id, rows.time_ms);
+    let position = Position { term: rows.term, node_id: rows.leader_id, index: rows.index };
+    Ok((writer, Base { group_id, namespace: namespace.to_owned(), position, time_ms, chunks, ..Base::default() }))
+}
+
+/// Adds a base to a group whose log is being archived meanwhile.
+pub async fn renew(context: Arc<Context>, archive: Arc<Archive>, group: Group, namespace: String) {
+    let renewing = async {
+        let _permit = context.renewals.acquire().await;
+        let (writer, base) = upload(&archive, &group, &namespace).await?;
+        // The log must reach the base first, or the base would follow a gap.
+        while context.progress.index(group.group_id) < Some(base.position.index) {
+            tokio::time::sleep(context.interval / 4).await;
+        }
+        archive.commit_base(writer, base, false).await.map_err(ArchiveError::from)
+    };
+    let error = renewing.await.err();
+    let has_failed = error.is_some();
+    context.progress.report(Task::Base(group.group_id), error);
+    if has_failed {
+        tokio::time::sleep(context.interval * RETRY_INTERVALS).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn a_base_is_renewed_if_the_log_after_it_is_long_or_old() {
+        let (at, day) = (|index| Position { term: 1, node_id: 1, index }, Duration::from_secs(86_400));
+        let base_written = SystemTime::now() - day;
+        let head = Head { position: at(9), base: at(5), base_bytes: 100, base_written, log_bytes: 1000, segments: 1 };
+        assert!(!is_due(&head, day * 2));
+        assert!(is_due(&head, day / 2));
+        assert!(!is_due(&Head { position: at(5), ..head }, day / 2), "nothing has changed");
+        assert!(is_due(&Head { segments: 5000, ..head }, day * 2));
+        assert!(is_due(&Head { log_bytes: 2 << 30, ..head }, day * 2));
+        assert!(!is_due(&Head { log_bytes: 2 << 30, base_bytes: 2 << 30, ..head }, day * 2));
+    }
+}

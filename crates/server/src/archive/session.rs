@@ -1,0 +1,126 @@
+//! The archiver's node-wide tasks: claiming the archive, exchanging progress through it, and retention.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_backup::{Archive, Claim, Repository, Transferred};
+use dwell_consensus::group::{Consistency, Group};
+use dwell_consensus::types::DEFAULT_GROUP;
+use dwell_machine::{Command, Identify};
+
+use super::context::Context;
+use super::error::ArchiveError;
+use super::progress::Task;
+use crate::namespaces::cluster_view::ClusterView;
+
+/// The interval at which a starting node checks whether its cluster has an identity.
+const IDENTITY_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of status updates per upload interval. A recovery point is visible only after the next update.
+const ROUNDS_PER_INTERVAL: u32 = 2;
+/// The number of rounds between checks that the archive still exists.
+const CLAIM_ROUNDS: u32 = 30;
+/// The delay before retention is first applied. It is short, so that frequent restarts do not prevent it.
+const EXPIRY_DELAY: Duration = Duration::from_secs(60);
+const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+
+/// Claims the archive and keeps this node's status in it up to date, until the node stops.
+pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
+    let Some(claim) = identify(cluster_view.system()).await else { return };
+    let mut written = 0;
+    for round in (0..CLAIM_ROUNDS).cycle() {
+        let outcome = match context.archive() {
+            Some(archive) => exchange(&context, &archive, &cluster_view, round, &mut written).await,
+            None => connect(&context, claim).await,
+        };
+        // Any error other than an outage can mean that the archive has been replaced.
+        if !matches!(outcome, Ok(()) | Err(ArchiveError::Repository(dwell_backup::Error::Store { .. }))) {
+            context.claimed.send_if_modified(|claimed| claimed.take().is_some());
+        }
+        context.progress.report(Task::Session, outcome.err());
+        tokio::time::sleep(context.interval / ROUNDS_PER_INTERVAL).await;
+    }
+}
+
+/// Waits until the cluster has an ID and an incarnation. Returns `None` if the node stops first.
+async fn identify(system: &Group) -> Option<Claim> {
+    loop {
+        let read = system.read(Consistency::Stale, |machine| (machine.cluster_id(), machine.incarnation())).await;
+        let leads = system.leadership.borrow().is_local;
+        match read.ok()? {
+            (Some(cluster_id), Some(token)) => return Some(Claim { cluster_id, token }),
+            (Some(_), None) if leads => {
+                let command = Command::Identify(Identify { incarnation: rand::random(), ..Identify::default() });
+                if let Err(error) = system.proposer.propose(command).await {
+                    tracing::debug!(%error, "failed to commit the cluster's incarnation");
+                }
+            }
+            _ => {}
+        }
+        tokio::time::sleep(IDENTITY_INTERVAL).await;
+    }
+}
+
+async fn connect(context: &Context, claim: Claim) -> Result<(), ArchiveError> {
+    let uploaded = context.progress.uploaded_bytes.clone();
+    let repository = Repository::open_or_create(&context.location, context.key.as_ref()).await?;
+    let repository = repository.with_progress(move |object: Transferred| uploaded.inc_by(object.sent_bytes));
+    let archive = repository.claim(claim).await?;
+    let statuses = archive.statuses().await?;
+    context.progress.retain(|_| false);
+    context.progress.merge(statuses.into_values());
+    context.claimed.send_replace(Some(Arc::new(archive)));
+    tracing::info!(location = %context.location, "writing to the archive");
+    Ok(())
+}
+
+/// Reads the progress of the other nodes, and writes this node's if it has changed since version `written`.
+async fn exchange(
+    context: &Context,
+    archive: &Archive,
+    cluster_view: &ClusterView,
+    round: u32,
+    written: &mut u64,
+) -> Result<(), ArchiveError> {
+    if round == 0 && !Repository::claimed_at(&context.location).await? {
+        return Err(ArchiveError::Deleted);
+    }
+    let (statuses, catalog) = (archive.statuses().await?, cluster_view.catalog());
+    context.progress.merge(statuses.into_values().filter(|status| !catalog.is_deleted(status.group_id)));
+    let version = context.progress.version();
+    if version != *written {
+        archive.write_status(context.node_id, context.progress.statuses()).await?;
+        *written = version;
+    }
+    Ok(())
+}
+
+/// Applies retention until the node stops.
+pub async fn expire(context: Arc<Context>, cluster_view: ClusterView) {
+    let interval = context.base_age_max().min(EXPIRY_INTERVAL_MAX);
+    let mut is_done = false;
+    loop {
+        tokio::time::sleep(if is_done { interval } else { interval.min(EXPIRY_DELAY) }).await;
+        let Some(archive) = context.archive() else { continue };
+        let error = prune(&context, &archive, &cluster_view).await.err();
+        is_done = error.is_none();
+        context.progress.report(Task::Retention, error);
+    }
+}
+
+/// Prunes the groups that this node leads. The leader of the system group also prunes deleted namespaces.
+async fn prune(context: &Context, archive: &Archive, cluster_view: &ClusterView) -> Result<(), ArchiveError> {
+    let (catalog, groups) = (cluster_view.catalog(), archive.groups().await?);
+    context.progress.retain(|group_id| !catalog.is_deleted(group_id) || groups.contains(&group_id));
+    let mut outcome = Ok(());
+    for group_id in groups {
+        let pruned = if context.progress.leads(group_id) {
+            archive.prune(group_id, context.retention).await
+        } else if catalog.is_deleted(group_id) && context.progress.leads(DEFAULT_GROUP) {
+            archive.prune_deleted(group_id, context.retention).await
+        } else {
+            continue;
+        };
+        outcome = outcome.and(pruned.map(drop));
+    }
+    Ok(outcome?)
+}

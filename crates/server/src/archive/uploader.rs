@@ -1,0 +1,241 @@
+//! Archives one replica's log, and releases the archived entries for purging.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dwell_backup::{Archive, Head, Position, Segment};
+use dwell_consensus::group::{Consistency, Group};
+use dwell_consensus::maintenance::committed_log;
+use dwell_consensus::raft::codec::log_id_of;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::base;
+use super::context::Context;
+use super::error::ArchiveError;
+use super::progress::Task;
+
+/// The size limit of a segment, unless its only entry is larger.
+const SEGMENT_BYTES_MAX: usize = 8 << 20;
+/// The least that a request counts toward the node's upload limit. This bounds the number of concurrent requests.
+const REQUEST_BYTES_MIN: usize = 512 << 10;
+/// The time limit for a majority to confirm the leader.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of intervals without progress after which a follower looks at the archive itself.
+const FOLLOWER_INTERVALS: u32 = 3;
+/// The number of intervals for which a leader waits for other replicas to upload the entries that it lacks.
+const GAP_INTERVALS: u32 = 2 * FOLLOWER_INTERVALS + 2;
+
+/// The archiving state of one replica.
+pub struct Uploader {
+    context: Arc<Context>,
+    group: Group,
+    /// The end of the archived log when this replica last saw it.
+    head: Option<Head>,
+    /// The archived index while it is behind this replica, and since when it has not changed.
+    stall: Option<(Option<u64>, Instant)>,
+    /// The task that uploads a new base, if any.
+    renewal: JoinSet<()>,
+    /// How often cluster time had been set when this replica last considered a new base.
+    time_changes: Option<u64>,
+}
+
+impl Uploader {
+    pub fn new(context: Arc<Context>, group: Group) -> Uploader {
+        Uploader { context, group, head: None, stall: None, renewal: JoinSet::new(), time_changes: None }
+    }
+
+    /// Runs until the replica stops. Starts afresh whenever the leader or the archive changes.
+    pub async fn run(mut self, namespace: String) {
+        let (mut leadership, mut claimed) = (self.group.leadership.clone(), self.context.claimed.subscribe());
+        loop {
+            let leads = leadership.borrow_and_update().is_local;
+            let archive = claimed.borrow_and_update().clone();
+            self.context.progress.set_leads(self.group.group_id, leads);
+            tokio::select! {
+                biased;
+                changed = leadership.changed() => if changed.is_err() { return },
+                _ = claimed.changed() => {}
+                () = self.repeat(archive, leads, &namespace) => {}
+            }
+            (self.head, self.stall, self.renewal) = (None, None, JoinSet::new());
+        }
+    }
+
+    async fn repeat(&mut self, archive: Option<Arc<Archive>>, leads: bool, namespace: &str) {
+        let Some(archive) = archive else { return std::future::pending().await };
+        loop {
+            let began = Instant::now();
+            // Box these futures, so that a thousand idle replicas take little memory.
+            let outcome = match leads {
+                true => Box::pin(self.lead(&archive, namespace)).await,
+                false => Box::pin(self.follow(&archive)).await.map(|()| true),
+            };
+            if outcome.is_err() {
+                (self.head, self.stall) = (None, None);
+            }
+            let is_unfinished = matches!(outcome, Ok(false));
+            self.context.progress.report(Task::Log(self.group.group_id), outcome.err());
+            if is_unfinished {
+                tokio::time::sleep(self.context.interval / 4).await;
+                continue;
+            }
+            tokio::time::sleep_until(began + self.context.interval).await;
+            // Confirming the leader is the only cost of an idle namespace, so do it half as often.
+            if leads && !self.group.is_system() && self.is_archived() {
+                tokio::time::sleep(self.context.interval).await;
+            }
+        }
+    }
+
+    /// Advances the recovery point. Returns `false` if the next attempt should follow soon.
+    async fn lead(&mut self, archive: &Arc<Archive>, namespace: &str) -> Result<bool, ArchiveError> {
+        if self.renewal.try_join_next().is_some() || self.stall.is_some() {
+            self.head = None;
+        }
+        let Some((time_ms, index)) = confirm(&self.group).await else { return Ok(false) };
+        let archived = self.upload(archive, index).await?;
+        if let Some(archived) = archived.filter(|archived| *archived >= index) {
+            self.stall = None;
+            self.context.progress.record(self.group.group_id, archived, Some(time_ms));
+            if self.renewal.is_empty() && self.needs_base().await? {
+                let (context, group) = (self.context.clone(), self.group.clone());
+                self.renewal.spawn(base::renew(context, archive.clone(), group, namespace.to_owned()));
+            }
+        } else if archived.is_none() || self.is_stalled(archived, GAP_INTERVALS) {
+            self.restart_log(archive, namespace, archived).await?;
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    async fn needs_base(&mut self) -> Result<bool, ArchiveError> {
+        // Replay stops at the first entry after the requested time, so it cannot cross a step back in cluster time.
+        let changes = self.group.read(Consistency::Stale, |machine| machine.time_changes()).await?;
+        let was_time_set = self.time_changes.replace(changes).is_some_and(|before| before != changes);
+        Ok(was_time_set || self.head.is_some_and(|head| base::is_due(&head, self.context.base_age_max())))
+    }
+
+    /// Uploads a base from which the archived log starts, or continues after a gap that follows index `archived`.
+    async fn restart_log(
+        &mut self,
+        archive: &Archive,
+        namespace: &str,
+        archived: Option<u64>,
+    ) -> Result<(), ArchiveError> {
+        self.renewal = JoinSet::new();
+        let context = self.context.clone();
+        let _permit = context.first_bases.acquire().await;
+        let (writer, base) = base::upload(archive, &self.group, namespace).await?;
+        // Another replica may have supplied the missing entries meanwhile.
+        if self.load_head(archive).await? == archived {
+            let through = base.position.index;
+            archive.commit_base(writer, base, true).await?;
+            context.progress.report(Task::Base(self.group.group_id), None);
+            if let Some(after) = archived {
+                context.progress.gaps.inc();
+                tracing::warn!(namespace, after, through, "the archive has a gap, and continues from a new base");
+            }
+        }
+        (self.head, self.stall) = (None, None);
+        Ok(())
+    }
+
+    /// Releases what the leader has archived. Uploads only if the archive stands still, because the leader lacks the
+    /// entries or cannot reach the store.
+    async fn follow(&mut self, archive: &Archive) -> Result<(), ArchiveError> {
+        let archived = self.context.progress.index(self.group.group_id);
+        self.group.log().keep_from(archived.map_or(0, |index| index + 1))?;
+        if self.is_archived() {
+            self.stall = None;
+        } else if self.is_stalled(archived, FOLLOWER_INTERVALS) {
+            self.stall = Some((archived, Instant::now()));
+            let before = self.head.map(|head| head.position.index);
+            if self.load_head(archive).await? == before && before.is_some() {
+                let applied = self.applied_index();
+                self.upload(archive, applied).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Uploads the applied entries that are not known to be archived.
+    pub async fn flush(mut self) -> Result<(), ArchiveError> {
+        let Some(archive) = self.context.archive().filter(|_| !self.is_archived()) else { return Ok(()) };
+        let confirmed = confirm(&self.group).await;
+        let index = confirmed.map_or(self.applied_index(), |(_, index)| index);
+        if let Some(archived) = self.upload(&archive, index).await?.filter(|archived| *archived >= index) {
+            self.context.progress.record(self.group.group_id, archived, confirmed.map(|(time_ms, _)| time_ms));
+        }
+        Ok(())
+    }
+
+    /// Uploads the log up to the applied index `through`. Returns the archived index, which is lower if this replica
+    /// lacks the next entry, or `None` if the group has no base.
+    async fn upload(&mut self, archive: &Archive, through: u64) -> Result<Option<u64>, ArchiveError> {
+        let (context, group_id) = (self.context.clone(), self.group.group_id);
+        loop {
+            if self.head.is_none() {
+                self.load_head(archive).await?;
+            }
+            let Some(head) = self.head else { return Ok(None) };
+            let archived = head.position.index;
+            self.group.log().keep_from(archived + 1)?;
+            if archived >= through {
+                return Ok(Some(archived));
+            }
+            let mut permit = context.upload_bytes.acquire_many(SEGMENT_BYTES_MAX as u32).await;
+            let read = committed_log::read(&self.group, archived, through, SEGMENT_BYTES_MAX).await?;
+            let Some(read) = read else { return Ok(Some(archived)) };
+            let bytes: usize = read.entries.iter().map(Bytes::len).sum();
+            if let Ok(permit) = &mut permit {
+                drop(permit.split(SEGMENT_BYTES_MAX.saturating_sub(bytes.max(REQUEST_BYTES_MIN))));
+            }
+            let leader = read.last.leader_id;
+ let last = Position { term: leader.term, node_id: leader.node_id, index: read.last.index };
+            let segment = Segment { previous: head.position, last, time_ms: read.time_ms, entries: read.entries };
+            let position = archive.append(group_id, segment).await?;
+            context.progress.record(group_id, position.index, None);
+            let (log_bytes, segments) = (head.log_bytes + bytes as u64, head.segments + 1);
+            // If another replica wrote this segment first, it may have written more.
+            self.head = (position == last).then_some(Head { position, log_bytes, segments, ..head });
+        }
+    }
+
+    /// Finds the end of the archived log, checks that it is part of this replica's history, and returns its index.
+    async fn load_head(&mut self, archive: &Archive) -> Result<Option<u64>, ArchiveError> {
+        let group_id = self.group.group_id;
+        let _permit = self.context.upload_bytes.acquire_many(REQUEST_BYTES_MIN as u32).await;
+        let head = archive.head(group_id).await?;
+        if let Some(Position { term, node_id, index }) = head.map(|head| head.position) {
+            // A confirmed leader has every entry that was committed before.
+            let is_lost = index > self.applied_index()
+                && confirm(&self.group).await.is_some_and(|(_, confirmed)| confirmed < index);
+            if is_lost || committed_log::contradicts(&self.group, log_id_of(term, node_id, index)).await? {
+                return Err(ArchiveError::Diverged { group_id, index });
+            }
+        }
+        self.head = head;
+        Ok(head.map(|head| head.position.index))
+    }
+
+    /// Notes that the archive is at index `archived`, and returns whether it has been there for `intervals`.
+    fn is_stalled(&mut self, archived: Option<u64>, intervals: u32) -> bool {
+        let since = self.stall.filter(|(at, _)| *at == archived).map_or_else(Instant::now, |(_, since)| since);
+        self.stall = Some((archived, since));
+        since.elapsed() >= self.context.interval * intervals
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.group.progress().last_applied().map_or(0, |applied| applied.index)
+    }
+
+    fn is_archived(&self) -> bool {
+        self.context.progress.index(self.group.group_id) >= Some(self.applied_index())
+    }
+}
+
+async fn confirm(group: &Group) -> Option<(u64, u64)> {
+    tokio::time::timeout(CONFIRM_TIMEOUT, committed_log::confirmed(group)).await.ok()?
+}
