@@ -133,8 +133,11 @@ fn describe_node(own: &Report, member: &v1::Member, report: Option<&Report>, is_
 fn warning(report: Option<&Report>, is_administrator: bool) -> Option<String> {
     let Some(report) = report else { return Some("is unreachable".to_owned()) };
     let archive_error = report.archive.as_ref().map(|archive| archive.error.clone()).unwrap_or_default();
-    let problems =
-        [("cannot replicate", &report.replication_fault), ("has reached a resource limit", &report.exhausted), ("cannot update the archive", &archive_error)];
+    let problems = [
+        ("cannot replicate", &report.replication_fault),
+        ("has reached a resource limit", &report.exhausted),
+        ("cannot update the archive", &archive_error),
+    ];
     let (summary, detail) = problems.into_iter().find(|(_, detail)| !detail.is_empty())?;
     Some(if is_administrator { format!("{summary}: {detail}") } else { summary.to_owned() })
 }

@@ -193,7 +193,7 @@ impl Uploader {
                 drop(permit.split(SEGMENT_BYTES_MAX.saturating_sub(bytes.max(REQUEST_BYTES_MIN))));
             }
             let leader = read.last.leader_id;
- let last = Position { term: leader.term, node_id: leader.node_id, index: read.last.index };
+            let last = Position { term: leader.term, node_id: leader.node_id, index: read.last.index };
             let segment = Segment { previous: head.position, last, time_ms: read.time_ms, entries: read.entries };
             let position = archive.append(group_id, segment).await?;
             context.progress.record(group_id, position.index, None);
