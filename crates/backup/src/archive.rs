@@ -1,0 +1,216 @@
+//! Writes and prunes the archive.
+
+use std::collections::{BTreeMap, HashSet};
+use std::slice;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::chunks::{ChunkWriter, Pruned, used_by};
+use crate::error::{Error, Result};
+use crate::history::{self, History};
+use crate::names;
+use crate::objects::{Objects, optional};
+use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position, Segment};
+
+/// The end of a group's archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Head {
+    /// The entry that the next segment must follow.
+    pub position: Position,
+    /// The position of the newest base.
+    pub base: Position,
+    /// The uncompressed size of the newest base.
+    pub base_bytes: u64,
+    /// When the newest base was committed, according to the store's clock.
+    pub base_written: SystemTime,
+    /// The stored size of the segments after the newest base.
+    pub log_bytes: u64,
+    /// The number of segments after the newest base.
+    pub segments: u64,
+}
+
+/// An archive that this cluster has claimed. Any number of its nodes may write to it at once.
+#[derive(Debug, Clone)]
+pub struct Archive {
+    objects: Objects,
+    claim: Claim,
+}
+
+impl Archive {
+    pub(crate) async fn claim(objects: &Objects, claim: Claim) -> Result<Archive> {
+        let archive = Archive { objects: objects.clone(), claim };
+        // An archive that has lost its claim must not pass to another cluster.
+        if objects.list(names::STATUSES).await?.is_empty() && objects.written(names::CLAIM).await?.is_none() {
+            objects.create(names::CLAIM, claim).await?;
+        }
+        archive.check_claim().await?;
+        Ok(archive)
+    }
+
+    async fn check_claim(&self) -> Result<()> {
+        let owner: Claim = self.objects.read(names::CLAIM).await?;
+        if owner != self.claim {
+            return Err(Error::Claimed { location: self.objects.location.to_string(), cluster_id: owner.cluster_id });
+        }
+        Ok(())
+    }
+
+    /// Returns the end of a group's archive, or `None` if it has no base. This lists all of the group's segments.
+    pub async fn head(&self, group_id: u64) -> Result<Option<Head>> {
+        let history = History::list(&self.objects, group_id).await?;
+        let Some((&base_index, listed)) = history.bases.last_key_value() else { return Ok(None) };
+        let base = history.base(base_index).await?.base;
+        let mut end = match history.segments.last_key_value() {
+            Some((first_index, _)) => Some(history.segment(*first_index).await?.last),
+            None => None,
+        };
+        for (rank, &index) in history.bases.keys().enumerate() {
+            if end.is_none_or(|end| end.index < index) {
+                let ahead = history.base(index).await?;
+                // Any other base has only overtaken the upload of the log, which must not skip entries.
+                if ahead.after_gap || rank == 0 {
+                    end = Some(ahead.base.position);
+                }
+            }
+        }
+        let position = end.unwrap_or(base.position);
+        let segments = history.segments_between(base_index, position.index);
+        Ok(Some(Head {
+            position,
+            base: base.position,
+            base_bytes: base.size_bytes(),
+            base_written: listed.written,
+            log_bytes: segments.iter().map(|first_index| history.segments[first_index].size_bytes).sum(),
+            segments: segments.len() as u64,
+        }))
+    }
+
+    /// Appends a segment, and returns the entry that the next one must follow. If another writer was first, that is the
+    /// end of the other writer's segment.
+    ///
+    /// # Errors
+    /// Returns [`Error::Diverged`] if the other writer's segment contradicts this one.
+    ///
+    /// # Panics
+    /// Panics if the segment is empty, or if its entries do not match its indexes.
+    pub async fn append(&self, group_id: u64, segment: Segment) -> Result<Position> {
+        assert!(segment.is_complete(), "a segment must have one entry per index");
+        let (previous, last) = (segment.previous, segment.last);
+        let name = names::segment(group_id, previous.index + 1);
+        let stored = self.objects.create(&name, segment).await?;
+        if stored.previous != previous || (stored.last.index == last.index && stored.last != last) {
+            return Err(self.objects.diverged(&name));
+        }
+        Ok(stored.last)
+    }
+
+    /// Starts the upload of a base. Waits while the group's chunks are being pruned.
+    pub async fn begin_base(&self, group_id: u64) -> Result<ChunkWriter> {
+        ChunkWriter::begin(&self.objects, names::group(group_id)).await
+    }
+
+    /// Completes the upload of a base. With `after_gap`, the log restarts at the base's position, and no segment may be
+    /// appended there until this call has succeeded.
+    pub async fn commit_base(&self, writer: ChunkWriter, base: Base, after_gap: bool) -> Result<()> {
+        let (group_id, position) = (base.group_id, base.position);
+        let status = if after_gap { self.statuses().await?.remove(&group_id) } else { None };
+        let lock = writer.finish(&names::group(group_id), slice::from_ref(&base)).await?;
+        let name = names::base(group_id, position.index);
+        let before_gap = status.filter(|status| status.index < position.index);
+        let stored = self.objects.create(&name, ArchivedBase { base, after_gap, before_gap }).await?;
+        if stored.base.position != position {
+            return Err(self.objects.diverged(&name));
+        }
+        if after_gap && !stored.after_gap {
+            self.objects.put(&name, ArchivedBase { after_gap, before_gap, ..stored }.encode_to_vec().into()).await?;
+        }
+        lock.release().await;
+        Ok(())
+    }
+
+    /// Replaces a node's report of how far groups are archived.
+    ///
+    /// # Errors
+    /// Fails if the archive has been deleted or replaced since it was claimed.
+    pub async fn write_status(&self, node_id: u64, groups: Vec<GroupStatus>) -> Result<()> {
+        self.check_claim().await?;
+        self.objects.put(&names::status(node_id), NodeStatus { groups }.encode_to_vec().into()).await
+    }
+
+    /// Returns the most advanced status that any node reports, by group ID.
+    pub async fn statuses(&self) -> Result<BTreeMap<u64, GroupStatus>> {
+        history::statuses(&self.objects).await
+    }
+
+    /// Returns the IDs of the archived groups. It may include groups that have been pruned entirely.
+    pub async fn groups(&self) -> Result<Vec<u64>> {
+        self.objects.numbered_folders(names::GROUPS).await
+    }
+
+    /// Deletes what is not needed to restore a group to a time within `retention` of the newest status.
+    pub async fn prune(&self, group_id: u64, retention: Duration) -> Result<Pruned> {
+        let cutoff = self.cutoff(retention).await?;
+        let history = History::list(&self.objects, group_id).await?;
+        let mut pruned = Pruned::default();
+        if let Some((&kept, _)) = history.bases.iter().rfind(|(_, base)| Some(base.written) <= cutoff) {
+            // An unreadable base cannot replace the older ones.
+            history.base(kept).await?;
+            let bases: Vec<_> = history.bases.range(..kept).map(|(_, base)| base.clone()).collect();
+            let mut segments: Vec<_> = history.segments.range(..=kept).map(|(_, segment)| segment.clone()).collect();
+            if let Some((first_index, _)) = history.segments.range(..=kept).next_back()
+                && history.segment(*first_index).await?.last.index > kept
+            {
+                segments.pop();
+            }
+            pruned.delete(&self.objects, &bases).await?;
+            pruned.delete(&self.objects, &segments).await?;
+        }
+        pruned.sweep(&self.objects, &names::group(group_id), || self.used_chunks(group_id)).await?;
+        Ok(pruned)
+    }
+
+    /// Prunes the group of a deleted namespace, and deletes all of it once `retention` has passed since the first call.
+    pub async fn prune_deleted(&self, group_id: u64, retention: Duration) -> Result<Pruned> {
+        let (objects, marker) = (&self.objects, names::deleted(group_id));
+        let mut pruned = Pruned::default();
+        let listed = objects.list(&names::group(group_id)).await?;
+        if listed.is_empty() {
+            return Ok(pruned);
+        }
+        let (markers, data): (Vec<_>, Vec<_>) = listed.into_iter().partition(|object| object.name == marker);
+        let cutoff = self.cutoff(retention).await?;
+        match markers.first() {
+            None => objects.put(&marker, Bytes::new()).await?,
+            Some(marker) if Some(marker.written) > cutoff => {}
+            Some(_) => {
+                // In this order, an interruption neither leaves an incomplete base nor restarts the retention period.
+                let folder = names::bases(group_id);
+                let (bases, rest): (Vec<_>, Vec<_>) = data.into_iter().partition(|it| it.name.starts_with(&folder));
+                for listed in [bases, rest, markers] {
+                    pruned.delete(objects, &listed).await?;
+                }
+                return Ok(pruned);
+            }
+        }
+        self.prune(group_id, retention).await
+    }
+
+    /// Returns the start of the retention period. It uses the store's clock, so that neither a node's clock nor a
+    /// change of cluster time can expire the archive.
+    async fn cutoff(&self, retention: Duration) -> Result<Option<SystemTime>> {
+        let now = self.objects.list(names::STATUSES).await?.iter().map(|status| status.written).max();
+        Ok(now.and_then(|now| now.checked_sub(retention)))
+    }
+
+    async fn used_chunks(&self, group_id: u64) -> Result<HashSet<String>> {
+        let mut used = HashSet::new();
+        for listed in history::by_index(&self.objects, &names::bases(group_id)).await?.values() {
+            if let Some(archived) = optional(self.objects.read::<ArchivedBase>(&listed.name).await)? {
+                used.extend(used_by(&names::group(group_id), &archived.base));
+            }
+        }
+        Ok(used)
+    }
+}

@@ -1,0 +1,96 @@
+//! Commits, lists and prunes backups.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::TryStreamExt as _;
+
+use crate::chunks::{ChunkWriter, Pruned, used_by};
+use crate::error::{Error, Result};
+use crate::names;
+use crate::objects::{Listed, Objects, optional};
+use crate::records::{Backup, Base};
+
+/// The backups that pruning keeps. A backup is kept if either rule applies to it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// The number of recent backups to keep, at least 1. It applies separately to each cluster, and to the backups of
+    /// each single namespace, so that these never displace a backup with other data.
+    pub keep: usize,
+    /// Backups younger than this are kept.
+    pub keep_within: Duration,
+}
+
+pub(crate) async fn commit(
+    objects: &Objects,
+    writer: ChunkWriter,
+    cluster_id: u64,
+    recovery_point_ms: u64,
+    bases: Vec<Base>,
+) -> Result<Backup> {
+    let lock = writer.finish(names::BACKUPS, &bases).await?;
+    let mut backup = Backup { id: new_id(), cluster_id, recovery_point_ms, bases };
+    while objects.create(&names::manifest(&backup.id), backup.clone()).await? != backup {
+        backup.id = new_id();
+    }
+    lock.release().await;
+    Ok(backup)
+}
+
+fn new_id() -> String {
+    let now = SystemTime::now();
+    let time = humantime::format_rfc3339_millis(now).to_string().replace(['-', ':', '.'], "");
+    let nanoseconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_nanos() % 1_000_000;
+    format!("{time}-{:04x}", nanoseconds / 16)
+}
+
+pub(crate) async fn read(objects: &Objects, id: &str) -> Result<Backup> {
+    let is_id = !id.is_empty() && id.chars().all(|it| it.is_ascii_alphanumeric() || it == '-');
+    let backup = if is_id { optional(objects.read(&names::manifest(id)).await)? } else { None };
+    backup.ok_or_else(|| Error::NoBackup { id: id.to_owned() })
+}
+
+/// Returns all backups, oldest first.
+pub(crate) async fn all(objects: &Objects) -> Result<Vec<Backup>> {
+    Ok(manifests(objects).await?.into_iter().map(|(_, backup)| backup).collect())
+}
+
+async fn manifests(objects: &Objects) -> Result<Vec<(Listed, Backup)>> {
+    let manifests = objects.prefetch(objects.list(names::MANIFESTS).await?, |objects, listed| async move {
+        // The backup may have been pruned since the listing.
+        Ok(optional(objects.read(&listed.name).await)?.map(|backup| (listed, backup)))
+    });
+    Ok(manifests.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+}
+
+pub(crate) async fn prune(objects: &Objects, retention: Retention) -> Result<Pruned> {
+    let expired = expired(&manifests(objects).await?, retention);
+    let mut pruned =
+        Pruned { backups: expired.iter().map(|it| it.file_name().to_owned()).collect(), ..Pruned::default() };
+    pruned.delete(objects, &expired).await?;
+    pruned.sweep(objects, names::BACKUPS, || used_chunks(objects)).await?;
+    Ok(pruned)
+}
+
+fn expired(manifests: &[(Listed, Backup)], retention: Retention) -> Vec<Listed> {
+    // This differs from the highest ID if the writer's clock was set back.
+    let last_written = manifests.iter().map(|(listed, _)| listed).max_by_key(|it| it.written).map(|it| &it.name);
+    let mut counts = BTreeMap::new();
+    let mut expired = Vec::new();
+    for (listed, backup) in manifests.iter().rev() {
+        let only_namespace = backup.root().filter(|_| backup.bases.len() == 1).map(|base| &base.namespace);
+        let count = counts.entry((backup.cluster_id, only_namespace)).or_insert(0);
+        *count += 1;
+        let age = listed.written.elapsed().unwrap_or_default();
+        if *count > retention.keep.max(1) && age >= retention.keep_within && Some(&listed.name) != last_written {
+            expired.push(listed.clone());
+        }
+    }
+    expired.reverse();
+    expired
+}
+
+async fn used_chunks(objects: &Objects) -> Result<HashSet<String>> {
+    let backups = all(objects).await?;
+    Ok(backups.iter().flat_map(|backup| &backup.bases).flat_map(|base| used_by(names::BACKUPS, base)).collect())
+}

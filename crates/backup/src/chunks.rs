@@ -1,0 +1,134 @@
+//! Uploads, downloads and deletes the chunks of bases.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use tokio::task::{JoinSet, spawn_blocking};
+
+use crate::error::Result;
+use crate::lock::Lock;
+use crate::names;
+use crate::objects::{Listed, Objects};
+use crate::records::{Base, Chunk};
+
+/// The number of chunks that one writer uploads at a time.
+const UPLOADS_MAX: usize = 4;
+/// The number of chunks that are deleted between two checks of the lock.
+const DELETION_BATCH: usize = 100;
+
+/// An upload of the chunks of a backup or of an archived base. Dropping it abandons the upload.
+#[derive(Debug)]
+pub struct ChunkWriter {
+    objects: Objects,
+    scope: String,
+    lock: Lock,
+    /// The names of the chunks that are known to be in the store.
+    stored: HashSet<String>,
+    uploads: JoinSet<Result<String>>,
+}
+
+impl ChunkWriter {
+    pub(crate) async fn begin(objects: &Objects, scope: String) -> Result<ChunkWriter> {
+        let lock = Lock::for_writing(objects, &scope).await?;
+        let stored = objects.list(&names::chunks(&scope)).await?.into_iter().map(|chunk| chunk.name).collect();
+        Ok(ChunkWriter { objects: objects.clone(), scope, lock, stored, uploads: JoinSet::new() })
+    }
+
+    /// Starts to upload a chunk of at most 256 MiB, unless it is already stored. Waits while four uploads are running.
+    ///
+    /// # Errors
+    /// Fails if an earlier upload has failed.
+    pub async fn add(&mut self, contents: Bytes) -> Result<Chunk> {
+        self.lock.check()?;
+        let (envelope, hashed) = (self.objects.envelope.clone(), contents.clone());
+        let hash = spawn_blocking(move || envelope.hash(&hashed)).await?;
+        let (name, size_bytes) = (names::chunk(&self.scope, &hash), contents.len() as u64);
+        if !self.stored.contains(&name) {
+            self.drain_to(UPLOADS_MAX - 1).await?;
+            let objects = self.objects.clone();
+            self.uploads.spawn(async move { objects.put(&name, contents).await.map(|()| name) });
+        }
+        Ok(Chunk { hash, size_bytes })
+    }
+
+    async fn drain_to(&mut self, running: usize) -> Result<()> {
+        while self.uploads.len() > running
+            && let Some(uploaded) = self.uploads.join_next().await
+        {
+            self.stored.insert(uploaded??);
+        }
+        Ok(())
+    }
+
+    /// Waits until every chunk of `bases` is stored. The caller holds the lock until it has written the bases.
+    pub(crate) async fn finish(mut self, scope: &str, bases: &[Base]) -> Result<Lock> {
+        self.drain_to(0).await?;
+        if let Some(name) = bases.iter().flat_map(|base| used_by(scope, base)).find(|it| !self.stored.contains(it)) {
+            return Err(self.objects.missing(&name));
+        }
+        self.lock.check()?;
+        Ok(self.lock)
+    }
+}
+
+/// Returns the names of a base's chunks, in order.
+pub(crate) fn used_by(scope: &str, base: &Base) -> Vec<String> {
+    base.chunks.iter().map(|chunk| names::chunk(scope, &chunk.hash)).collect()
+}
+
+pub(crate) fn download(objects: &Objects, names: Vec<String>) -> BoxStream<'static, Result<Bytes>> {
+    objects.prefetch(names, |objects, name| async move { objects.get(&name).await })
+}
+
+/// What pruning has deleted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Pruned {
+    /// The IDs of the deleted backups, oldest first.
+    pub backups: Vec<String>,
+    /// The number of deleted objects.
+    pub objects: u64,
+    /// The stored size of the deleted objects.
+    pub bytes: u64,
+    /// Whether unused chunks were kept because an upload is running, or was interrupted in the last five minutes.
+    pub deferred: bool,
+}
+
+impl Pruned {
+    pub(crate) async fn delete(&mut self, objects: &Objects, listed: &[Listed]) -> Result<()> {
+        objects.delete(listed.iter().map(|object| object.name.clone()).collect()).await?;
+        self.objects += listed.len() as u64;
+        self.bytes += listed.iter().map(|object| object.size_bytes).sum::<u64>();
+        Ok(())
+    }
+
+    /// Deletes the chunks in `scope` whose names `used` does not return.
+    pub(crate) async fn sweep<F>(&mut self, objects: &Objects, scope: &str, used: impl Fn() -> F) -> Result<()>
+    where
+        F: Future<Output = Result<HashSet<String>>>,
+    {
+        let mut unused = objects.list(&names::chunks(scope)).await?;
+        let names = used().await?;
+        unused.retain(|chunk| !names.contains(&chunk.name));
+        if unused.is_empty() {
+            return Ok(());
+        }
+        let Some(lock) = Lock::for_pruning(objects, scope).await? else {
+            self.deferred = true;
+            return Ok(());
+        };
+        let result = async {
+            // A writer may have finished before the lock was taken.
+            let names = used().await?;
+            unused.retain(|chunk| !names.contains(&chunk.name));
+            for batch in unused.chunks(DELETION_BATCH) {
+                lock.check()?;
+                self.delete(objects, batch).await?;
+            }
+            Ok(())
+        }
+        .await;
+        lock.release().await;
+        result
+    }
+}

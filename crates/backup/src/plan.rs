@@ -1,0 +1,162 @@
+//! Decides what a restore reads: a backup or the archive, and which Raft group a name refers to.
+
+use futures::TryStreamExt as _;
+
+use crate::error::{Error, Result};
+use crate::group_plan::GroupPlan;
+use crate::history::{self, Statuses};
+use crate::objects::Objects;
+use crate::records::{ArchivedBase, Backup, Base, Claim, DEFAULT_GROUP};
+use crate::{backups, names};
+
+/// The moment to restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// The end of the archive or the newest backup, whichever is more recent.
+    Latest,
+    /// The backup with this ID.
+    Backup(String),
+    /// A cluster time in the archive, in milliseconds since the Unix epoch.
+    Time(u64),
+}
+
+/// The data that restores a cluster.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    /// The ID of the cluster that the data came from.
+    pub cluster_id: u64,
+    /// The moment to restore. It is [`Target::Latest`] only for the end of the archive.
+    pub target: Target,
+    /// The plan for `default`, or for the only namespace in the backup.
+    pub root: GroupPlan,
+    objects: Objects,
+    source: Source,
+}
+
+#[derive(Debug, Clone)]
+enum Source {
+    Backup(Backup),
+    Archive(Statuses),
+}
+
+impl Plan {
+    /// Returns the plan for another namespace, or `None` if it is not in the backup or was never archived.
+    pub async fn group(&self, group_id: u64) -> Result<Option<GroupPlan>> {
+        match &self.source {
+            Source::Backup(backup) => {
+                let base = backup.bases.iter().find(|base| base.group_id == group_id);
+                Ok(base.map(|base| GroupPlan::from_backup(&self.objects, backup, base)))
+            }
+            Source::Archive(statuses) => {
+                let status = statuses.get(&group_id).copied();
+                GroupPlan::from_archive(&self.objects, group_id, status, self.root.until_ms).await
+            }
+        }
+    }
+}
+
+/// Plans a restore whose root is `namespace`, or that of a whole cluster.
+pub(crate) async fn plan(objects: &Objects, target: &Target, namespace: Option<&str>) -> Result<Plan> {
+    let plan = match target {
+        Target::Backup(id) => from_backup(objects, backups::read(objects, id).await?, namespace),
+        Target::Time(time_ms) => from_archive(objects, Some(*time_ms), namespace).await?,
+        Target::Latest => latest(objects, namespace).await?,
+    };
+    let location = objects.location.to_string();
+    match (plan, target, namespace) {
+        (Some(plan), ..) => Ok(plan),
+        (None, Target::Time(_), _) if objects.written(names::CLAIM).await?.is_none() => {
+            Err(Error::NoArchive { location })
+        }
+        (None, _, Some(namespace)) => Err(Error::NoNamespace { namespace: namespace.to_owned() }),
+        (None, _, None) => Err(Error::Empty { location }),
+    }
+}
+
+async fn latest(objects: &Objects, namespace: Option<&str>) -> Result<Option<Plan>> {
+    let archived = from_archive(objects, None, namespace).await?;
+    let backups = backups::all(objects).await?.into_iter();
+    let mut plans: Vec<_> = backups.filter_map(|backup| from_backup(objects, backup, namespace)).collect();
+    if let Some(archived) = archived {
+        plans.retain(|backup| supersedes(backup, &archived));
+        plans.insert(0, archived);
+    }
+    // A backup of one namespace is no substitute for that of a cluster.
+    let has_catalog = |plan: &Plan| plan.root.base.group_id == DEFAULT_GROUP;
+    if plans.iter().any(has_catalog) {
+        plans.retain(has_catalog);
+    }
+    let Some(newest) = plans.pop() else { return Ok(None) };
+    if plans.iter().any(|it| it.cluster_id != newest.cluster_id || it.root.base.namespace != newest.root.base.namespace)
+    {
+        return Err(Error::Ambiguous { location: objects.location.to_string() });
+    }
+    Ok(Some(newest))
+}
+
+/// Returns whether a backup is more recent than the end of the archive.
+fn supersedes(backup: &Plan, archived: &Plan) -> bool {
+    let is_later = backup.root.recovery_point_ms > archived.root.recovery_point_ms;
+    match (&backup.source, &archived.source) {
+        // Times alone mislead if cluster time was set back, or if only some groups lag.
+        (Source::Backup(manifest), Source::Archive(statuses)) if backup.cluster_id == archived.cluster_id => {
+            let order = |base: &Base| base.position.index.cmp(&statuses.get(&base.group_id).map_or(0, |it| it.index));
+            let mut orders = manifest.bases.iter().map(order);
+            is_later && orders.clone().all(|order| order.is_ge()) && orders.any(|order| order.is_gt())
+        }
+        _ => is_later,
+    }
+}
+
+fn from_backup(objects: &Objects, backup: Backup, namespace: Option<&str>) -> Option<Plan> {
+    let base = match namespace {
+        Some(namespace) => backup.bases.iter().find(|base| base.namespace == namespace)?,
+        None => backup.root()?,
+    };
+    Some(Plan {
+        cluster_id: backup.cluster_id,
+        target: Target::Backup(backup.id.clone()),
+        root: GroupPlan::from_backup(objects, &backup, base),
+        objects: objects.clone(),
+        source: Source::Backup(backup),
+    })
+}
+
+async fn from_archive(objects: &Objects, until_ms: Option<u64>, namespace: Option<&str>) -> Result<Option<Plan>> {
+    let statuses = history::statuses(objects).await?;
+    let group_id = match namespace {
+        Some(namespace) => find_group(objects, namespace, until_ms).await?,
+        None => Some(DEFAULT_GROUP),
+    };
+    let Some(group_id) = group_id else { return Ok(None) };
+    let root = GroupPlan::from_archive(objects, group_id, statuses.get(&group_id).copied(), until_ms).await?;
+    let Some(root) = root else { return Ok(None) };
+    Ok(Some(Plan {
+        cluster_id: objects.read::<Claim>(names::CLAIM).await?.cluster_id,
+        target: until_ms.map_or(Target::Latest, Target::Time),
+        root,
+        objects: objects.clone(),
+        source: Source::Archive(statuses),
+    }))
+}
+
+/// Returns the newest group that had the name `namespace` by `until_ms`, or else the first one that had it later.
+async fn find_group(objects: &Objects, namespace: &str, until_ms: Option<u64>) -> Result<Option<u64>> {
+    let mut groups = objects.numbered_folders(names::GROUPS).await?;
+    groups.reverse();
+    let mut oldest_bases = objects.prefetch(groups, |objects, group_id| async move {
+        match history::by_index(&objects, &names::bases(group_id)).await?.pop_first() {
+            Some((_, listed)) => Ok(Some(objects.read::<ArchivedBase>(&listed.name).await?.base)),
+            None => Ok(None),
+        }
+    });
+    let mut found = None;
+    while let Some(base) = oldest_bases.try_next().await? {
+        let Some(base) = base.filter(|base| base.namespace == namespace) else { continue };
+        found = Some(base.group_id);
+        if until_ms.is_none_or(|until_ms| base.time_ms <= until_ms) {
+            break;
+        }
+    }
+    Ok(found)
+}

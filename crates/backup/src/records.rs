@@ -1,0 +1,169 @@
+//! The records that a repository stores. All times are cluster times, in milliseconds since the Unix epoch.
+
+use bytes::Bytes;
+
+/// The Raft group of the namespace `default`, which has the catalog of the other namespaces.
+pub(crate) const DEFAULT_GROUP: u64 = 1;
+
+/// The ID of a log entry.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Position {
+    /// The term in which the entry was proposed.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The leader that proposed the entry.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    /// The entry's index in the log.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+}
+
+/// A reference to one part of a base.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Chunk {
+    /// The hash of the contents, which is keyed if the repository is encrypted.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub hash: Bytes,
+    /// The uncompressed size.
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+}
+
+/// A copy of one namespace at one log position.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Base {
+    /// The ID of the namespace's Raft group.
+    #[prost(uint64, tag = "1")]
+    pub group_id: u64,
+    /// The name of the namespace.
+    #[prost(string, tag = "2")]
+    pub namespace: String,
+    /// The last log entry that the copy includes.
+    #[prost(message, required, tag = "3")]
+    pub position: Position,
+    /// The state machine's time at `position`.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    /// Opaque data for the reader of the chunks.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub metadata: Bytes,
+    /// The data, in order.
+    #[prost(message, repeated, tag = "6")]
+    pub chunks: Vec<Chunk>,
+}
+
+impl Base {
+    /// Returns the uncompressed size of the data.
+    pub fn size_bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.size_bytes).fold(0, u64::saturating_add)
+    }
+}
+
+/// The manifest of a complete backup.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Backup {
+    /// The backup's ID. IDs sort by the time of completion.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The ID of the cluster that was backed up.
+    #[prost(uint64, tag = "2")]
+    pub cluster_id: u64,
+    /// The backup includes everything that was confirmed before this time.
+    #[prost(uint64, tag = "3")]
+    pub recovery_point_ms: u64,
+    /// One base per namespace.
+    #[prost(message, repeated, tag = "4")]
+    pub bases: Vec<Base>,
+}
+
+impl Backup {
+    /// Returns the uncompressed size of the data.
+    pub fn size_bytes(&self) -> u64 {
+        self.bases.iter().map(Base::size_bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the base of `default`, or else that of the only namespace.
+    pub(crate) fn root(&self) -> Option<&Base> {
+        self.bases.iter().min_by_key(|base| base.group_id)
+    }
+}
+
+/// Consecutive committed log entries.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Segment {
+    /// The entry before the first one.
+    #[prost(message, required, tag = "1")]
+    pub previous: Position,
+    /// The last entry.
+    #[prost(message, required, tag = "2")]
+    pub last: Position,
+    /// The time of the last entry that has one, or 0.
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+    /// The encoded entries. There is at least one.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub entries: Vec<Bytes>,
+}
+
+impl Segment {
+    /// Returns whether the segment has one entry for each index that it spans.
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.entries.is_empty() && self.last.index.checked_sub(self.previous.index) == Some(self.entries.len() as u64)
+    }
+}
+
+/// The identity of the cluster that writes an archive.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Claim {
+    /// The cluster's ID.
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    /// Distinguishes clusters that share an ID, such as two restores of one backup.
+    #[prost(uint64, tag = "2")]
+    pub token: u64,
+}
+
+/// How far a group is archived.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct GroupStatus {
+    /// The ID of the namespace's Raft group.
+    #[prost(uint64, tag = "1")]
+    pub group_id: u64,
+    /// The index of the last archived entry.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// Everything that was confirmed before this time is at or before `index`.
+    #[prost(uint64, tag = "3")]
+    pub recovery_point_ms: u64,
+}
+
+/// The groups that one node has archived.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct NodeStatus {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: Vec<GroupStatus>,
+}
+
+/// A base in the archive.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct ArchivedBase {
+    #[prost(message, required, tag = "1")]
+    pub base: Base,
+    /// Whether the archived log restarts at this base.
+    #[prost(bool, tag = "2")]
+    pub after_gap: bool,
+    /// The last status before the gap. It vouches for any idle time after the last archived entry.
+    #[prost(message, optional, tag = "3")]
+    pub before_gap: Option<GroupStatus>,
+}
+
+/// A repository's identity, which is never encrypted.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Descriptor {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    /// Distinguishes a wrong key from corruption. Empty if the repository is not encrypted.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key_check: Bytes,
+}

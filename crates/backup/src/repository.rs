@@ -1,0 +1,170 @@
+//! Opens a repository, and offers its operations.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::archive::Archive;
+use crate::backups::{self, Retention};
+use crate::chunks::{ChunkWriter, Pruned};
+use crate::envelope::{Envelope, Key, random};
+use crate::error::{Error, Result};
+use crate::group_plan::GroupPlan;
+use crate::history::{self, ArchivedNamespace};
+use crate::location::Location;
+use crate::names;
+use crate::objects::{Objects, Transferred, optional};
+use crate::plan::{self, Plan, Target};
+use crate::records::{Backup, Base, Claim, Descriptor};
+use crate::verify::{self, Verified};
+
+/// Any number of backups, and at most one cluster's archive. A failed request is retried for up to 15 seconds.
+#[derive(Debug, Clone)]
+pub struct Repository {
+    objects: Objects,
+}
+
+impl Repository {
+    /// Opens an existing repository, without writing to it.
+    ///
+    /// # Errors
+    /// Fails if there is no repository, or if `key` differs from the one that it was created with.
+    pub async fn open(location: &Location, key: Option<&Key>) -> Result<Repository> {
+        let objects = Objects::new(location, location.connect(&[]).await?);
+        let descriptor = read_descriptor(&objects).await?;
+        Repository::unlock(objects, descriptor.ok_or(Error::NoRepository { location: location.to_string() })?, key)
+    }
+
+    /// Opens a repository, creating it if necessary. A new repository is encrypted if there is a `key`.
+    pub async fn open_or_create(location: &Location, key: Option<&Key>) -> Result<Repository> {
+        let store = location.connect(&[names::BACKUPS, names::ARCHIVE]).await?;
+        Repository::initialize(Objects::new(location, store), key).await
+    }
+
+    pub(crate) async fn initialize(objects: Objects, key: Option<&Key>) -> Result<Repository> {
+        let descriptor = match read_descriptor(&objects).await? {
+            Some(descriptor) => descriptor,
+            None => {
+                let id = Bytes::copy_from_slice(&random::<16>()?);
+                let key_check = key.map(|key| key.check(&id)).unwrap_or_default();
+                objects.create(names::DESCRIPTOR, Descriptor { id, key_check }).await?
+            }
+        };
+        Repository::unlock(objects, descriptor, key)
+    }
+
+    fn unlock(mut objects: Objects, descriptor: Descriptor, key: Option<&Key>) -> Result<Repository> {
+        let (Descriptor { id, key_check }, location) = (descriptor, objects.location.to_string());
+        match key {
+            None if !key_check.is_empty() => Err(Error::KeyRequired { location }),
+            Some(_) if key_check.is_empty() => Err(Error::NotEncrypted { location }),
+            Some(key) if key.check(&id) != key_check => Err(Error::WrongKey { location }),
+            _ => {
+                objects.envelope = Arc::new(Envelope { repository_id: id, key: key.cloned() });
+                Ok(Repository { objects })
+            }
+        }
+    }
+
+    /// Returns whether any cluster has claimed an archive at `location`.
+    pub async fn claimed_at(location: &Location) -> Result<bool> {
+        match location.connect(&[]).await {
+            Err(Error::NoRepository { .. }) => Ok(false),
+            store => Ok(Objects::new(location, store?).written(names::CLAIM).await?.is_some()),
+        }
+    }
+
+    /// Calls `progress` with the size of each object that is sent or received from now on.
+    #[must_use]
+    pub fn with_progress(mut self, progress: impl Fn(Transferred) + Send + Sync + 'static) -> Repository {
+        self.objects.progress = Arc::new(progress);
+        self
+    }
+
+    /// Returns the total traffic since the repository was opened.
+    pub fn transferred(&self) -> Transferred {
+        self.objects.transferred()
+    }
+
+    /// Returns the location that the repository was opened at.
+    pub fn location(&self) -> &Location {
+        &self.objects.location
+    }
+
+    /// Starts the upload of a backup. Waits while backups are being pruned.
+    pub async fn begin_backup(&self) -> Result<ChunkWriter> {
+        ChunkWriter::begin(&self.objects, names::BACKUPS.to_owned()).await
+    }
+
+    /// Completes the upload of a backup, which does not exist until then.
+    pub async fn commit_backup(
+        &self,
+        writer: ChunkWriter,
+        cluster_id: u64,
+        recovery_point_ms: u64,
+        bases: Vec<Base>,
+    ) -> Result<Backup> {
+        backups::commit(&self.objects, writer, cluster_id, recovery_point_ms, bases).await
+    }
+
+    /// Returns all backups, oldest first.
+    pub async fn backups(&self) -> Result<Vec<Backup>> {
+        backups::all(&self.objects).await
+    }
+
+    /// Returns one backup, or [`Error::NoBackup`].
+    pub async fn backup(&self, id: &str) -> Result<Backup> {
+        backups::read(&self.objects, id).await
+    }
+
+    /// Deletes expired backups and unused chunks. Deletes nothing if any manifest is unreadable.
+    pub async fn prune_backups(&self, retention: Retention) -> Result<Pruned> {
+        backups::prune(&self.objects, retention).await
+    }
+
+    /// Downloads and checks one backup, or else all backups and the archive.
+    ///
+    /// # Errors
+    /// Names the first object that is missing, corrupt or foreign. A gap that the cluster has recorded is not an error.
+    pub async fn verify(&self, backup_id: Option<&str>) -> Result<Verified> {
+        verify::verify(&self.objects, backup_id).await
+    }
+
+    /// Returns the times that each namespace was archived for. Only [`verify`](Self::verify) finds all lost objects.
+    pub async fn archive_ranges(&self) -> Result<Vec<ArchivedNamespace>> {
+        history::namespaces(&self.objects).await
+    }
+
+    /// Plans the restore of a cluster.
+    ///
+    /// # Errors
+    /// Fails if the repository does not reach `target`. It never substitutes an earlier moment.
+    pub async fn plan(&self, target: &Target) -> Result<Plan> {
+        plan::plan(&self.objects, target, None).await
+    }
+
+    /// Plans the restore of the namespace that had `name` at `target`, even if it has since been deleted.
+    pub async fn plan_namespace(&self, target: &Target, name: &str) -> Result<GroupPlan> {
+        Ok(plan::plan(&self.objects, target, Some(name)).await?.root)
+    }
+
+    /// Opens the archive for writing. The first claim is permanent.
+    ///
+    /// # Errors
+    /// Returns [`Error::Claimed`] if the archive has a different claim.
+    pub async fn claim(&self, claim: Claim) -> Result<Archive> {
+        Archive::claim(&self.objects, claim).await
+    }
+}
+
+/// Returns the repository's descriptor, or `None` if the location is unused.
+async fn read_descriptor(objects: &Objects) -> Result<Option<Descriptor>> {
+    if let Some(descriptor) = optional(objects.read(names::DESCRIPTOR).await)? {
+        return Ok(Some(descriptor));
+    }
+    if objects.list(names::BACKUPS).await?.is_empty() && objects.list(names::ARCHIVE).await?.is_empty() {
+        return Ok(None);
+    }
+    // The descriptor is either new or lost. A replacement would reuse chunks that it cannot read.
+    objects.read(names::DESCRIPTOR).await.map(Some)
+}

@@ -1,0 +1,133 @@
+use super::*;
+
+const CLAIM: Claim = Claim { cluster_id: 7, token: 1 };
+
+fn segment(first: u64, last: u64) -> Segment {
+    let entries = (first..=last).map(|index| index.to_string().into()).collect();
+    Segment { previous: at(first - 1), last: at(last), time_ms: last * 10, entries }
+}
+
+async fn add_base(archive: &Archive, group_id: u64, index: u64, after_gap: bool) {
+    let mut writer = archive.begin_base(group_id).await.unwrap();
+    let base = base(&mut writer, group_id, index).await;
+    archive.commit_base(writer, base, after_gap).await.unwrap();
+}
+
+async fn report(archive: &Archive, index: u64, recovery_point_ms: u64) {
+    archive.write_status(1, vec![GroupStatus { group_id: 1, index, recovery_point_ms }]).await.unwrap();
+}
+
+async fn head(archive: &Archive) -> u64 {
+    archive.head(1).await.unwrap().unwrap().position.index
+}
+
+/// Archives a base at index 1 and three segments, up to index 7 and time 75.
+async fn archived() -> (Repository, Archive, Arc<InMemory>) {
+    let (repository, store) = repository().await;
+    let archive = repository.claim(CLAIM).await.unwrap();
+    assert_eq!(archive.head(1).await.unwrap(), None);
+    add_base(&archive, 1, 1, true).await;
+    for first in [2, 4, 6] {
+        archive.append(1, segment(first, first + 1)).await.unwrap();
+    }
+    report(&archive, 7, 75).await;
+    (repository, archive, store)
+}
+
+#[tokio::test]
+async fn only_one_cluster_writes_an_archive() {
+    let (repository, archive, store) = archived().await;
+    let other = Claim { token: 2, ..CLAIM };
+    repository.claim(CLAIM).await.unwrap();
+    assert!(matches!(repository.claim(other).await, Err(Error::Claimed { .. })));
+    store.delete(&names::CLAIM.into()).await.unwrap();
+    assert_names(repository.claim(other).await, names::CLAIM);
+    assert_names(archive.write_status(1, Vec::new()).await, names::CLAIM);
+}
+
+#[tokio::test]
+async fn racing_writers_cannot_fork_the_log() {
+    let (repository, archive, _) = archived().await;
+    assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), at(7));
+    let forked = |first| Segment { previous: Position { term: 2, ..at(first - 1) }, ..segment(first, 9) };
+    assert!(matches!(archive.append(1, forked(6)).await, Err(Error::Diverged { .. })));
+    archive.append(1, forked(8)).await.unwrap();
+    assert!(matches!(restore(&repository, Target::Latest).await, Err(Error::Diverged { .. })));
+}
+
+#[tokio::test]
+async fn a_restore_starts_from_the_newest_base_before_its_target() {
+    let (repository, archive, _) = archived().await;
+    add_base(&archive, 1, 4, false).await;
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "4 5 6 7 at 75");
+    assert_eq!(restore(&repository, Target::Time(39)).await.unwrap(), "1 2 3 4 at 39");
+    assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, [10..=75]);
+    for time_ms in [9, 76] {
+        assert!(matches!(repository.plan(&Target::Time(time_ms)).await, Err(Error::NotCovered { .. })));
+    }
+    back_up(&repository, 7, 1, 6).await;
+    assert_eq!(repository.plan(&Target::Latest).await.unwrap().target, Target::Latest);
+    back_up(&repository, 7, 1, 9).await;
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "9 at 90");
+}
+
+#[tokio::test]
+async fn a_lost_or_corrupt_segment_is_named() {
+    for (first, is_lost) in [(2, true), (4, true), (6, true), (4, false), (6, false)] {
+        let (repository, _, store) = archived().await;
+        let name = names::segment(1, first);
+        store.delete(&name.as_str().into()).await.unwrap();
+        if !is_lost {
+            store.put(&name.as_str().into(), "damaged".into()).await.unwrap();
+        }
+        assert_names(restore(&repository, Target::Latest).await, &name);
+        assert_names(repository.verify(None).await, &name);
+        if first == 6 {
+            assert_eq!(restore(&repository, Target::Time(50)).await.unwrap(), "1 2 3 4 5 at 50");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_gap_is_listed_and_cannot_be_restored() {
+    let (repository, archive, _) = archived().await;
+    add_base(&archive, 1, 20, false).await;
+    assert_eq!(head(&archive).await, 7, "the log may still catch up");
+    add_base(&archive, 1, 20, true).await;
+    assert_eq!(head(&archive).await, 20);
+    archive.append(1, segment(21, 21)).await.unwrap();
+    report(&archive, 21, 300).await;
+    assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, [10..=75, 200..=300]);
+    assert!(matches!(repository.plan(&Target::Time(100)).await, Err(Error::NotCovered { .. })));
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "20 21 at 300");
+    repository.verify(None).await.unwrap();
+}
+
+#[tokio::test]
+async fn pruning_keeps_a_base_and_the_log_after_it() {
+    let (repository, archive, _) = archived().await;
+    for (index, deleted, restored) in [(4, 3, "4 5 6 7 at 75"), (7, 4, "7 at 75")] {
+        add_base(&archive, 1, index, false).await;
+        report(&archive, 7, 75).await;
+        assert_eq!(archive.prune(1, DAY).await.unwrap().objects, 0);
+        assert_eq!(archive.prune(1, Duration::ZERO).await.unwrap().objects, deleted);
+        assert_eq!(restore(&repository, Target::Latest).await.unwrap(), restored);
+        assert_eq!(head(&archive).await, 7);
+        repository.verify(None).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_namespace_can_be_restored_until_its_retention_ends() {
+    let (repository, archive, _) = archived().await;
+    add_base(&archive, 2, 2, true).await;
+    add_base(&archive, 3, 5, true).await;
+    archive.prune_deleted(2, Duration::ZERO).await.unwrap();
+    report(&archive, 7, 75).await;
+    archive.prune_deleted(2, DAY).await.unwrap();
+    for (target, group_id) in [(Target::Time(20), 2), (Target::Latest, 3)] {
+        assert_eq!(repository.plan_namespace(&target, "shop").await.unwrap().base.group_id, group_id);
+    }
+    archive.prune_deleted(2, Duration::ZERO).await.unwrap();
+    assert_eq!(archive.groups().await.unwrap(), [1, 3]);
+}

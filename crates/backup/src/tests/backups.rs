@@ -1,0 +1,70 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use super::*;
+
+#[tokio::test]
+async fn a_directory_is_private_and_opens_only_with_its_key() {
+    let root = tempfile::tempdir().unwrap();
+    let [encrypted, plain] = ["a", "b"].map(|name| root.path().join(name).to_str().unwrap().parse().unwrap());
+    let key = Key::new(b"key");
+    assert!(matches!(Repository::open(&plain, None).await, Err(Error::NoRepository { .. })));
+    assert!(!Repository::claimed_at(&plain).await.unwrap());
+    Repository::open_or_create(&plain, None).await.unwrap();
+    back_up(&Repository::open_or_create(&encrypted, Some(&key)).await.unwrap(), 7, 1, 3).await;
+    assert_eq!(fs::metadata(root.path().join("a")).unwrap().permissions().mode() & 0o777, 0o700);
+
+    assert!(matches!(Repository::open(&plain, Some(&key)).await, Err(Error::NotEncrypted { .. })));
+    assert!(matches!(Repository::open(&encrypted, None).await, Err(Error::KeyRequired { .. })));
+    assert!(matches!(Repository::open(&encrypted, Some(&Key::new(b"x"))).await, Err(Error::WrongKey { .. })));
+    let repository = Repository::open(&encrypted, Some(&key)).await.unwrap();
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "3 at 30");
+
+    fs::remove_file(root.path().join("a/repository")).unwrap();
+    assert_names(Repository::open_or_create(&encrypted, Some(&key)).await, "repository");
+}
+
+#[tokio::test]
+async fn a_stored_chunk_is_not_sent_again_unless_it_is_lost() {
+    let (repository, store) = repository().await;
+    let name = names::chunk(names::BACKUPS, &back_up(&repository, 7, 1, 3).await.bases[0].chunks[0].hash);
+    let path = name.as_str().into();
+    let before = store.head(&path).await.unwrap();
+    back_up(&repository, 7, 1, 4).await;
+    assert_eq!(store.head(&path).await.unwrap(), before);
+
+    store.delete(&path).await.unwrap();
+    assert_names(repository.verify(None).await, &name);
+    assert_names(restore(&repository, Target::Latest).await, &name);
+    back_up(&repository, 7, 1, 5).await;
+    assert_eq!(repository.verify(None).await.unwrap().backups.len(), 3);
+}
+
+#[tokio::test]
+async fn backups_of_another_cluster_or_of_one_namespace_displace_nothing() {
+    let (repository, _) = repository().await;
+    let old = back_up(&repository, 7, 1, 1).await;
+    back_up(&repository, 7, 1, 2).await;
+    back_up(&repository, 7, 2, 3).await;
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "2 at 20");
+    back_up(&repository, 8, 1, 4).await;
+    assert!(matches!(repository.plan(&Target::Latest).await, Err(Error::Ambiguous { .. })));
+
+    assert_eq!(repository.prune_backups(Retention { keep: 1, keep_within: DAY }).await.unwrap().objects, 0);
+    let pruned = repository.prune_backups(Retention::default()).await.unwrap();
+    assert_eq!((pruned.backups, pruned.objects), (vec![old.id], 2));
+    repository.verify(None).await.unwrap();
+}
+
+#[tokio::test]
+async fn pruning_keeps_the_chunks_that_a_running_backup_relies_on() {
+    let (repository, _) = repository().await;
+    back_up(&repository, 7, 1, 1).await;
+    back_up(&repository, 7, 1, 2).await;
+    let mut writer = repository.begin_backup().await.unwrap();
+    let bases = vec![base(&mut writer, 1, 1).await];
+    assert!(repository.prune_backups(Retention::default()).await.unwrap().deferred);
+    repository.commit_backup(writer, 7, 30, bases).await.unwrap();
+    assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
+    repository.verify(None).await.unwrap();
+}

@@ -1,0 +1,105 @@
+//! Reads and checks everything that a restore could need.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::TryStreamExt as _;
+use prost::Message as _;
+
+use crate::error::{Error, Result};
+use crate::group_plan::Cursor;
+use crate::history::{self, History};
+use crate::objects::Objects;
+use crate::records::{Claim, GroupStatus};
+use crate::{backups, chunks, names};
+
+/// What was found to be intact.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// The IDs of the backups, oldest first.
+    pub backups: Vec<String>,
+    /// The number of manifests, bases, chunks and segments.
+    pub objects: u64,
+    /// The uncompressed size of those objects.
+    pub bytes: u64,
+}
+
+pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>) -> Result<Verified> {
+    let backups = match backup_id {
+        Some(id) => vec![backups::read(objects, id).await?],
+        None => backups::all(objects).await?,
+    };
+    let mut verified = Verified::default();
+    let mut used = BTreeSet::new();
+    for backup in backups {
+        verified.count(backup.encoded_len());
+        used.extend(backup.bases.iter().flat_map(|base| chunks::used_by(names::BACKUPS, base)));
+        verified.backups.push(backup.id);
+    }
+    verified.check_chunks(objects, used).await?;
+    if backup_id.is_none() {
+        let statuses = history::statuses(objects).await?;
+        if !statuses.is_empty() {
+            objects.read::<Claim>(names::CLAIM).await?;
+        }
+        for group_id in objects.numbered_folders(names::GROUPS).await? {
+            verified.check_group(objects, group_id, statuses.get(&group_id).copied()).await?;
+        }
+    }
+    if verified.objects == 0 {
+        return Err(Error::Empty { location: objects.location.to_string() });
+    }
+    Ok(verified)
+}
+
+impl Verified {
+    fn count(&mut self, size_bytes: usize) {
+        self.objects += 1;
+        self.bytes += size_bytes as u64;
+    }
+
+    async fn check_chunks(&mut self, objects: &Objects, names: BTreeSet<String>) -> Result<()> {
+        let mut chunks = chunks::download(objects, names.into_iter().collect());
+        while let Some(chunk) = chunks.try_next().await? {
+            self.count(chunk.len());
+        }
+        Ok(())
+    }
+
+    async fn check_group(&mut self, objects: &Objects, group_id: u64, status: Option<GroupStatus>) -> Result<()> {
+        let history = History::list(objects, group_id).await?;
+        let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None);
+        for index in history.bases.keys().rev() {
+            let archived = history.base(*index).await?;
+            self.count(archived.encoded_len());
+            if let Some(damage) = history.reach(&archived.base, next.as_ref(), status).await?.damage {
+                return Err(damage);
+            }
+            used.extend(chunks::used_by(&names::group(group_id), &archived.base));
+            if archived.after_gap {
+                restarts.insert(*index, archived.base.position);
+            }
+            next = Some(archived);
+        }
+        let Some(oldest) = next else {
+            let had_base = !history.segments.is_empty()
+                || (status.is_some_and(|it| it.index > 0) && !objects.list(&names::group(group_id)).await?.is_empty());
+            if had_base && objects.written(&names::deleted(group_id)).await?.is_none() {
+                return Err(objects.missing(&names::bases(group_id)));
+            }
+            return Ok(());
+        };
+        let position = oldest.base.position;
+        let mut cursor = Cursor { objects: objects.clone(), group_id, position };
+        let mut segments = history::download(objects, group_id, history.segments_between(position.index, u64::MAX));
+        while let Some(segment) = segments.try_next().await? {
+            self.count(segment.encoded_len());
+            if let Some((index, restart)) = restarts.range(..=segment.previous.index).next_back()
+                && *index > cursor.position.index
+            {
+                cursor.position = *restart;
+            }
+            cursor.advance(segment)?;
+        }
+        self.check_chunks(objects, used).await
+    }
+}
