@@ -46,7 +46,7 @@ pub async fn renew(context: Arc<Context>, archive: Arc<Archive>, group: Group, n
     let renewing = async {
         let _permit = context.renewals.acquire().await;
         let (writer, base) = upload(&archive, &group, &namespace).await?;
-        // The log must reach the base first, or the base would follow a gap.
+        // Wait for the log to reach the base, so that a gap before it cannot go unmarked.
         while context.progress.index(group.group_id) < Some(base.position.index) {
             tokio::time::sleep(context.interval / 4).await;
         }

@@ -9,9 +9,6 @@ pub enum ArchiveError {
     /// The repository is unreachable, damaged or in use by another cluster.
     #[error(transparent)]
     Repository(#[from] dwell_backup::Error),
-    /// The archive disappeared while this node was writing to it.
-    #[error("the archive was deleted; starting a new one")]
-    Deleted,
     /// The archive holds entries that the cluster has lost.
     #[error(
         "entry {index} of Raft group {group_id} is in the archive but not in this cluster, which has lost writes; \

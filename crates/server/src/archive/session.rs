@@ -17,8 +17,6 @@ use crate::namespaces::cluster_view::ClusterView;
 const IDENTITY_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of status updates per upload interval. A recovery point is visible only after the next update.
 const ROUNDS_PER_INTERVAL: u32 = 2;
-/// The number of rounds between checks that the archive still exists.
-const CLAIM_ROUNDS: u32 = 30;
 /// The delay before retention is first applied. It is short, so that frequent restarts do not prevent it.
 const EXPIRY_DELAY: Duration = Duration::from_secs(60);
 const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -27,9 +25,9 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
     let Some(claim) = identify(cluster_view.system()).await else { return };
     let mut written = 0;
-    for round in (0..CLAIM_ROUNDS).cycle() {
+    loop {
         let outcome = match context.archive() {
-            Some(archive) => exchange(&context, &archive, &cluster_view, round, &mut written).await,
+            Some(archive) => exchange(&context, &archive, &cluster_view, &mut written).await,
             None => connect(&context, claim).await,
         };
         // Any error other than an outage can mean that the archive has been replaced.
@@ -78,12 +76,8 @@ async fn exchange(
     context: &Context,
     archive: &Archive,
     cluster_view: &ClusterView,
-    round: u32,
     written: &mut u64,
 ) -> Result<(), ArchiveError> {
-    if round == 0 && !Repository::claimed_at(&context.location).await? {
-        return Err(ArchiveError::Deleted);
-    }
     let (statuses, catalog) = (archive.statuses().await?, cluster_view.catalog());
     context.progress.merge(statuses.into_values().filter(|status| !catalog.is_deleted(status.group_id)));
     let version = context.progress.version();
