@@ -148,6 +148,11 @@ impl Repository {
         Ok(plan::plan(&self.objects, target, Some(name)).await?.root)
     }
 
+    /// Returns the cluster that has claimed the archive, if any.
+    pub async fn claimant(&self) -> Result<Option<Claim>> {
+        optional(self.objects.read(names::CLAIM).await)
+    }
+
     /// Opens the archive for writing. The first claim is permanent.
     ///
     /// # Errors
