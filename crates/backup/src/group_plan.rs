@@ -17,7 +17,7 @@ pub struct GroupPlan {
     pub base: Base,
     /// The result includes everything that was confirmed before this cluster time.
     pub recovery_point_ms: u64,
-    /// The index at which [`entries`](Self::entries) ends.
+    /// The index at which [`entries`](Self::entries) ends at the latest.
     pub last_index: u64,
     /// If set, the replay must stop before the first entry that has a later cluster time.
     pub until_ms: Option<u64>,
@@ -95,24 +95,29 @@ impl GroupPlan {
     }
 
     /// Downloads the log entries after the base, at most eight segments ahead of the reader. The stream yields every
-    /// entry up to `last_index` exactly once, or ends with an error.
+    /// entry up to `last_index` exactly once, or ends with an error. It ends early after a segment that passes
+    /// `until_ms`, so that later damage does not prevent the restore.
     pub fn entries(&self) -> BoxStream<'static, Result<Vec<Bytes>>> {
         let Base { group_id, position, .. } = self.base;
         let segments = history::download(&self.objects, group_id, self.segments.clone());
         let cursor = Cursor { objects: self.objects.clone(), group_id, position };
-        let last_index = self.last_index;
-        stream::try_unfold((segments, cursor), move |(mut segments, mut cursor)| async move {
-            while cursor.position.index < last_index {
-                let wanted = last_index - cursor.position.index;
-                let segment = segments.try_next().await?.ok_or_else(|| cursor.missing())?;
-                let mut entries = cursor.advance(segment)?;
-                entries.truncate(wanted as usize);
-                if !entries.is_empty() {
-                    return Ok(Some((entries, (segments, cursor))));
+        let until_ms = self.until_ms.unwrap_or(u64::MAX);
+        stream::try_unfold(
+            (segments, cursor, self.last_index),
+            move |(mut segments, mut cursor, last_index)| async move {
+                while cursor.position.index < last_index {
+                    let wanted = last_index - cursor.position.index;
+                    let segment = segments.try_next().await?.ok_or_else(|| cursor.missing())?;
+                    let end = if segment.time_ms > until_ms { last_index.min(segment.last.index) } else { last_index };
+                    let mut entries = cursor.advance(segment)?;
+                    entries.truncate(wanted as usize);
+                    if !entries.is_empty() {
+                        return Ok(Some((entries, (segments, cursor, end))));
+                    }
                 }
-            }
-            Ok(None)
-        })
+                Ok(None)
+            },
+        )
         .boxed()
     }
 }

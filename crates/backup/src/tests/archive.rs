@@ -82,6 +82,9 @@ async fn a_lost_or_corrupt_segment_is_named() {
         }
         assert_names(restore(&repository, Target::Latest).await, &name);
         assert_names(repository.verify(None).await, &name);
+        if first == 4 {
+            assert_eq!(restore(&repository, Target::Time(25)).await.unwrap(), "1 2 3 at 25");
+        }
         if first == 6 {
             assert_eq!(restore(&repository, Target::Time(50)).await.unwrap(), "1 2 3 4 5 at 50");
         }
