@@ -96,7 +96,8 @@ impl Tenant {
     pub async fn check_restored(&self, restored: &Client, horizon: SystemTime) -> anyhow::Result<SystemTime> {
         let name = self.name();
         let client = restored.with_namespace(name);
-        let recovery_point = restored.pause_status(name).await?.context("it is not paused")?.recovery_point;
+        let pause = restored.pause_status(name).await?.context("it is not paused")?;
+        let recovery_point = SystemTime::UNIX_EPOCH + Duration::from_millis(pause.recovery_point_ms.try_into()?);
         ensure!(client.receive(QUEUE, 1, WAIT).await?.is_empty(), "a message was delivered before the resume");
 
         let mut found = Vec::new();
