@@ -1,6 +1,6 @@
 //! Ends the pause with which a restored namespace starts.
 //!
-//! A paused namespace dispatches nothing, and its ticks leave all timers in place. Cluster time keeps advancing, so the
+//! A paused namespace dispatches nothing, and its ticks leave due timers in place. Cluster time keeps advancing, so the
 //! state is that of a namespace whose ticks are late, and it catches up as it would after an outage.
 
 use super::error::ApplyResult;

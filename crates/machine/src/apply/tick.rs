@@ -13,7 +13,7 @@ use crate::limits::RELEASE_STEP_MAX;
 use crate::record::ForgetRecord;
 use crate::reply::Reply;
 use crate::state::{DedupeIndex, State, TimerRow};
-use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode, malformed};
+use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode, key, malformed};
 
 /// The cost of deleting one cached reply for an idempotent producer, in bytes. It is charged to the work budget.
 const OUTCOME_BYTES: usize = 256;
@@ -49,6 +49,9 @@ pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResu
 /// can be recalled, and deletes the rows of removed messages.
 #[cold]
 fn run_paused(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()> {
+    if step.queues.any_deferred() {
+        finish_routing(step, limit)?;
+    }
     limit -= lease_expiry::run(step, limit)?;
     follow_up::run(step)?;
     for queue_id in step.queues.awaiting_sweep() {
@@ -59,6 +62,22 @@ fn run_paused(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<
         limit = limit.saturating_sub(garbage.sweep(step.store, step.meta, step.timers, step.clock, false)?);
     }
     cleanup::run(step, limit)
+}
+
+/// Examines up to `limit` timers of a paused namespace, and fires only those of deferred routing. Until then, their
+/// messages are in no queue and cannot be recalled.
+fn finish_routing(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<()> {
+    let Some(pause) = &step.meta.row().pause else { return Ok(()) };
+    let rows = step.timers.elapsed_from(step.store, step.clock, &pause.routing_from, limit)?;
+    for row in rows {
+        let Some(pause) = step.meta.pause_mut().filter(|_| !step.budget.ends_tick()) else { break };
+        pause.routing_from = key::successor(&row.timer.key());
+        if row.timer.kind == TimerKind::Death {
+            step.store.delete(row.table, &row.timer.key());
+            fire(step, row)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the earliest cluster time at which a timer, expiration or cleanup may be due, or `None` if no work is
@@ -73,7 +92,8 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
     let lease = leases.next_expiry().map(|(deadline_ms, ..)| clock.to_cluster_time(deadline_ms));
     if state.meta.is_paused() {
         let sweep = (state.meta.row().garbage > 0).then_some(clock.now_ms());
-        return [backlog, policies, lease, sweep].into_iter().flatten().min();
+        let routing = queues.any_deferred().then_some(clock.now_ms().saturating_add(1));
+        return [backlog, policies, lease, sweep, routing].into_iter().flatten().min();
     }
     let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));
     let retained = retention::next_due_ms(&state.meta, clock);

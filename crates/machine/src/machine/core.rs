@@ -52,7 +52,7 @@ impl Machine {
 
     /// Returns whether routing exceeded a log entry's work budget and continues 1 ms later. Visits every queue.
     pub fn has_deferred_routing(&self) -> bool {
-        !self.state.meta.is_paused() && self.state.queues.any_deferred()
+        self.state.queues.any_deferred()
     }
 
     /// Exempts idle producers from expiry. Clients retire a producer ID by their own clocks, so they would keep using

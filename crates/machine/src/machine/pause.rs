@@ -31,8 +31,8 @@ pub struct PauseStatus {
 /// Fails if the data cannot be read, or if a node that supports the formats up to `newest_format` cannot use it.
 pub fn pause_restored(store: &mut impl Store, newest_format: u32, recovery_point_ms: u64) -> StoreResult<()> {
     let meta = read_meta(store, newest_format)?;
-    let since_ms = meta.pause.map_or(meta.now_ms, |earlier| earlier.since_ms);
-    let pause = Some(PauseRecord { recovery_point_ms, since_ms });
+    let since_ms = meta.pause.as_ref().map_or(meta.now_ms, |earlier| earlier.since_ms);
+    let pause = Some(PauseRecord { recovery_point_ms, since_ms, ..PauseRecord::default() });
     store.put_record(Table::Meta, key::META, &MetaRecord { pause, ..meta });
     Ok(())
 }

@@ -106,14 +106,17 @@ impl MetaRecord {
 }
 
 /// The state of a restored namespace that has not been resumed.
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct PauseRecord {
     /// The cluster time before which every confirmed change was restored.
     #[prost(uint64, tag = "1")]
     pub recovery_point_ms: u64,
-    /// The cluster time after which no timer has fired.
+    /// The cluster time after which no expiry timer has fired.
     #[prost(uint64, tag = "2")]
     pub since_ms: u64,
+    /// The timer key at which the search for deferred routing continues.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub routing_from: Bytes,
 }
 
 /// The bookkeeping for a restore, a salvage or an accepted data loss.

@@ -10,7 +10,7 @@ use super::clock::Clock;
 use super::timers::Timers;
 use crate::command::{AdvanceIds, Identify, QueueType, StorageLimits, UnsupportedFormat};
 use crate::limits::{CRITICAL_COPY_BYTES_MAX, HOLDERS_MAX, PRODUCER_IDLE_MS};
-use crate::record::{MetaRecord, PolicyCursor, RestoreRecord, RetentionRecord};
+use crate::record::{MetaRecord, PauseRecord, PolicyCursor, RestoreRecord, RetentionRecord};
 use crate::reply::Reply;
 use crate::store::{Store, StoreRead, StoreResult, Table, WriteExt, decode, key};
 
@@ -98,6 +98,10 @@ impl Meta {
         self.0.pause.is_some()
     }
 
+    pub fn pause_mut(&mut self) -> Option<&mut PauseRecord> {
+        self.0.pause.as_mut()
+    }
+
     pub fn end_pause(&mut self) {
         self.0.pause = None;
     }
@@ -105,7 +109,7 @@ impl Meta {
     /// Returns the cluster time up to which messages have expired. It stands still during a pause.
     #[inline]
     pub fn expired_until_ms(&self, clock: &Clock) -> u64 {
-        self.0.pause.map_or(clock.now_ms(), |pause| pause.since_ms.min(clock.now_ms()))
+        self.0.pause.as_ref().map_or(clock.now_ms(), |pause| pause.since_ms.min(clock.now_ms()))
     }
 
     pub fn storage_limits(&self) -> StorageLimits {

@@ -211,6 +211,27 @@ impl Timers {
         Ok(due)
     }
 
+    /// Returns up to `limit` timers of both tables in key order, from the key `from` to the current elapsed time. A
+    /// monotonic timer that is set later sorts after all of them.
+    pub fn elapsed_from(
+        &self,
+        store: &impl StoreRead,
+        clock: &Clock,
+        from: &[u8],
+        limit: usize,
+    ) -> StoreResult<Vec<TimerRow>> {
+        let (to, mut rows) = (key::timers_from(clock.elapsed_ms().saturating_add(1)), Vec::<TimerRow>::new());
+        for table in std::iter::once(&self.main).chain(&self.windows) {
+            let from = std::cmp::max(from, &table.floor[..]);
+            if *from < to[..] {
+                rows.extend(table.scan(store, from, &to, limit)?);
+            }
+        }
+        rows.sort_by_key(|row| row.timer.key());
+        rows.truncate(limit);
+        Ok(rows)
+    }
+
     /// Deletes the first timer in a table and advances the table's scan position. Returns `false` if the timer was
     /// cancelled after the caller read it.
     pub fn pop(&mut self, store: &mut impl Store, table: Table, timer: Timer) -> StoreResult<bool> {

@@ -132,3 +132,19 @@ fn removed_messages_are_deleted_during_a_pause() {
     assert_eq!(node.rows(Table::Messages), 1);
     node.assert_deletes_cleanly();
 }
+
+#[test]
+fn routing_that_has_started_finishes_during_a_pause() {
+    let mut node = Node::plain();
+    node.publish([PublishMessage { ttl_ms: 1000, ..job("kept") }]);
+    restore(&mut node);
+    node.apply(Command::DeclareQueue(DeclareQueue { queue: "dead".into(), ..Default::default() }));
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+    node.update("dead_letter", QueueSettings { dead_letter, ..QueueSettings::default() });
+    let count = 2 * limits::BACKGROUND_COST_MAX / limits::COST_PER_COPY;
+    node.publish(vec![PublishMessage { expires_at_ms: 1, ..job("") }; count]);
+    assert!(node.machine.has_deferred_routing());
+    node.run_until(YEAR_MS + 1000);
+    assert_eq!((node.machine.queue("dead").unwrap().counts.ready, node.view().counts.ready), (count as u64, 1));
+    assert_eq!(node.machine.next_wake_ms(), None);
+}
