@@ -5,6 +5,7 @@ use std::slice;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use prost::Message as _;
 
 use crate::chunks::{ChunkWriter, Pruned, used_by};
@@ -144,9 +145,13 @@ impl Archive {
         history::statuses(&self.objects).await
     }
 
-    /// Returns the IDs of the archived groups. It may include groups that have been pruned entirely.
+    /// Returns the IDs of the archived groups.
     pub async fn groups(&self) -> Result<Vec<u64>> {
-        self.objects.numbered_folders(names::GROUPS).await
+        let folders = self.objects.numbered_folders(names::GROUPS).await?;
+        let groups = self.objects.prefetch(folders, |objects, group_id| async move {
+            Ok((!objects.is_empty(&names::group(group_id)).await?).then_some(group_id))
+        });
+        Ok(groups.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
     }
 
     /// Deletes what is not needed to restore a group to a time within `retention` of the newest status.

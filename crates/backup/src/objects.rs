@@ -177,6 +177,12 @@ impl Objects {
         Ok(listed)
     }
 
+    /// Returns whether a folder has no objects, without listing all of them.
+    pub async fn is_empty(&self, folder: &str) -> Result<bool> {
+        let first = self.store.list(Some(&folder.into())).try_next().await;
+        Ok(first.map_err(|error| self.location.failed(folder, &error))?.is_none())
+    }
+
     /// Returns the subfolders whose names are numbers, in order. Some stores include empty folders.
     pub async fn numbered_folders(&self, folder: &str) -> Result<Vec<u64>> {
         let listing = self.store.list_with_delimiter(Some(&folder.into())).await;

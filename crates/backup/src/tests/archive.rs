@@ -122,7 +122,10 @@ async fn pruning_keeps_a_base_and_the_log_after_it() {
 
 #[tokio::test]
 async fn a_deleted_namespace_can_be_restored_until_its_retention_ends() {
-    let (repository, archive, _) = archived().await;
+    // Unlike the store in memory, a directory keeps empty folders.
+    let root = tempfile::tempdir().unwrap();
+    let repository = Repository::open_or_create(&root.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
+    let archive = repository.claim(CLAIM).await.unwrap();
     add_base(&archive, 2, 2, true).await;
     add_base(&archive, 3, 5, true).await;
     archive.prune_deleted(2, Duration::ZERO).await.unwrap();
@@ -132,5 +135,5 @@ async fn a_deleted_namespace_can_be_restored_until_its_retention_ends() {
         assert_eq!(repository.plan_namespace(&target, "shop").await.unwrap().base.group_id, group_id);
     }
     archive.prune_deleted(2, Duration::ZERO).await.unwrap();
-    assert_eq!(archive.groups().await.unwrap(), [1, 3]);
+    assert_eq!(archive.groups().await.unwrap(), [3]);
 }
