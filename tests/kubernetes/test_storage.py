@@ -1,22 +1,33 @@
 """Lost volumes, larger volumes, backup and restore."""
 
 import json
-import re
+from datetime import UTC, datetime
 
 import pytest
 
 from support.commands import failure, wait_for
 
 CLAIMS = [f"data-dwell-{ordinal}" for ordinal in range(3)]
-# The scenarios start the Jobs themselves, so the schedule is one that rarely fires.
-BACKUPS = {"backup": {"enabled": True, "keep": 2, "schedule": "0 0 29 2 *"}}
+KEY = "--key-file=/etc/dwell/repository/key"
 
 
 def back_up(namespace, job):
-    """Takes a backup and returns its name."""
     namespace.kubectl("create", "job", job, "--from=cronjob/dwell-backup")
     pods = wait_for("the backup pod", lambda: namespace.get("pods", f"--selector=job-name={job}"))
-    return re.search(r"wrote /backups/(\S+)", namespace.wait_finished(pods[0]["metadata"]["name"]))[1]
+    namespace.wait_finished(pods[0]["metadata"]["name"])
+
+
+@pytest.fixture
+def shared_volume(namespace):
+    """The values for encrypted repositories under /shared."""
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    namespace.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "shared"}, "spec": spec})
+    namespace.kubectl("create", "secret", "generic", "key", f"--from-literal=key={'k' * 32}")
+    return {
+        "repository": {"keySecret": "key"},
+        "extraVolumes": [{"name": "shared", "persistentVolumeClaim": {"claimName": "shared"}}],
+        "extraVolumeMounts": [{"name": "shared", "mountPath": "/shared"}],
+    }
 
 
 @pytest.fixture
@@ -65,39 +76,59 @@ def test_volumes_grow_without_a_restart(expandable_volumes, namespace, release, 
 
 
 def test_volume_settings_can_be_changed_and_rolled_back(expandable_volumes, namespace, release, traffic):
-    release.install(BACKUPS)
-    assert "delete the claim" in release.refused({"backup": {"accessMode": "ReadWriteMany"}})
-    back_up(namespace, "bind")
+    release.install()
     before = release.containers()
     with traffic, traffic.step("change the volume settings and roll back"):
         annotations = {"example.com/note": "it's $(POD_NAME): #1"}
-        release.upgrade({"backup": {"size": "60Gi"}, "persistence": {"annotations": annotations, "storageClass": "new"}})
+        release.upgrade({"persistence": {"annotations": annotations, "storageClass": "new"}})
         release.rollback()
-    assert namespace.get("persistentvolumeclaim/dwell-backups")["spec"]["resources"]["requests"]["storage"] == "60Gi"
     assert release.containers() == before
 
 
-def test_a_scheduled_backup_restores_all_pending_messages(namespace, release, traffic, client_image):
-    release.install(BACKUPS)
+def test_a_scheduled_backup_restores_all_pending_messages(namespace, release, traffic, shared_volume):
+    source = {"url": "/shared/backups"}
+    # The scenario starts the Jobs itself, so the schedule is one that rarely fires.
+    release.install({**shared_volume, "backup": {**source, "keep": 2, "schedule": "0 0 29 2 *"}})
     with traffic:
         with traffic.step("back up under load"):
             back_up(namespace, "first")
             back_up(namespace, "second")
         with traffic.step("back up, delete all data and restore", outage=True), traffic.paused():
-            newest = back_up(namespace, "third")
+            back_up(namespace, "third")
             release.uninstall()
-            assert "never overwrites" in failure(release.install, {"restore": {"claim": "dwell-backups"}})
+            assert "never overwrites" in failure(release.install, {"restore": source})
             release.uninstall()
             namespace.kubectl("delete", "persistentvolumeclaims", *CLAIMS)
-            assert newest in failure(release.install, {"restore": {"claim": "dwell-backups", "backup": "mistyped"}})
+            assert "mistyped" in failure(release.install, {"restore": {**source, "backup": "mistyped"}})
             assert not release.pods()
             release.uninstall()
-            release.install({"restore": {"claim": "dwell-backups"}})
+            release.install({"restore": source})
             release.wait_healthy(3)
+            release.dwell("cluster", "resume")
         with traffic.step("restart a restored pod"):
             namespace.kubectl("delete", "pod/dwell-0")
             release.wait_ready()
+    assert len(release.query("backup", "list", source["url"], KEY)[0]["backups"]) == 2
 
-    volumes = {"backups": {"persistentVolumeClaim": {"claimName": "dwell-backups"}}}
-    namespace.start_pod("list", client_image, ["ls", "--ignore=lost+found", "/backups"], volumes=volumes)
-    assert len(namespace.wait_finished("list").split()) == 2
+
+def test_the_archive_restores_all_pending_messages(namespace, release, traffic, shared_volume):
+    def wait_archived(url):
+        now = datetime.now(UTC)
+        names = {row["name"] for row in release.query("namespace", "list")}
+
+        def archived():
+            periods = release.query("backup", "list", url, KEY)[0]["archive"]
+            return names <= {each["namespace"] for each in periods if datetime.fromisoformat(each["to"]) > now}
+
+        wait_for(f"the recovery point of {url}", archived)
+
+    release.install({**shared_volume, "archive": {"url": "/shared/first"}})
+    with traffic, traffic.step("delete all data and restore", outage=True), traffic.paused():
+        wait_archived("/shared/first")
+        release.uninstall()
+        namespace.kubectl("delete", "persistentvolumeclaims", *CLAIMS)
+        release.install({"restore": {"url": "/shared/first"}, "archive": {"url": "/shared/second"}})
+        release.wait_healthy(3)
+        assert release.metric("dwell-0", "dwell_namespace_paused") == 1
+        release.dwell("cluster", "resume")
+    wait_archived("/shared/second")
