@@ -72,7 +72,7 @@ persistence:
 # Access to the repositories of `archive`, `backup` and `restore`. Each has a URL such as s3://bucket/path, gs://bucket/path
 # or az://container/path, or is a directory on a shared volume in `extraVolumeMounts`. See docs/operations/backup.md.
 repository:
-  # A Secret whose entries become environment variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT.
+  # A Secret whose entries become environment variables, such as AWS_ACCESS_KEY_ID and AWS_REGION.
   credentialsSecret: ""
   # Whether the cloud grants access through `serviceAccount`. The network policy then admits its credential services,
   # and the prepare Job, which has another account, does not read the repository.
