@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use dwell_admin::backup::{Created, PROGRESS_INTERVAL};
+use dwell_admin::backup::Created;
 use dwell_admin::plural;
 use dwell_backup::{Backup, Key, Location, Repository, Retention};
 use serde_json::json;
 
-use self::restore::RestoreArguments;
+use self::restore::{RestoreArguments, open, with_progress};
 use crate::arguments::GlobalArguments;
 use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
 use crate::time::parse_duration;
@@ -87,29 +87,22 @@ struct RepositoryArgument {
     url: String,
 }
 
-impl RepositoryArgument {
-    async fn open(&self, key: Option<Key>) -> anyhow::Result<Repository> {
-        Ok(Repository::open(&self.url.parse::<Location>()?, key.as_ref()).await?)
-    }
-}
-
 pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow::Result<()> {
     let (format, key_file) = (global.output, arguments.key_file.as_deref());
-    let key = || key_file.map(Key::read).transpose();
     match arguments.command {
         BackupCommand::Create { to, node } => {
             let to: Location = to.parse()?;
-            let created = create(global, &to, key()?, node).await;
+            let created = create(global, &to, key_file.map(Key::read).transpose()?, node).await;
             show_created(format, &created.with_context(|| format!("cannot create a backup in {to}"))?)
         }
-        BackupCommand::List(repository) => list::run(format, &repository.open(key()?).await?).await,
+        BackupCommand::List(repository) => list::run(format, &open(&repository.url, key_file).await?).await,
         BackupCommand::Verify { repository, backup } => {
-            verify(format, &repository.open(key()?).await?, backup.as_deref()).await
+            verify(format, &open(&repository.url, key_file).await?, backup.as_deref()).await
         }
         BackupCommand::Prune { repository, keep, keep_within } => {
             let retention =
                 Retention { keep: keep.map_or(1, NonZeroUsize::get), keep_within: keep_within.unwrap_or_default() };
-            prune(format, &repository.open(key()?).await?, retention).await
+            prune(format, &open(&repository.url, key_file).await?, retention).await
         }
         BackupCommand::Restore(arguments) => restore::run(global, *arguments, key_file).await,
     }
@@ -136,13 +129,8 @@ fn show_created(format: OutputFormat, created: &Created) -> anyhow::Result<()> {
 }
 
 async fn verify(format: OutputFormat, repository: &Repository, backup: Option<&str>) -> anyhow::Result<()> {
-    let mut verifying = std::pin::pin!(repository.verify(backup));
-    let verified = loop {
-        if let Ok(verified) = tokio::time::timeout(PROGRESS_INTERVAL, &mut verifying).await {
-            break verified.with_context(|| format!("{} failed verification", repository.location()))?;
-        }
-        output::notice(format, &format!("{} verified", bytes_text(repository.transferred().received_bytes)));
-    };
+    let verified = with_progress(format, repository, repository.verify(backup)).await;
+    let verified = verified.with_context(|| format!("{} failed verification", repository.location()))?;
     let rows = [
         ("backups", verified.backups.len().to_string()),
         ("objects", verified.objects.to_string()),

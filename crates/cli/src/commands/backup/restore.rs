@@ -60,7 +60,7 @@ pub async fn with_progress<T>(format: OutputFormat, repository: &Repository, wor
     reporter.spawn(async move {
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
-            output::notice(format, &format!("restoring: {} read", bytes_text(repository.transferred().received_bytes)));
+            output::notice(format, &format!("{} read", bytes_text(repository.transferred().received_bytes)));
         }
     });
     work.await
