@@ -1,6 +1,6 @@
 //! Writes and prunes the archive.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::slice;
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use prost::Message as _;
 
-use crate::chunks::{ChunkWriter, Pruned, used_by};
+use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
 use crate::error::{Error, Result};
 use crate::history::{self, History};
 use crate::names;
@@ -109,7 +109,7 @@ impl Archive {
 
     /// Starts the upload of a base. Waits while the group's chunks are being pruned.
     pub async fn begin_base(&self, group_id: u64) -> Result<ChunkWriter> {
-        ChunkWriter::begin(&self.objects, names::group(group_id)).await
+        ChunkWriter::begin(&self.objects, names::group(group_id), self.used_chunks(group_id)).await
     }
 
     /// Completes the upload of a base. With `after_gap`, the log restarts at the base's position, and no segment may be
@@ -209,11 +209,13 @@ impl Archive {
         Ok(now.and_then(|now| now.checked_sub(retention)))
     }
 
-    async fn used_chunks(&self, group_id: u64) -> Result<HashSet<String>> {
-        let mut used = HashSet::new();
+    async fn used_chunks(&self, group_id: u64) -> Result<Uses> {
+        let mut used = Uses::new();
         for listed in history::by_index(&self.objects, &names::bases(group_id)).await?.values() {
             if let Some(archived) = optional(self.objects.read::<ArchivedBase>(&listed.name).await)? {
-                used.extend(used_by(&names::group(group_id), &archived.base));
+                used.extend(
+                    used_by(&names::group(group_id), &archived.base).into_iter().map(|name| (name, listed.written)),
+                );
             }
         }
         Ok(used)

@@ -1,11 +1,12 @@
 //! Commits, lists and prunes backups.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::TryStreamExt as _;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _, future};
 
-use crate::chunks::{ChunkWriter, Pruned, used_by};
+use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
 use crate::error::{Error, Result};
 use crate::names;
 use crate::objects::{Listed, Objects, optional};
@@ -50,21 +51,28 @@ pub(crate) async fn read(objects: &Objects, id: &str) -> Result<Backup> {
     backup.ok_or_else(|| Error::NoBackup { id: id.to_owned() })
 }
 
-/// Returns all backups, oldest first.
-pub(crate) async fn all(objects: &Objects) -> Result<Vec<Backup>> {
-    Ok(manifests(objects).await?.into_iter().map(|(_, backup)| backup).collect())
+/// Returns all backups, oldest first, with an error in the place of each unreadable one.
+pub(crate) async fn each(objects: &Objects) -> Result<Vec<Result<Backup>>> {
+    Ok(manifests(objects).await?.map_ok(|(_, backup)| backup).collect().await)
 }
 
-async fn manifests(objects: &Objects) -> Result<Vec<(Listed, Backup)>> {
+/// Returns all backups, oldest first.
+pub(crate) async fn all(objects: &Objects) -> Result<Vec<Backup>> {
+    manifests(objects).await?.map_ok(|(_, backup)| backup).try_collect().await
+}
+
+async fn manifests(objects: &Objects) -> Result<BoxStream<'static, Result<(Listed, Backup)>>> {
     let manifests = objects.prefetch(objects.list(names::MANIFESTS).await?, |objects, listed| async move {
+        let read =
+            objects.read(&listed.name).await.map_err(|error| error.with_remedy("delete it to give up that backup"));
         // The backup may have been pruned since the listing.
-        Ok(optional(objects.read(&listed.name).await)?.map(|backup| (listed, backup)))
+        Ok(optional(read)?.map(|backup| (listed, backup)))
     });
-    Ok(manifests.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    Ok(manifests.try_filter_map(future::ok).boxed())
 }
 
 pub(crate) async fn prune(objects: &Objects, retention: Retention) -> Result<Pruned> {
-    let expired = expired(&manifests(objects).await?, retention);
+    let expired = expired(&manifests(objects).await?.try_collect::<Vec<_>>().await?, retention);
     let mut pruned =
         Pruned { backups: expired.iter().map(|it| it.file_name().to_owned()).collect(), ..Pruned::default() };
     pruned.delete(objects, &expired).await?;
@@ -90,7 +98,11 @@ fn expired(manifests: &[(Listed, Backup)], retention: Retention) -> Vec<Listed> 
     expired
 }
 
-async fn used_chunks(objects: &Objects) -> Result<HashSet<String>> {
-    let backups = all(objects).await?;
-    Ok(backups.iter().flat_map(|backup| &backup.bases).flat_map(|base| used_by(names::BACKUPS, base)).collect())
+pub(crate) async fn used_chunks(objects: &Objects) -> Result<Uses> {
+    let (mut manifests, mut used) = (manifests(objects).await?, Uses::new());
+    while let Some((listed, backup)) = manifests.try_next().await? {
+        let names = backup.bases.iter().flat_map(|base| used_by(names::BACKUPS, base));
+        used.extend(names.map(|name| (name, listed.written)));
+    }
+    Ok(used)
 }

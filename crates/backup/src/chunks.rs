@@ -1,6 +1,7 @@
 //! Uploads, downloads and deletes the chunks of bases.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -9,7 +10,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use crate::error::Result;
 use crate::lock::Lock;
 use crate::names;
-use crate::objects::{Listed, Objects};
+use crate::objects::{Listed, Objects, intact};
 use crate::records::{Base, Chunk};
 
 /// The number of chunks that one writer uploads at a time.
@@ -17,25 +18,47 @@ const UPLOADS_MAX: usize = 4;
 /// The number of chunks that are deleted between two checks of the lock.
 const DELETION_BATCH: usize = 100;
 
+/// The names of the chunks in use, each with the time at which the last base that uses it was written.
+pub(crate) type Uses = HashMap<String, SystemTime>;
+
 /// An upload of the chunks of a backup or of an archived base. Dropping it abandons the upload.
 #[derive(Debug)]
 pub struct ChunkWriter {
     objects: Objects,
     scope: String,
     lock: Lock,
-    /// The names of the chunks that are known to be in the store.
+    /// The names of the chunks that are known to be intact in the store.
     stored: HashSet<String>,
+    /// The names of the other chunks in the store, which are read before they are reused.
+    unchecked: HashSet<String>,
     uploads: JoinSet<Result<String>>,
 }
 
 impl ChunkWriter {
-    pub(crate) async fn begin(objects: &Objects, scope: String) -> Result<ChunkWriter> {
+    pub(crate) async fn begin(
+        objects: &Objects,
+        scope: String,
+        uses: impl Future<Output = Result<Uses>>,
+    ) -> Result<ChunkWriter> {
         let lock = Lock::for_writing(objects, &scope).await?;
-        let stored = objects.list(&names::chunks(&scope)).await?.into_iter().map(|chunk| chunk.name).collect();
-        Ok(ChunkWriter { objects: objects.clone(), scope, lock, stored, uploads: JoinSet::new() })
+        // An object store guards its data and charges for downloads, so a chunk is trusted unless it was overwritten
+        // since its last use. A file can decay without a trace.
+        let uses = match objects.location.directory() {
+            Some(_) => Uses::new(),
+            None => intact(uses.await)?.unwrap_or_default(),
+        };
+        let (mut stored, mut unchecked) = (HashSet::new(), HashSet::new());
+        for chunk in objects.list(&names::chunks(&scope)).await? {
+            if uses.get(&chunk.name).is_some_and(|used| chunk.written < *used) {
+                stored.insert(chunk.name);
+            } else {
+                unchecked.insert(chunk.name);
+            }
+        }
+        Ok(ChunkWriter { objects: objects.clone(), scope, lock, stored, unchecked, uploads: JoinSet::new() })
     }
 
-    /// Starts to upload a chunk of at most 256 MiB, unless it is already stored. Waits while four uploads are running.
+    /// Starts to upload a chunk of at most 256 MiB, unless it is stored intact. Waits while four uploads are running.
     ///
     /// # Errors
     /// Fails if an earlier upload has failed.
@@ -46,8 +69,13 @@ impl ChunkWriter {
         let (name, size_bytes) = (names::chunk(&self.scope, &hash), contents.len() as u64);
         if !self.stored.contains(&name) {
             self.drain_to(UPLOADS_MAX - 1).await?;
-            let objects = self.objects.clone();
-            self.uploads.spawn(async move { objects.put(&name, contents).await.map(|()| name) });
+            let (objects, exists) = (self.objects.clone(), self.unchecked.remove(&name));
+            self.uploads.spawn(async move {
+                if !exists || intact(objects.get(&name).await)?.is_none_or(|stored| stored != contents) {
+                    objects.put(&name, contents).await?;
+                }
+                Ok(name)
+            });
         }
         Ok(Chunk { hash, size_bytes })
     }
@@ -105,11 +133,11 @@ impl Pruned {
     /// Deletes the chunks in `scope` whose names `used` does not return.
     pub(crate) async fn sweep<F>(&mut self, objects: &Objects, scope: &str, used: impl Fn() -> F) -> Result<()>
     where
-        F: Future<Output = Result<HashSet<String>>>,
+        F: Future<Output = Result<Uses>>,
     {
         let mut unused = objects.list(&names::chunks(scope)).await?;
         let names = used().await?;
-        unused.retain(|chunk| !names.contains(&chunk.name));
+        unused.retain(|chunk| !names.contains_key(&chunk.name));
         if unused.is_empty() {
             return Ok(());
         }
@@ -120,7 +148,7 @@ impl Pruned {
         let result = async {
             // A writer may have finished before the lock was taken.
             let names = used().await?;
-            unused.retain(|chunk| !names.contains(&chunk.name));
+            unused.retain(|chunk| !names.contains_key(&chunk.name));
             for batch in unused.chunks(DELETION_BATCH) {
                 lock.check()?;
                 self.delete(objects, batch).await?;

@@ -155,6 +155,16 @@ pub enum Error {
     Task(#[from] tokio::task::JoinError),
 }
 
+impl Error {
+    /// Adds advice to the report of a corrupt object.
+    pub(crate) fn with_remedy(self, remedy: &str) -> Error {
+        match self {
+            Error::Corrupt { object, reason } => Error::Corrupt { object, reason: format!("{reason}; {remedy}") },
+            other => other,
+        }
+    }
+}
+
 fn time(time_ms: u64) -> String {
     // RFC 3339 ends with the year 9999.
     const TIME_MS_MAX: u64 = 253_402_300_799_999;

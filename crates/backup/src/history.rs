@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::error::{Error, Result};
 use crate::names;
@@ -43,13 +43,13 @@ pub(crate) async fn statuses(objects: &Objects) -> Result<Statuses> {
 }
 
 /// Returns the ranges of every archived namespace.
-pub(crate) async fn namespaces(objects: &Objects) -> Result<Vec<ArchivedNamespace>> {
+pub(crate) async fn namespaces(objects: &Objects) -> Result<Vec<Result<ArchivedNamespace>>> {
     let statuses = statuses(objects).await?;
     let namespaces = objects.prefetch(objects.numbered_folders(names::GROUPS).await?, move |objects, group_id| {
         let status = statuses.get(&group_id).copied();
         async move { History::list(&objects, group_id).await?.describe(status).await }
     });
-    Ok(namespaces.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    Ok(namespaces.try_filter_map(future::ok).collect().await)
 }
 
 /// Lists a folder of objects that are named after log indexes.

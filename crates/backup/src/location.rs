@@ -87,6 +87,14 @@ impl Location {
         format!("{}/{name}", self.text.trim_end_matches('/'))
     }
 
+    /// Returns the repository's directory, unless it is in a bucket.
+    pub(crate) fn directory(&self) -> Option<&std::path::Path> {
+        match &self.kind {
+            Kind::Directory(root) => Some(root),
+            Kind::Bucket { .. } => None,
+        }
+    }
+
     /// Connects to the store. In a directory, first creates `folders`, which only their owner can read.
     pub(crate) async fn connect(&self, folders: &'static [&str]) -> Result<Arc<dyn ObjectStore>> {
         let location = self.clone();

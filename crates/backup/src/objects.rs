@@ -217,3 +217,11 @@ pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
         result => result.map(Some),
     }
 }
+
+/// Turns a missing or corrupt object into `None`.
+pub(crate) fn intact<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Corrupt { .. }) => Ok(None),
+        result => optional(result),
+    }
+}

@@ -93,7 +93,7 @@ impl Repository {
 
     /// Starts the upload of a backup. Waits while backups are being pruned.
     pub async fn begin_backup(&self) -> Result<ChunkWriter> {
-        ChunkWriter::begin(&self.objects, names::BACKUPS.to_owned()).await
+        ChunkWriter::begin(&self.objects, names::BACKUPS.to_owned(), backups::used_chunks(&self.objects)).await
     }
 
     /// Completes the upload of a backup, which does not exist until then.
@@ -107,9 +107,9 @@ impl Repository {
         backups::commit(&self.objects, writer, cluster_id, recovery_point_ms, bases).await
     }
 
-    /// Returns all backups, oldest first.
-    pub async fn backups(&self) -> Result<Vec<Backup>> {
-        backups::all(&self.objects).await
+    /// Returns all backups, oldest first, with an error in the place of each unreadable one.
+    pub async fn backups(&self) -> Result<Vec<Result<Backup>>> {
+        backups::each(&self.objects).await
     }
 
     /// Returns one backup, or [`Error::NoBackup`].
@@ -130,9 +130,15 @@ impl Repository {
         verify::verify(&self.objects, backup_id).await
     }
 
-    /// Returns the times that each namespace was archived for. Only [`verify`](Self::verify) finds all lost objects.
-    pub async fn archive_ranges(&self) -> Result<Vec<ArchivedNamespace>> {
+    /// Returns the times that each namespace was archived for, or why they cannot be read. Only
+    /// [`verify`](Self::verify) finds all lost objects.
+    pub async fn archived_namespaces(&self) -> Result<Vec<Result<ArchivedNamespace>>> {
         history::namespaces(&self.objects).await
+    }
+
+    /// Returns the [archived namespaces](Self::archived_namespaces), and fails if any is unreadable.
+    pub async fn archive_ranges(&self) -> Result<Vec<ArchivedNamespace>> {
+        self.archived_namespaces().await?.into_iter().collect()
     }
 
     /// Plans the restore of a cluster.

@@ -24,6 +24,11 @@ async fn repository() -> (Repository, Arc<InMemory>) {
     (Repository::initialize(objects, Some(&Key::new(b"key"))).await.unwrap(), store)
 }
 
+async fn directory() -> (Repository, tempfile::TempDir) {
+    let root = tempfile::tempdir().unwrap();
+    (Repository::open_or_create(&root.path().to_str().unwrap().parse().unwrap(), None).await.unwrap(), root)
+}
+
 fn at(index: u64) -> Position {
     Position { term: 1, node_id: 1, index }
 }

@@ -3,6 +3,12 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
 
+/// Writes a file that appears to have been written a day ago.
+fn write_old(path: &std::path::Path) {
+    fs::write(path, "old").unwrap();
+    fs::File::open(path).unwrap().set_modified(std::time::SystemTime::now() - DAY).unwrap();
+}
+
 #[tokio::test]
 async fn a_directory_is_private_and_opens_only_with_its_key() {
     let root = tempfile::tempdir().unwrap();
@@ -67,4 +73,30 @@ async fn pruning_keeps_the_chunks_that_a_running_backup_relies_on() {
     repository.commit_backup(writer, 7, 30, bases).await.unwrap();
     assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
     repository.verify(None).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_new_backup_replaces_a_corrupt_chunk() {
+    let first_chunk = |backup: Backup| names::chunk(names::BACKUPS, &backup.bases[0].chunks[0].hash);
+    let (bucket, store) = repository().await;
+    store.put(&first_chunk(back_up(&bucket, 7, 1, 3).await).into(), "damaged".into()).await.unwrap();
+    let (directory, root) = directory().await;
+    write_old(&root.path().join(first_chunk(back_up(&directory, 7, 1, 3).await)));
+    for repository in [bucket, directory] {
+        repository.verify(None).await.unwrap_err();
+        back_up(&repository, 7, 1, 4).await;
+        repository.verify(None).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_manifest_does_not_hide_other_backups() {
+    let (repository, store) = repository().await;
+    let name = names::manifest(&back_up(&repository, 7, 1, 3).await.id);
+    store.put(&name.as_str().into(), "damaged".into()).await.unwrap();
+    back_up(&repository, 7, 1, 4).await;
+    let [corrupt, intact] = repository.backups().await.unwrap().try_into().unwrap();
+    assert_names(corrupt, &name);
+    assert_eq!(restore(&repository, Target::Backup(intact.unwrap().id)).await.unwrap(), "4 at 40");
+    assert_names(repository.prune_backups(Retention::default()).await, &name);
 }

@@ -6,15 +6,29 @@ use serde_json::{Value, json};
 use crate::output::{self, Listed, OutputFormat, bytes_text};
 use crate::time::format_time_ms;
 
+/// Shows everything that is readable, and then fails if anything was not.
 pub async fn run(format: OutputFormat, repository: &Repository) -> anyhow::Result<()> {
-    let backups = repository.backups().await?;
-    let periods: Vec<Period> = repository.archive_ranges().await?.iter().flat_map(periods).collect();
+    let mut errors = Vec::new();
+    let backups = readable(repository.backups().await?, &mut errors);
+    let archived = readable(repository.archived_namespaces().await?, &mut errors);
+    show(format, &backups, &archived)?;
+    anyhow::ensure!(errors.is_empty(), "the list is incomplete: {}", errors.join("\n"));
+    Ok(())
+}
+
+fn readable<T>(results: Vec<Result<T, dwell_backup::Error>>, errors: &mut Vec<String>) -> Vec<T> {
+    errors.extend(results.iter().filter_map(|result| result.as_ref().err()).map(ToString::to_string));
+    results.into_iter().flatten().collect()
+}
+
+fn show(format: OutputFormat, backups: &[Backup], archived: &[ArchivedNamespace]) -> anyhow::Result<()> {
+    let periods: Vec<Period> = archived.iter().flat_map(periods).collect();
     if format == OutputFormat::Json {
         let backups: Vec<Value> = backups.iter().map(Backup::to_json).collect();
         let archive: Vec<Value> = periods.iter().map(Period::to_json).collect();
         return output::line(json!({ "backups": backups, "archive": archive }));
     }
-    output::list(format, &backups)?;
+    output::list(format, backups)?;
     output::line("")?;
     output::list(format, &periods)
 }
