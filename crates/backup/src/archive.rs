@@ -190,6 +190,7 @@ impl Archive {
             None => objects.put(&marker, Bytes::new()).await?,
             Some(marker) if Some(marker.written) > cutoff => {}
             Some(_) => {
+                objects.put(&names::expired(group_id), Bytes::new()).await?;
                 // In this order, an interruption neither leaves an incomplete base nor restarts the retention period.
                 let folder = names::bases(group_id);
                 let (bases, rest): (Vec<_>, Vec<_>) = data.into_iter().partition(|it| it.name.starts_with(&folder));

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::error::{Error, Result};
 use crate::names;
-use crate::objects::{Listed, Objects};
+use crate::objects::{Listed, Objects, intact};
 use crate::records::{ArchivedBase, Base, GroupStatus, NodeStatus, Segment};
 
 pub(crate) type Statuses = BTreeMap<u64, GroupStatus>;
@@ -24,12 +24,13 @@ pub struct ArchivedNamespace {
     pub ranges: Vec<RangeInclusive<u64>>,
 }
 
-/// Returns the most advanced status of each group.
+/// Returns the most advanced status of each group. Corrupt reports are ignored: they hold no data, so without them
+/// a recovery point is only understated.
 ///
 /// Call this before [`History::list`]. A status that is newer than the listing would make segments appear lost.
 pub(crate) async fn statuses(objects: &Objects) -> Result<Statuses> {
     let mut nodes = objects.prefetch(objects.list(names::STATUSES).await?, |objects, listed| async move {
-        objects.read::<NodeStatus>(&listed.name).await
+        Ok(intact(objects.read::<NodeStatus>(&listed.name).await)?.unwrap_or_default())
     });
     let mut statuses = Statuses::new();
     while let Some(node) = nodes.try_next().await? {

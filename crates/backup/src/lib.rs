@@ -14,6 +14,7 @@
 //! archive/groups/GROUP/log/FIRST_INDEX    a segment
 //! archive/groups/GROUP/{chunks,locks}/
 //! archive/groups/GROUP/deleted            starts the retention period of a deleted namespace
+//! archive/expired/GROUP                   tells a group whose retention has ended from one that is lost
 //! ```
 //!
 //! The store must support create-only writes, and must list an object as soon as it has been written.

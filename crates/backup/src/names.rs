@@ -24,6 +24,10 @@ pub fn deleted(group_id: u64) -> String {
     format!("{}/deleted", group(group_id))
 }
 
+pub fn expired(group_id: u64) -> String {
+    format!("{ARCHIVE}/expired/{group_id}")
+}
+
 pub fn bases(group_id: u64) -> String {
     format!("{}/bases", group(group_id))
 }

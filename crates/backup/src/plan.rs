@@ -79,6 +79,10 @@ async fn latest(objects: &Objects, namespace: Option<&str>) -> Result<Option<Pla
     let mut plans: Vec<_> = backups.filter_map(|backup| from_backup(objects, backup, namespace)).collect();
     if let Some(archived) = archived {
         plans.retain(|backup| supersedes(backup, &archived));
+        // Without a status, the archive may be more recent than it appears.
+        if !plans.is_empty() && matches!(&archived.source, Source::Archive(statuses) if statuses.is_empty()) {
+            return Err(Error::Ambiguous { location: objects.location.to_string() });
+        }
         plans.insert(0, archived);
     }
     // A backup of one namespace is no substitute for that of a cluster.

@@ -37,13 +37,7 @@ pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>) -> Result
     }
     verified.check_chunks(objects, used).await?;
     if backup_id.is_none() {
-        let statuses = history::statuses(objects).await?;
-        if !statuses.is_empty() {
-            objects.read::<Claim>(names::CLAIM).await?;
-        }
-        for group_id in objects.numbered_folders(names::GROUPS).await? {
-            verified.check_group(objects, group_id, statuses.get(&group_id).copied()).await?;
-        }
+        verified.check_archive(objects).await?;
     }
     if verified.objects == 0 {
         return Err(Error::Empty { location: objects.location.to_string() });
@@ -65,8 +59,33 @@ impl Verified {
         Ok(())
     }
 
-    async fn check_group(&mut self, objects: &Objects, group_id: u64, status: Option<GroupStatus>) -> Result<()> {
-        let history = History::list(objects, group_id).await?;
+    async fn check_archive(&mut self, objects: &Objects) -> Result<()> {
+        for listed in objects.list(names::STATUSES).await? {
+            objects.get(&listed.name).await.map_err(|error| error.with_remedy("it holds no data, so delete it"))?;
+        }
+        let statuses = history::statuses(objects).await?;
+        let mut groups = BTreeSet::from_iter(objects.numbered_folders(names::GROUPS).await?);
+        groups.extend(statuses.keys());
+        let counted = self.objects;
+        for group_id in groups {
+            while objects.written(&names::expired(group_id)).await?.is_none() {
+                let history = History::list(objects, group_id).await?;
+                let Err(error) = self.check_group(&history, statuses.get(&group_id).copied()).await else { break };
+                // Start again if the cluster has applied retention meanwhile, which deletes the oldest base.
+                let bases = history::by_index(objects, &names::bases(group_id)).await?;
+                if bases.keys().next() == history.bases.keys().next() {
+                    return Err(error);
+                }
+            }
+        }
+        if self.objects > counted {
+            objects.read::<Claim>(names::CLAIM).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_group(&mut self, history: &History, status: Option<GroupStatus>) -> Result<()> {
+        let (objects, group_id) = (&history.objects, history.group_id);
         let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None);
         for index in history.bases.keys().rev() {
             let archived = history.base(*index).await?;
@@ -81,9 +100,7 @@ impl Verified {
             next = Some(archived);
         }
         let Some(oldest) = next else {
-            let had_base = !history.segments.is_empty()
-                || (status.is_some_and(|it| it.index > 0) && !objects.list(&names::group(group_id)).await?.is_empty());
-            if had_base && objects.written(&names::deleted(group_id)).await?.is_none() {
+            if !history.segments.is_empty() || status.is_some_and(|it| it.index > 0) {
                 return Err(objects.missing(&names::bases(group_id)));
             }
             return Ok(());

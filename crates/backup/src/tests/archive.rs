@@ -46,6 +46,31 @@ async fn only_one_cluster_writes_an_archive() {
 }
 
 #[tokio::test]
+async fn a_corrupt_status_stops_neither_archiving_nor_a_restore() {
+    let (repository, archive, store) = archived().await;
+    store.put(&names::status(1).into(), "damaged".into()).await.unwrap();
+    assert_names(repository.verify(None).await, &names::status(1));
+    assert!(archive.statuses().await.unwrap().is_empty());
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "1 2 3 4 5 6 7 at 70");
+    back_up(&repository, 7, 1, 8).await;
+    assert!(matches!(repository.plan(&Target::Latest).await, Err(Error::Ambiguous { .. })));
+}
+
+#[tokio::test]
+async fn verification_tells_a_lost_namespace_from_an_expired_one() {
+    let (repository, archive, _) = archived().await;
+    archive.write_status(2, vec![GroupStatus { group_id: 2, index: 2, recovery_point_ms: 20 }]).await.unwrap();
+    assert_names(repository.verify(None).await, &names::bases(2));
+    add_base(&archive, 2, 2, true).await;
+    for _ in 0..2 {
+        archive.prune_deleted(2, Duration::ZERO).await.unwrap();
+        report(&archive, 7, 75).await;
+    }
+    assert_eq!(archive.groups().await.unwrap(), [1]);
+    repository.verify(None).await.unwrap();
+}
+
+#[tokio::test]
 async fn racing_writers_cannot_fork_the_log() {
     let (repository, archive, _) = archived().await;
     assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), at(7));
@@ -123,8 +148,7 @@ async fn pruning_keeps_a_base_and_the_log_after_it() {
 #[tokio::test]
 async fn a_deleted_namespace_can_be_restored_until_its_retention_ends() {
     // Unlike the store in memory, a directory keeps empty folders.
-    let root = tempfile::tempdir().unwrap();
-    let repository = Repository::open_or_create(&root.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
+    let (repository, _root) = directory().await;
     let archive = repository.claim(CLAIM).await.unwrap();
     add_base(&archive, 2, 2, true).await;
     add_base(&archive, 3, 5, true).await;
