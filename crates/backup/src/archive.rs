@@ -11,9 +11,9 @@ use prost::Message as _;
 use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
 use crate::error::{Error, Result};
 use crate::history::{self, History};
-use crate::names;
 use crate::objects::{Objects, optional};
 use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position, Segment};
+use crate::{names, staging};
 
 /// The end of a group's archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -191,6 +191,7 @@ impl Archive {
             Some(marker) if Some(marker.written) > cutoff => {}
             Some(_) => {
                 objects.put(&names::expired(group_id), Bytes::new()).await?;
+                staging::discard(&objects.location, &names::group(group_id), Duration::ZERO).await?;
                 // In this order, an interruption neither leaves an incomplete base nor restarts the retention period.
                 let folder = names::bases(group_id);
                 let (bases, rest): (Vec<_>, Vec<_>) = data.into_iter().partition(|it| it.name.starts_with(&folder));

@@ -9,9 +9,9 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::error::Result;
 use crate::lock::Lock;
-use crate::names;
 use crate::objects::{Listed, Objects, intact};
 use crate::records::{Base, Chunk};
+use crate::{names, staging};
 
 /// The number of chunks that one writer uploads at a time.
 const UPLOADS_MAX: usize = 4;
@@ -130,11 +130,12 @@ impl Pruned {
         Ok(())
     }
 
-    /// Deletes the chunks in `scope` whose names `used` does not return.
+    /// Deletes the chunks in `scope` whose names `used` does not return, and the remains of interrupted writes.
     pub(crate) async fn sweep<F>(&mut self, objects: &Objects, scope: &str, used: impl Fn() -> F) -> Result<()>
     where
         F: Future<Output = Result<Uses>>,
     {
+        staging::discard(&objects.location, scope, staging::ABANDONED_AFTER).await?;
         let mut unused = objects.list(&names::chunks(scope)).await?;
         let names = used().await?;
         unused.retain(|chunk| !names.contains_key(&chunk.name));

@@ -27,6 +27,7 @@ mod names;
 mod records;
 
 mod objects;
+mod staging;
 
 mod lock;
 

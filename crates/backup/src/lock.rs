@@ -95,10 +95,35 @@ fn is_valid(renewed: SystemTime) -> bool {
 /// Renews a lock until its holder drops it, and then deletes it.
 async fn hold(objects: Objects, name: String, renewed: watch::Sender<SystemTime>) {
     while timeout(RENEWAL_INTERVAL, renewed.closed()).await.is_err() {
-        let started = SystemTime::now();
-        if objects.put(&name, Bytes::new()).await.is_ok() && is_valid(*renewed.borrow()) {
-            renewed.send_replace(started);
-        }
+        renew(&objects, &name, &renewed).await;
     }
     let _ = objects.delete(vec![name]).await;
+}
+
+async fn renew(objects: &Objects, name: &str, renewed: &watch::Sender<SystemTime>) {
+    let started = SystemTime::now();
+    if objects.put(name, Bytes::new()).await.is_ok() && is_valid(*renewed.borrow()) {
+        renewed.send_replace(started);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lock_is_renewed_unless_it_has_lapsed() {
+        let objects = Objects::new(&"s3://bucket".parse().unwrap(), Arc::new(InMemory::new()));
+        for (age, is_held) in [(RENEWAL_INTERVAL, true), (VALIDITY, false)] {
+            let before = SystemTime::now() - age;
+            let (sender, renewed) = watch::channel(before);
+            let lock = Lock { renewed, ..Lock::for_writing(&objects, "scope").await.unwrap() };
+            renew(&objects, &lock.name, &sender).await;
+            assert_eq!((*sender.borrow() > before, lock.check().is_ok()), (is_held, is_held));
+        }
+    }
 }

@@ -100,3 +100,16 @@ async fn a_corrupt_manifest_does_not_hide_other_backups() {
     assert_eq!(restore(&repository, Target::Backup(intact.unwrap().id)).await.unwrap(), "4 at 40");
     assert_names(repository.prune_backups(Retention::default()).await, &name);
 }
+
+#[tokio::test]
+async fn pruning_deletes_what_a_crashed_backup_left() {
+    let (repository, root) = directory().await;
+    back_up(&repository, 7, 1, 1).await;
+    let [running, left @ ..] = ["chunks/aa#1", "chunks/bb#1", "chunks/cc", "locks/write-dd"]
+        .map(|name| root.path().join("backups").join(name));
+    fs::write(&running, "new").unwrap();
+    left.iter().for_each(|path| write_old(path));
+    assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
+    assert_eq!((running.exists(), left.map(|path| path.exists())), (true, [false; 3]));
+    repository.verify(None).await.unwrap();
+}
