@@ -22,6 +22,7 @@
 mod error;
 
 mod envelope;
+mod hedge;
 mod location;
 mod names;
 mod records;

@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
+use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, PutPayload};
 use prost::Message;
 use tokio::task::spawn_blocking;
 
 use crate::envelope::{Envelope, STORED_BYTES_MAX};
 use crate::error::{Error, Result};
+use crate::hedge::{hedged, patience};
 use crate::location::Location;
 
 /// The number of objects that one operation downloads ahead of its reader.
@@ -100,8 +102,21 @@ impl Objects {
         }
     }
 
+    /// Makes a request that is safe to repeat, and whose body has `sent_bytes`.
+    fn request<'a, F>(&self, sent_bytes: u64, request: impl Fn() -> F + Send + Sync + 'a) -> BoxFuture<'a, F::Output>
+    where
+        F: Future<Output: Send> + Send + 'a,
+    {
+        match self.location.directory() {
+            // A file operation cannot be cancelled, so each repeat would block another thread.
+            Some(_) => Box::pin(request()),
+            None => Box::pin(hedged(patience(sent_bytes), request)),
+        }
+    }
+
     pub async fn get(&self, name: &str) -> Result<Bytes> {
-        let response = self.store.get(&name.into()).await.map_err(|error| self.failed(name, error))?;
+        let path = Path::from(name);
+        let response = self.request(0, || self.store.get(&path)).await.map_err(|error| self.failed(name, error))?;
         let received_bytes = response.meta.size;
         if received_bytes > STORED_BYTES_MAX as u64 {
             return Err(self.corrupt(name, "it is too large"));
@@ -119,7 +134,8 @@ impl Objects {
 
     /// Returns when an object was written, according to the store's clock, or `None` if it does not exist.
     pub async fn written(&self, name: &str) -> Result<Option<SystemTime>> {
-        let head = self.store.head(&name.into()).await.map_err(|error| self.failed(name, error));
+        let path = Path::from(name);
+        let head = self.request(0, || self.store.head(&path)).await.map_err(|error| self.failed(name, error));
         Ok(optional(head)?.map(|head| head.last_modified.into()))
     }
 
@@ -143,7 +159,8 @@ impl Objects {
         let (envelope, url, owned_name) = (self.envelope.clone(), self.location.url(name), name.to_owned());
         let stored = spawn_blocking(move || envelope.seal(&owned_name, &url, &contents)).await??;
         let sent_bytes = stored.len() as u64;
-        match self.store.put_opts(&name.into(), stored.into(), mode.clone().into()).await {
+        let (path, payload) = (Path::from(name), PutPayload::from(stored));
+        match self.request(sent_bytes, || self.store.put_opts(&path, payload.clone(), mode.clone().into())).await {
             Ok(_) => {
                 self.sent_bytes.fetch_add(sent_bytes, Ordering::Relaxed);
                 (self.progress)(Transferred { sent_bytes, received_bytes: 0 });
@@ -165,7 +182,9 @@ impl Objects {
 
     /// Lists a folder recursively, sorted by name, because not every store sorts.
     pub async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
-        let listing = self.store.list(Some(&folder.into())).map_ok(|object| Listed {
+        // Only the first page is requested repeatedly, because a long listing takes its time.
+        let (first, rest) = self.request(0, || self.store.list(Some(&folder.into())).fuse().into_future()).await;
+        let listing = stream::iter(first).chain(rest).map_ok(|object| Listed {
             name: object.location.into(),
             size_bytes: object.size,
             written: object.last_modified.into(),
