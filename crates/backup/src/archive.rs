@@ -47,6 +47,7 @@ impl Archive {
             objects.create(names::CLAIM, claim).await?;
         }
         archive.check_claim().await?;
+        objects.check_create_only(names::CLAIM, claim).await?;
         Ok(archive)
     }
 

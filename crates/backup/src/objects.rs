@@ -155,6 +155,15 @@ impl Objects {
         self.read(name).await
     }
 
+    /// Fails if the store ignores the condition of a create-only write. `name` must already hold `record`.
+    pub async fn check_create_only(&self, name: &str, record: impl Message) -> Result<()> {
+        if self.write(name, record.encode_to_vec().into(), PutMode::Create).await? {
+            let reason = "the store ignores `If-None-Match`, which an archive requires; use another store".to_owned();
+            return Err(Error::Store { object: self.location.url(name), reason });
+        }
+        Ok(())
+    }
+
     async fn write(&self, name: &str, contents: Bytes, mode: PutMode) -> Result<bool> {
         let (envelope, url, owned_name) = (self.envelope.clone(), self.location.url(name), name.to_owned());
         let stored = spawn_blocking(move || envelope.seal(&owned_name, &url, &contents)).await??;
