@@ -63,8 +63,13 @@ pub async fn create(
         Some(name) => vec![transfer.copy(name, node).await?],
         None => transfer.copy_all(node).await?,
     };
-    let cluster_id = transfer.cluster_id.unwrap_or_default();
-    let backup = repository.commit_backup(transfer.writer, cluster_id, transfer.recovery_point_ms, bases).await?;
+    let is_partial = match only {
+        Some(name) => name != DEFAULT_NAMESPACE || !namespaces(cluster).await?.is_empty(),
+        None => false,
+    };
+    let (cluster_id, recovery_point_ms) = (transfer.cluster_id.unwrap_or_default(), transfer.recovery_point_ms);
+    let backup = Backup { id: String::new(), cluster_id, recovery_point_ms, bases, is_partial };
+    let backup = repository.commit_backup(transfer.writer, backup).await?;
     if let Some(name) = only {
         // The user may not realize that `DWELL_NAMESPACE` is set.
         report.notice(&format!("this backup contains only namespace `{name}`"));

@@ -10,7 +10,7 @@ use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
 use crate::error::{Error, Result};
 use crate::names;
 use crate::objects::{Listed, Objects, optional};
-use crate::records::{Backup, Base};
+use crate::records::Backup;
 
 /// The backups that pruning keeps. A backup is kept if either rule applies to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -22,15 +22,10 @@ pub struct Retention {
     pub keep_within: Duration,
 }
 
-pub(crate) async fn commit(
-    objects: &Objects,
-    writer: ChunkWriter,
-    cluster_id: u64,
-    recovery_point_ms: u64,
-    bases: Vec<Base>,
-) -> Result<Backup> {
-    let lock = writer.finish(names::BACKUPS, &bases).await?;
-    let mut backup = Backup { id: new_id(), cluster_id, recovery_point_ms, bases };
+/// Gives `backup` an ID and writes it.
+pub(crate) async fn commit(objects: &Objects, writer: ChunkWriter, mut backup: Backup) -> Result<Backup> {
+    let lock = writer.finish(names::BACKUPS, &backup.bases).await?;
+    backup.id = new_id();
     while objects.create(&names::manifest(&backup.id), backup.clone()).await? != backup {
         backup.id = new_id();
     }
@@ -86,7 +81,7 @@ fn expired(manifests: &[(Listed, Backup)], retention: Retention) -> Vec<Listed> 
     let mut counts = BTreeMap::new();
     let mut expired = Vec::new();
     for (listed, backup) in manifests.iter().rev() {
-        let only_namespace = backup.root().filter(|_| backup.bases.len() == 1).map(|base| &base.namespace);
+        let only_namespace = backup.root().filter(|_| backup.is_partial).map(|base| &base.namespace);
         let count = counts.entry((backup.cluster_id, only_namespace)).or_insert(0);
         *count += 1;
         let age = listed.written.elapsed().unwrap_or_default();

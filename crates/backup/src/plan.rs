@@ -86,9 +86,9 @@ async fn latest(objects: &Objects, namespace: Option<&str>) -> Result<Option<Pla
         plans.insert(0, archived);
     }
     // A backup of one namespace is no substitute for that of a cluster.
-    let has_catalog = |plan: &Plan| plan.root.base.group_id == DEFAULT_GROUP;
-    if plans.iter().any(has_catalog) {
-        plans.retain(has_catalog);
+    let is_whole = |plan: &Plan| !matches!(&plan.source, Source::Backup(backup) if backup.is_partial);
+    if namespace.is_none() && plans.iter().any(is_whole) {
+        plans.retain(is_whole);
     }
     let Some(newest) = plans.pop() else { return Ok(None) };
     if plans.iter().any(|it| it.cluster_id != newest.cluster_id || it.root.base.namespace != newest.root.base.namespace)

@@ -75,6 +75,9 @@ pub struct Backup {
     /// One base per namespace.
     #[prost(message, repeated, tag = "4")]
     pub bases: Vec<Base>,
+    /// Whether this is a backup of one chosen namespace rather than of the whole cluster.
+    #[prost(bool, tag = "5")]
+    pub is_partial: bool,
 }
 
 impl Backup {

@@ -15,7 +15,7 @@ use crate::location::Location;
 use crate::names;
 use crate::objects::{Objects, Transferred, optional};
 use crate::plan::{self, Plan, Target};
-use crate::records::{Backup, Base, Claim, Descriptor};
+use crate::records::{Backup, Claim, Descriptor};
 use crate::verify::{self, Verified};
 
 /// Any number of backups, and at most one cluster's archive. A failed request is retried for up to 15 seconds.
@@ -96,15 +96,9 @@ impl Repository {
         ChunkWriter::begin(&self.objects, names::BACKUPS.to_owned(), backups::used_chunks(&self.objects)).await
     }
 
-    /// Completes the upload of a backup, which does not exist until then.
-    pub async fn commit_backup(
-        &self,
-        writer: ChunkWriter,
-        cluster_id: u64,
-        recovery_point_ms: u64,
-        bases: Vec<Base>,
-    ) -> Result<Backup> {
-        backups::commit(&self.objects, writer, cluster_id, recovery_point_ms, bases).await
+    /// Completes the upload of a backup, which does not exist until then, and gives it an ID.
+    pub async fn commit_backup(&self, writer: ChunkWriter, backup: Backup) -> Result<Backup> {
+        backups::commit(&self.objects, writer, backup).await
     }
 
     /// Returns all backups, oldest first, with an error in the place of each unreadable one.

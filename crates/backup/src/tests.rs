@@ -43,7 +43,9 @@ async fn base(writer: &mut ChunkWriter, group_id: u64, index: u64) -> Base {
 async fn back_up(repository: &Repository, cluster_id: u64, group_id: u64, index: u64) -> Backup {
     let mut writer = repository.begin_backup().await.unwrap();
     let bases = vec![base(&mut writer, group_id, index).await];
-    repository.commit_backup(writer, cluster_id, index * 10, bases).await.unwrap()
+    let backup =
+        Backup { id: String::new(), cluster_id, recovery_point_ms: index * 10, bases, is_partial: group_id != 1 };
+    repository.commit_backup(writer, backup).await.unwrap()
 }
 
 /// Returns the index of the base, those of the entries after it, and the recovery point.

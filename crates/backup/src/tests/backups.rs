@@ -70,7 +70,7 @@ async fn pruning_keeps_the_chunks_that_a_running_backup_relies_on() {
     let mut writer = repository.begin_backup().await.unwrap();
     let bases = vec![base(&mut writer, 1, 1).await];
     assert!(repository.prune_backups(Retention::default()).await.unwrap().deferred);
-    repository.commit_backup(writer, 7, 30, bases).await.unwrap();
+    repository.commit_backup(writer, Backup { cluster_id: 7, bases, ..Backup::default() }).await.unwrap();
     assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
     repository.verify(None).await.unwrap();
 }
@@ -112,4 +112,18 @@ async fn pruning_deletes_what_a_crashed_backup_left() {
     assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
     assert_eq!((running.exists(), left.map(|path| path.exists())), (true, [false; 3]));
     repository.verify(None).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_number_of_namespaces_does_not_decide_whether_a_backup_is_of_the_cluster() {
+    let (repository, _) = repository().await;
+    let old = back_up(&repository, 7, 1, 1).await;
+    let mut writer = repository.begin_backup().await.unwrap();
+    let bases = vec![base(&mut writer, 1, 2).await, base(&mut writer, 2, 2).await];
+    let grown = repository.commit_backup(writer, Backup { bases, ..old.clone() }).await.unwrap();
+    let mut writer = repository.begin_backup().await.unwrap();
+    let bases = vec![base(&mut writer, 1, 3).await];
+    repository.commit_backup(writer, Backup { bases, is_partial: true, ..old.clone() }).await.unwrap();
+    assert_eq!(repository.prune_backups(Retention::default()).await.unwrap().backups, [old.id]);
+    assert_eq!(repository.plan(&Target::Latest).await.unwrap().target, Target::Backup(grown.id));
 }
