@@ -280,7 +280,7 @@ pub struct Envelope {
     /// its type.
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 60, 61, 62, 63, 64, 70, 80, 81, 82, 90, 105"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 60, 61, 62, 63, 64, 70, 80, 81, 82, 90, 100, 105"
     )]
     pub command: Option<Command>,
     /// The command, if it uses the compact encoding.
@@ -300,6 +300,16 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
+
+    /// prost does not compare the envelope's list of tags with the variants of `Command`.
+    #[test]
+    fn the_envelope_decodes_every_command() {
+        for attribute in include_str!("kind.rs").split("tag = \"").skip(1) {
+            let (tag, mut encoded) = (attribute.split_once('"').unwrap().0.parse().unwrap(), Vec::new());
+            prost::encoding::message::encode(tag, &(), &mut encoded);
+            assert!(Envelope::decode(&encoded[..]).unwrap().command.is_some(), "add {tag} to `Envelope`'s tags");
+        }
+    }
 
     fn message(key: &str, body: &'static str) -> PublishMessage {
         let content = Content { body: body.into(), ..Content::default() };
