@@ -20,6 +20,10 @@ use crate::{names, staging};
 pub struct Head {
     /// The entry that the next segment must follow.
     pub position: Position,
+    /// The cluster time at `position`.
+    pub time_ms: u64,
+    /// Whether cluster time was set back after the newest base.
+    pub is_rewound: bool,
     /// The position of the newest base.
     pub base: Position,
     /// The uncompressed size of the newest base.
@@ -64,23 +68,28 @@ impl Archive {
         let history = History::list(&self.objects, group_id).await?;
         let Some((&base_index, listed)) = history.bases.last_key_value() else { return Ok(None) };
         let base = history.base(base_index).await?.base;
-        let mut end = match history.segments.last_key_value() {
-            Some((first_index, _)) => Some(history.segment(*first_index).await?.last),
-            None => None,
+        let (mut end, mut time_ms) = match history.segments.last_key_value() {
+            Some((first_index, _)) => history.segment(*first_index).await.map(|it| (Some(it.last), it.time_ms))?,
+            None => (None, 0),
         };
         for (rank, &index) in history.bases.keys().enumerate() {
             if end.is_none_or(|end| end.index < index) {
                 let ahead = history.base(index).await?;
                 // Any other base has only overtaken the upload of the log, which must not skip entries.
                 if ahead.after_gap || rank == 0 {
-                    end = Some(ahead.base.position);
+                    (end, time_ms) = (Some(ahead.base.position), ahead.base.time_ms);
                 }
             }
+        }
+        if time_ms == 0 {
+            time_ms = history.reach(&base, None, None).await?.recovery_point_ms;
         }
         let position = end.unwrap_or(base.position);
         let segments = history.segments_between(base_index, position.index);
         Ok(Some(Head {
             position,
+            time_ms,
+            is_rewound: history::rewound_to(&self.objects, group_id, base_index).await?.is_some(),
             base: base.position,
             base_bytes: base.size_bytes(),
             base_written: listed.written,
@@ -106,6 +115,12 @@ impl Archive {
             return Err(self.objects.diverged(&name));
         }
         Ok(stored.last)
+    }
+
+    /// Records that cluster time stepped back to `time_ms` with the entry at `index`. Call this before appending that
+    /// entry. Times from `time_ms` onward can then be restored only from a base that includes it.
+    pub async fn mark_rewind(&self, group_id: u64, index: u64, time_ms: u64) -> Result<()> {
+        self.objects.create(&names::rewind(group_id, index), time_ms).await.map(drop)
     }
 
     /// Starts the upload of a base. Waits while the group's chunks are being pruned.

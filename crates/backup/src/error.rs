@@ -147,6 +147,18 @@ pub enum Error {
         /// The times that can be restored.
         ranges: Vec<RangeInclusive<u64>>,
     },
+    /// Cluster time was set back to the requested time or earlier, and no base lies between the two.
+    #[error(
+        "cannot restore namespace `{namespace}` to that time, because cluster time was set back to {}; choose an earlier \
+         time, one after the next base, or the latest moment",
+        time(*time_ms)
+    )]
+    Rewound {
+        /// The name of the namespace.
+        namespace: String,
+        /// The time from which the log continued, in milliseconds since the Unix epoch.
+        time_ms: u64,
+    },
     /// The operating system provided no random numbers.
     #[error("cannot generate random numbers")]
     Random,

@@ -63,6 +63,13 @@ impl GroupPlan {
                 (Some(_), None) => break,
                 (None, None) => {}
             }
+            // Replay stops at the first later entry, so it would miss everything after a step back in cluster time.
+            if let Some(until_ms) = until_ms
+                && let Some(time_ms) = history::rewound_to(objects, group_id, *index).await?
+                && time_ms <= until_ms
+            {
+                return Err(Error::Rewound { namespace: archived.base.namespace, time_ms });
+            }
             let segments = history.segments_between(*index, reach.index);
             return Ok(Some(GroupPlan {
                 base: archived.base,

@@ -58,6 +58,15 @@ pub(crate) async fn by_index(objects: &Objects, folder: &str) -> Result<BTreeMap
     Ok(objects.list(folder).await?.into_iter().filter_map(|it| Some((it.file_name().parse().ok()?, it))).collect())
 }
 
+/// Returns the earliest time to which cluster time was set back after the entry at `index`, if it was.
+pub(crate) async fn rewound_to(objects: &Objects, group_id: u64, index: u64) -> Result<Option<u64>> {
+    let mut times_ms = Vec::new();
+    for listed in by_index(objects, &names::rewinds(group_id)).await?.split_off(&(index + 1)).into_values() {
+        times_ms.push(objects.read::<u64>(&listed.name).await?);
+    }
+    Ok(times_ms.into_iter().min())
+}
+
 async fn read_segment(objects: Objects, group_id: u64, first_index: u64) -> Result<Segment> {
     let name = names::segment(group_id, first_index);
     let segment: Segment = objects.read(&name).await?;

@@ -12,6 +12,7 @@
 //! archive/status/NODE                     how far each group is archived
 //! archive/groups/GROUP/bases/INDEX        a base, written after its chunks
 //! archive/groups/GROUP/log/FIRST_INDEX    a segment
+//! archive/groups/GROUP/rewinds/INDEX      an entry with which cluster time steps back
 //! archive/groups/GROUP/{chunks,locks}/
 //! archive/groups/GROUP/deleted            starts the retention period of a deleted namespace
 //! archive/expired/GROUP                   tells a group whose retention has ended from one that is lost

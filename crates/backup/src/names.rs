@@ -44,6 +44,14 @@ pub fn segment(group_id: u64, first_index: u64) -> String {
     format!("{}/{first_index:020}", log(group_id))
 }
 
+pub fn rewinds(group_id: u64) -> String {
+    format!("{}/rewinds", group(group_id))
+}
+
+pub fn rewind(group_id: u64, index: u64) -> String {
+    format!("{}/{index:020}", rewinds(group_id))
+}
+
 /// Returns the folder of chunks in `scope`, which is [`BACKUPS`] or a [`group`].
 pub fn chunks(scope: &str) -> String {
     format!("{scope}/chunks")

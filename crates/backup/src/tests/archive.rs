@@ -117,6 +117,23 @@ async fn a_lost_or_corrupt_segment_is_named() {
 }
 
 #[tokio::test]
+async fn a_time_after_a_step_back_needs_a_base_after_the_step() {
+    let (repository, archive, _) = archived().await;
+    archive.append(1, Segment { time_ms: 5000, ..segment(8, 8) }).await.unwrap();
+    archive.mark_rewind(1, 9, 90).await.unwrap();
+    archive.append(1, segment(9, 12)).await.unwrap();
+    assert!(matches!(archive.head(1).await, Ok(Some(Head { time_ms: 120, is_rewound: true, .. }))));
+    assert!(matches!(repository.plan(&Target::Time(110)).await, Err(Error::Rewound { time_ms: 90, .. })));
+    repository.plan(&Target::Time(89)).await.unwrap();
+    repository.plan(&Target::Latest).await.unwrap();
+
+    add_base(&archive, 1, 10, false).await;
+    assert!(!archive.head(1).await.unwrap().unwrap().is_rewound);
+    assert_eq!(restore(&repository, Target::Time(110)).await.unwrap(), "10 11 12 at 110");
+    assert!(matches!(repository.plan(&Target::Time(95)).await, Err(Error::Rewound { .. })));
+}
+
+#[tokio::test]
 async fn a_gap_is_listed_and_cannot_be_restored() {
     let (repository, archive, _) = archived().await;
     add_base(&archive, 1, 20, false).await;

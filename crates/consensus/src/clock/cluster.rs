@@ -192,7 +192,7 @@ impl ClusterClock {
     }
 
     /// Returns the number of manual adjustments to cluster time that the system Raft group has applied.
-    pub(crate) fn settings(&self) -> u64 {
+    pub fn settings(&self) -> u64 {
         self.state.lock().settings
     }
 

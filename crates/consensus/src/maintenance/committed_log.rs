@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use dwell_machine::Batch;
+use dwell_machine::{Batch, Stamp};
 use dwell_storage::log::LogEntry;
 use openraft::EntryPayload;
 
@@ -12,14 +12,40 @@ use crate::raft::codec::{decode_entry, decode_log_id};
 use crate::raft::handle::with_state;
 use crate::types::LogId;
 
+/// The largest step back in time that is attributed to the clocks of two leaders, and not to a change of cluster time.
+const SKEW_MS_MAX: u64 = 1000;
+
 /// Consecutive committed entries.
 pub struct CommittedEntries {
     /// The encoded entries. There is at least one.
     pub entries: Vec<Bytes>,
     /// The ID of the last entry.
     pub last: LogId,
-    /// The timestamp of the last entry that has one, or 0.
-    pub time_ms: u64,
+    /// The indexes and timestamps of the first and last entries that have one, and of all if cluster time was set.
+    stamps: Vec<(u64, Stamp)>,
+}
+
+impl CommittedEntries {
+    fn new(entries: Vec<Bytes>, last: LogId) -> io::Result<CommittedEntries> {
+        let all = || entries.iter().filter_map(|entry| stamp_of(entry).transpose());
+        // Decoding every entry would cost a good part of what applying it did.
+        let stamps = match (all().next().transpose()?, all().next_back().transpose()?) {
+            (Some(oldest), Some(newest)) if oldest.1.settings == newest.1.settings => vec![oldest, newest],
+            _ => all().collect::<io::Result<Vec<_>>>()?,
+        };
+        Ok(CommittedEntries { entries, last, stamps })
+    }
+
+    /// Returns the timestamp of the last entry that has one.
+    pub fn time_ms(&self) -> Option<u64> {
+        self.stamps.last().map(|(_, stamp)| stamp.at_ms)
+    }
+
+    /// Returns the index and timestamp of each entry with which time steps back. `before_ms` is the time before them.
+    pub fn rewinds(&self, mut before_ms: u64) -> Vec<(u64, u64)> {
+        let times = self.stamps.iter().map(|(index, stamp)| (*index, stamp.at_ms));
+        times.filter(|&(_, at_ms)| std::mem::replace(&mut before_ms, at_ms) > at_ms + SKEW_MS_MAX).collect()
+    }
 }
 
 /// Returns a cluster time, and an applied index that includes every write confirmed before that time. Returns `None`
@@ -42,17 +68,14 @@ pub async fn read(group: &Group, after: u64, through: u64, bytes_max: usize) -> 
         (Some(first), Some(last)) if first.index() == after + 1 => decode_entry(last.payload().clone())?.log_id,
         _ => return Ok(None),
     };
-    let entries: Vec<Bytes> = entries.into_iter().map(LogEntry::into_payload).collect();
-    Ok(Some(CommittedEntries { time_ms: last_time_ms(&entries)?, entries, last }))
+    CommittedEntries::new(entries.into_iter().map(LogEntry::into_payload).collect(), last).map(Some)
 }
 
-fn last_time_ms(entries: &[Bytes]) -> io::Result<u64> {
-    for entry in entries.iter().rev() {
-        if let EntryPayload::Normal(proposal) = decode_entry(entry.clone())?.payload {
-            return Ok(Batch::decode(proposal.batch().clone()).map_err(io::Error::other)?.0.at_ms);
-        }
-    }
-    Ok(0)
+fn stamp_of(entry: &Bytes) -> io::Result<Option<(u64, Stamp)>> {
+    let entry = decode_entry(entry.clone())?;
+    let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(None) };
+    let (stamp, _) = Batch::decode(proposal.batch().clone()).map_err(io::Error::other)?;
+    Ok(Some((entry.log_id.index, stamp)))
 }
 
 /// Returns whether the applied entries are known to belong to another history than the committed entry `entry`.
@@ -70,4 +93,25 @@ pub async fn contradicts(group: &Group, entry: LogId) -> io::Result<bool> {
         (None, Some((index, purged))) => index == entry.index && decode_log_id(purged)? != entry,
         (None, None) => false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::codec::{encode_entry, log_id_of};
+    use crate::types::{Entry, Proposal};
+
+    fn entry(index: u64, at_ms: u64, settings: u64) -> Bytes {
+        let batch = Batch::encode(Stamp { at_ms, settings: Some(settings) }, []);
+        encode_entry(&Entry { log_id: log_id_of(1, 1, index), payload: EntryPayload::Normal(Proposal::new(batch)) })
+    }
+
+    #[test]
+    fn steps_back_in_time_are_found_before_and_among_the_entries() {
+        let entries = vec![entry(1, 5000, 0), entry(2, 90_000, 1), entry(3, 6000, 2), entry(4, 7000, 2)];
+        let read = CommittedEntries::new(entries, log_id_of(1, 1, 4)).unwrap();
+        assert_eq!(read.time_ms(), Some(7000));
+        assert_eq!(read.rewinds(5001), [(3, 6000)]);
+        assert_eq!(read.rewinds(9000), [(1, 5000), (3, 6000)]);
+    }
 }

@@ -20,12 +20,13 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of upload intervals to wait after a failed renewal, because each attempt reads the whole state.
 const RETRY_INTERVALS: u32 = 30;
 
-/// Returns whether the log after the newest base is too long or too old. The allowed length grows with the base, so
-/// that bases take a bounded share of the work.
+/// Returns whether the log after the newest base is too long, is too old or steps back in time. The allowed length
+/// grows with the base, so that bases take a bounded share of the work.
 pub fn is_due(head: &Head, age_max: Duration) -> bool {
     let replay_bytes = head.log_bytes + head.segments * SEGMENT_COST_BYTES;
     let is_old = head.base_written.elapsed().is_ok_and(|age| age >= age_max);
-    head.position.index > head.base.index && (is_old || replay_bytes > REPLAY_BYTES_MIN.max(2 * head.base_bytes))
+    let is_long = replay_bytes > REPLAY_BYTES_MIN.max(2 * head.base_bytes);
+    head.position.index > head.base.index && (is_long || is_old || head.is_rewound)
 }
 
 /// Uploads the chunks of the replica's current state. The caller commits the base.
@@ -70,10 +71,20 @@ mod tests {
     fn a_base_is_renewed_if_the_log_after_it_is_long_or_old() {
         let (at, day) = (|index| Position { term: 1, node_id: 1, index }, Duration::from_secs(86_400));
         let base_written = SystemTime::now() - day;
-        let head = Head { position: at(9), base: at(5), base_bytes: 100, base_written, log_bytes: 1000, segments: 1 };
+        let head = Head {
+            position: at(9),
+            time_ms: 90,
+            is_rewound: false,
+            base: at(5),
+            base_bytes: 100,
+            base_written,
+            log_bytes: 1000,
+            segments: 1,
+        };
         assert!(!is_due(&head, day * 2));
         assert!(is_due(&head, day / 2));
         assert!(!is_due(&Head { position: at(5), ..head }, day / 2), "nothing has changed");
+        assert!(is_due(&Head { is_rewound: true, ..head }, day * 2));
         assert!(is_due(&Head { segments: 5000, ..head }, day * 2));
         assert!(is_due(&Head { log_bytes: 2 << 30, ..head }, day * 2));
         assert!(!is_due(&Head { log_bytes: 2 << 30, base_bytes: 2 << 30, ..head }, day * 2));

@@ -1,6 +1,5 @@
 //! The errors of the archiver.
 
-use dwell_consensus::group::ReadError;
 use dwell_consensus::maintenance::backup::BackupError;
 
 /// An error that keeps the archive from advancing.
@@ -23,9 +22,6 @@ pub enum ArchiveError {
     /// The Raft log is unreadable.
     #[error("failed to read the Raft log: {0}")]
     Log(#[from] std::io::Error),
-    /// The replica has stopped.
-    #[error(transparent)]
-    Read(#[from] ReadError),
     /// The state could not be exported.
     #[error("failed to export a base: {0}")]
     Export(#[from] BackupError),

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dwell_backup::{Archive, Head, Position, Segment};
-use dwell_consensus::group::{Consistency, Group};
+use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::committed_log;
 use dwell_consensus::raft::codec::log_id_of;
+use dwell_machine::{Command, Identify};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -37,7 +38,7 @@ pub struct Uploader {
     stall: Option<(Option<u64>, Instant)>,
     /// The task that uploads a new base, if any.
     renewal: JoinSet<()>,
-    /// How often cluster time had been set when this replica last considered a new base.
+    /// How often cluster time had been set when this replica last [stamped](Self::stamp_log) the log.
     time_changes: Option<u64>,
 }
 
@@ -94,12 +95,16 @@ impl Uploader {
         if self.renewal.try_join_next().is_some() || self.stall.is_some() {
             self.head = None;
         }
+        if !self.stamp_log().await {
+            return Ok(false);
+        }
         let Some((time_ms, index)) = confirm(&self.group).await else { return Ok(false) };
         let archived = self.upload(archive, index).await?;
         if let Some(archived) = archived.filter(|archived| *archived >= index) {
             self.stall = None;
             self.context.progress.record(self.group.group_id, archived, Some(time_ms));
-            if self.renewal.is_empty() && self.needs_base().await? {
+            if self.renewal.is_empty() && self.head.is_some_and(|head| base::is_due(&head, self.context.base_age_max()))
+            {
                 let (context, group) = (self.context.clone(), self.group.clone());
                 self.renewal.spawn(base::renew(context, archive.clone(), group, namespace.to_owned()));
             }
@@ -110,11 +115,20 @@ impl Uploader {
         Ok(true)
     }
 
-    async fn needs_base(&mut self) -> Result<bool, ArchiveError> {
-        // Replay stops at the first entry after the requested time, so it cannot cross a step back in cluster time.
-        let changes = self.group.read(Consistency::Stale, |machine| machine.time_changes()).await?;
-        let was_time_set = self.time_changes.replace(changes).is_some_and(|before| before != changes);
-        Ok(was_time_set || self.head.is_some_and(|head| base::is_due(&head, self.context.base_age_max())))
+    /// Commits an entry without effect at the start and after cluster time is set. Returns whether that is done.
+    ///
+    /// A namespace learns the time only from entries. Without one, its first base could have no time or that of another
+    /// cluster, and a recovery point from before a step back would outrank all later ones at the same index.
+    async fn stamp_log(&mut self) -> bool {
+        let time_changes = Some(self.group.clock.settings());
+        if self.time_changes != time_changes {
+            let proposing = self.group.proposer.propose(Command::Identify(Identify::default()));
+            if proposing.await.is_err() {
+                return false;
+            }
+            self.time_changes = time_changes;
+        }
+        true
     }
 
     /// Uploads a base from which the archived log starts, or continues after a gap that follows index `archived`.
@@ -194,12 +208,27 @@ impl Uploader {
             }
             let leader = read.last.leader_id;
             let last = Position { term: leader.term, node_id: leader.node_id, index: read.last.index };
-            let segment = Segment { previous: head.position, last, time_ms: read.time_ms, entries: read.entries };
-            let position = archive.append(group_id, segment).await?;
-            context.progress.record(group_id, position.index, None);
-            let (log_bytes, segments) = (head.log_bytes + bytes as u64, head.segments + 1);
+            let (time_ms, rewinds) = (read.time_ms(), read.rewinds(head.time_ms));
+            for &(index, at_ms) in &rewinds {
+                archive.mark_rewind(group_id, index, at_ms).await?;
+            }
+            let segment =
+                Segment { previous: head.position, last, time_ms: time_ms.unwrap_or(0), entries: read.entries };
             // If another replica wrote this segment first, it may have written more.
-            self.head = (position == last).then_some(Head { position, log_bytes, segments, ..head });
+            if archive.append(group_id, segment).await? != last {
+                self.head = None;
+                continue;
+            }
+            // Whatever was confirmed before an entry was proposed precedes it in the log.
+            context.progress.record(group_id, last.index, time_ms);
+            self.head = Some(Head {
+                position: last,
+                time_ms: time_ms.unwrap_or(head.time_ms),
+                is_rewound: head.is_rewound || !rewinds.is_empty(),
+                log_bytes: head.log_bytes + bytes as u64,
+                segments: head.segments + 1,
+                ..head
+            });
         }
     }
 

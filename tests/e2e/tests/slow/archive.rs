@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use dwell_backup::Repository;
-use dwell_client::{Client, PublishMessage, QueueSettings};
+use dwell_backup::{Repository, Target};
+use dwell_client::{Client, NamespaceSettings, PublishMessage, QueueSettings};
 use dwell_test_support::environment::{TestCluster, has_metric, leader_status, now_ms, until};
 
 fn settings(archive: &Path) -> [(&str, &str); 3] {
@@ -79,4 +79,25 @@ async fn entries_purged_before_their_upload_are_reported_as_a_gap() {
     cluster.restart(&settings).await.unwrap();
     assert_eq!(ranges(archive.path()).await, 2);
     assert!(has_metric(&cluster.nodes()[0], "dwell_archive_gaps_total 1").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_namespace_gets_a_new_base_and_recovery_point_when_time_is_set_back() {
+    let archive = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::start_nodes(1, &settings(archive.path())).await.unwrap();
+    let client = cluster.client();
+    let began_ms = now_ms();
+    client.create_namespace("idle", NamespaceSettings::default().replicas(1)).await.unwrap();
+    ranges(archive.path()).await;
+    let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
+    let plan = async || repository.plan_namespace(&Target::Latest, "idle").await;
+    until("the namespace is archived", async || plan().await.is_ok()).await;
+    assert_ne!(plan().await.unwrap().base.time_ms, 0);
+
+    let clock = leader_status(&client).await.clock.unwrap();
+    client.set_cluster_time(Some(began_ms as i64 - 3_600_000), &clock).await.unwrap();
+    until("the archive follows", async || {
+        plan().await.is_ok_and(|plan| plan.base.time_ms.max(plan.recovery_point_ms) < began_ms)
+    })
+    .await;
 }
