@@ -63,9 +63,9 @@ impl Archive {
         Ok(())
     }
 
-    /// Returns the end of a group's archive, or `None` if it has no base. This lists all of the group's segments.
+    /// Returns the end of a group's archive, or `None` if it has no base. This takes several requests.
     pub async fn head(&self, group_id: u64) -> Result<Option<Head>> {
-        let history = History::list(&self.objects, group_id).await?;
+        let history = History::list_end(&self.objects, group_id).await?;
         let Some((&base_index, listed)) = history.bases.last_key_value() else { return Ok(None) };
         let base = history.base(base_index).await?.base;
         let (mut end, mut time_ms) = match history.segments.last_key_value() {

@@ -55,7 +55,11 @@ pub(crate) async fn namespaces(objects: &Objects) -> Result<Vec<Result<ArchivedN
 
 /// Lists a folder of objects that are named after log indexes.
 pub(crate) async fn by_index(objects: &Objects, folder: &str) -> Result<BTreeMap<u64, Listed>> {
-    Ok(objects.list(folder).await?.into_iter().filter_map(|it| Some((it.file_name().parse().ok()?, it))).collect())
+    objects.list(folder).await.map(indexed)
+}
+
+fn indexed(listing: Vec<Listed>) -> BTreeMap<u64, Listed> {
+    listing.into_iter().filter_map(|it| Some((it.file_name().parse().ok()?, it))).collect()
 }
 
 /// Returns the earliest time to which cluster time was set back after the entry at `index`, if it was.
@@ -108,6 +112,21 @@ impl History {
         let segments = by_index(objects, &names::log(group_id)).await?;
         let bases = by_index(objects, &names::bases(group_id)).await?;
         Ok(History { objects: objects.clone(), group_id, bases, segments })
+    }
+
+    /// Like [`Self::list`], but may omit the segments before the last two bases. A week of segments takes hundreds of
+    /// requests to list, which is too long for a failover.
+    pub async fn list_end(objects: &Objects, group_id: u64) -> Result<History> {
+        let start = by_index(objects, &names::bases(group_id)).await?.into_keys().nth_back(1);
+        if let Some(start) = start {
+            let segments =
+                indexed(objects.list_after(&names::log(group_id), Some(names::segment(group_id, start))).await?);
+            if !segments.is_empty() {
+                let bases = by_index(objects, &names::bases(group_id)).await?;
+                return Ok(History { objects: objects.clone(), group_id, bases, segments });
+            }
+        }
+        History::list(objects, group_id).await
     }
 
     pub async fn base(&self, index: u64) -> Result<ArchivedBase> {

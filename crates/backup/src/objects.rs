@@ -191,8 +191,18 @@ impl Objects {
 
     /// Lists a folder recursively, sorted by name, because not every store sorts.
     pub async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
+        self.list_after(folder, None).await
+    }
+
+    /// Lists the objects whose names sort after `start`. Stores agree on that only in a folder without subfolders.
+    pub async fn list_after(&self, folder: &str, start: Option<String>) -> Result<Vec<Listed>> {
+        let (prefix, start) = (Path::from(folder), start.map(Path::from));
+        let list = || match &start {
+            Some(start) => self.store.list_with_offset(Some(&prefix), start),
+            None => self.store.list(Some(&prefix)),
+        };
         // Only the first page is requested repeatedly, because a long listing takes its time.
-        let (first, rest) = self.request(0, || self.store.list(Some(&folder.into())).fuse().into_future()).await;
+        let (first, rest) = self.request(0, || list().fuse().into_future()).await;
         let listing = stream::iter(first).chain(rest).map_ok(|object| Listed {
             name: object.location.into(),
             size_bytes: object.size,

@@ -71,6 +71,15 @@ async fn verification_tells_a_lost_namespace_from_an_expired_one() {
 }
 
 #[tokio::test]
+async fn the_end_is_found_wherever_the_last_bases_are() {
+    let (_, archive, _) = archived().await;
+    for index in 3..=7 {
+        add_base(&archive, 1, index, false).await;
+        assert_eq!(head(&archive).await, 7);
+    }
+}
+
+#[tokio::test]
 async fn racing_writers_cannot_fork_the_log() {
     let (repository, archive, _) = archived().await;
     assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), at(7));
