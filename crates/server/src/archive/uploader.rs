@@ -23,6 +23,8 @@ const SEGMENT_BYTES_MAX: usize = 8 << 20;
 const REQUEST_BYTES_MIN: usize = 512 << 10;
 /// The time limit for a majority to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time for which a purge waits for the next upload to start.
+const PURGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of intervals without progress after which a follower looks at the archive itself.
 const FOLLOWER_INTERVALS: u32 = 3;
 /// The number of intervals for which a leader waits for other replicas to upload the entries that it lacks.
@@ -79,13 +81,13 @@ impl Uploader {
             let is_unfinished = matches!(outcome, Ok(false));
             self.context.progress.report(Task::Log(self.group.group_id), outcome.err());
             if is_unfinished {
-                tokio::time::sleep(self.context.interval / 4).await;
+                tokio::time::sleep(self.context.interval.min(PURGE_CHECK_INTERVAL) / 4).await;
                 continue;
             }
-            tokio::time::sleep_until(began + self.context.interval).await;
+            pause(&self.group, began + self.context.interval).await;
             // Confirming the leader is the only cost of an idle namespace, so do it half as often.
             if leads && !self.group.is_system() && self.is_archived() {
-                tokio::time::sleep(self.context.interval).await;
+                pause(&self.group, Instant::now() + self.context.interval).await;
             }
         }
     }
@@ -98,11 +100,23 @@ impl Uploader {
         if !self.stamp_log().await {
             return Ok(false);
         }
-        let Some((time_ms, index)) = confirm(&self.group).await else { return Ok(false) };
+        let Some((time_ms, index)) = confirm(&self.group).await else {
+            // An overloaded group is slow to confirm its leader, but what it has applied is committed.
+            if self.head.is_some() {
+                let applied = self.applied_index();
+                self.upload(archive, applied).await?;
+            }
+            return Ok(false);
+        };
         let archived = self.upload(archive, index).await?;
-        if let Some(archived) = archived.filter(|archived| *archived >= index) {
+        if archived > Some(index) {
+            // Either another replica was faster, or the cluster has lost entries. Only a fresh comparison can tell.
+            self.head = None;
+            return Ok(false);
+        }
+        if archived == Some(index) {
             self.stall = None;
-            self.context.progress.record(self.group.group_id, archived, Some(time_ms));
+            self.context.progress.record(self.group.group_id, index, Some(time_ms));
             if self.renewal.is_empty() && self.head.is_some_and(|head| base::is_due(&head, self.context.base_age_max()))
             {
                 let (context, group) = (self.context.clone(), self.group.clone());
@@ -165,7 +179,7 @@ impl Uploader {
             self.stall = None;
         } else if self.is_stalled(archived, FOLLOWER_INTERVALS) {
             self.stall = Some((archived, Instant::now()));
-            let before = self.head.map(|head| head.position.index);
+            let before = self.head.map(|head| head.position.index).max(archived);
             if self.load_head(archive).await? == before && before.is_some() {
                 let applied = self.applied_index();
                 self.upload(archive, applied).await?;
@@ -179,8 +193,8 @@ impl Uploader {
         let Some(archive) = self.context.archive().filter(|_| !self.is_archived()) else { return Ok(()) };
         let confirmed = confirm(&self.group).await;
         let index = confirmed.map_or(self.applied_index(), |(_, index)| index);
-        if let Some(archived) = self.upload(&archive, index).await?.filter(|archived| *archived >= index) {
-            self.context.progress.record(self.group.group_id, archived, confirmed.map(|(time_ms, _)| time_ms));
+        if self.upload(&archive, index).await? == Some(index) {
+            self.context.progress.record(self.group.group_id, index, confirmed.map(|(time_ms, _)| time_ms));
         }
         Ok(())
     }
@@ -262,6 +276,17 @@ impl Uploader {
 
     fn is_archived(&self) -> bool {
         self.context.progress.index(self.group.group_id) >= Some(self.applied_index())
+    }
+}
+
+/// Waits until `end`, or until a purge waits for the archive. An erasure or a low disk forces that purge within
+/// seconds, which would leave a gap if the upload interval is longer.
+async fn pause(group: &Group, end: Instant) {
+    while Instant::now() < end {
+        tokio::time::sleep_until(end.min(Instant::now() + PURGE_CHECK_INTERVAL)).await;
+        if group.log().has_deferred_purges() {
+            return;
+        }
     }
 }
 

@@ -82,6 +82,24 @@ async fn entries_purged_before_their_upload_are_reported_as_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_starts_an_upload_before_the_interval_ends() {
+    let archive = tempfile::tempdir().unwrap();
+    let mut settings = settings(archive.path());
+    settings[1] = ("DWELL_ARCHIVE_INTERVAL_MS", "3600000");
+    let cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
+    until("the first base is uploaded", async || archive.path().join("archive/groups/1/bases").exists()).await;
+    let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
+    // The first round may overlap the upload that follows the base.
+    for _ in 0..2 {
+        let index = leader_status(&cluster.client()).await.last_log_index;
+        publish_and_purge(&cluster).await;
+        let is_archived =
+            async || repository.plan(&Target::Latest).await.is_ok_and(|plan| plan.root.last_index > index);
+        until("the purged entries are archived", is_archived).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_namespace_gets_a_new_base_and_recovery_point_when_time_is_set_back() {
     let archive = tempfile::tempdir().unwrap();
     let cluster = TestCluster::start_nodes(1, &settings(archive.path())).await.unwrap();
