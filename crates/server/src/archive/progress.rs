@@ -36,11 +36,42 @@ pub struct Progress {
 #[derive(Default)]
 struct State {
     statuses: BTreeMap<GroupId, GroupStatus>,
-    /// The groups that this node leads, and since when.
-    led: BTreeMap<GroupId, Instant>,
+    /// The statuses that are known to be in the store. Only these are visible to a restore.
+    stored: BTreeMap<GroupId, GroupStatus>,
+    /// The cluster time at which the other nodes' statuses were last read.
+    read_ms: u64,
+    /// Whether a replica is waiting for news from the other nodes.
+    wants_read: bool,
+    /// Whether each of this node's replicas leads, and since when that has been so.
+    replicas: BTreeMap<GroupId, (bool, Instant)>,
     errors: BTreeMap<Task, String>,
     /// Counts this node's own changes to `statuses`.
     version: u64,
+}
+
+impl State {
+    fn point_ms(&self, group_id: GroupId) -> Option<u64> {
+        self.stored.get(&group_id).map(|status| status.recovery_point_ms)
+    }
+
+    /// Returns the age of a replica's recovery point. A follower knows it only as of its last read.
+    fn lag_ms(&self, group_id: GroupId, now_ms: u64) -> Option<u64> {
+        let &(leads, since) = self.replicas.get(&group_id)?;
+        let seen_ms = if leads { now_ms } else { self.read_ms.min(now_ms) };
+        Some(match self.point_ms(group_id) {
+            Some(point_ms) => seen_ms.saturating_sub(point_ms),
+            None => since.elapsed().as_millis() as u64,
+        })
+    }
+
+    fn merge(&mut self, status: GroupStatus) {
+        for statuses in [&mut self.statuses, &mut self.stored] {
+            let known = statuses.entry(status.group_id).or_insert(status);
+            if (status.index, status.recovery_point_ms) > (known.index, known.recovery_point_ms) {
+                *known = status;
+            }
+        }
+    }
 }
 
 impl Progress {
@@ -53,29 +84,29 @@ impl Progress {
             clock,
             state: Arc::default(),
         };
-        let help = "Age of the oldest recovery point among the namespaces that this node leads. 0 without an archive.";
+        let help = "Age of the oldest recovery point among the namespaces that this node hosts. 0 without an archive.";
         let scraped = progress.clone();
-        registry.gauge_fn("dwell_archive_lag_seconds", help, move || scraped.summary().lag_ms as f64 / 1000.0)?;
+        registry.gauge_fn("dwell_archive_lag_seconds", help, move || scraped.lag_ms() as f64 / 1000.0)?;
         Ok(progress)
     }
 
     pub fn set_leads(&self, group_id: GroupId, leads: bool) {
         let mut state = self.state.lock();
-        if leads {
-            state.led.entry(group_id).or_insert_with(Instant::now);
-        } else {
-            state.led.remove(&group_id);
+        if state.replicas.get(&group_id).is_none_or(|(led, _)| *led != leads) {
+            state.replicas.insert(group_id, (leads, Instant::now()));
             state.errors.remove(&Task::Base(group_id));
+            state.wants_read = true;
         }
     }
 
     pub fn leads(&self, group_id: GroupId) -> bool {
-        self.state.lock().led.contains_key(&group_id)
+        self.state.lock().replicas.get(&group_id).is_some_and(|(leads, _)| *leads)
     }
 
     /// Stops reporting the lag and errors of a replica. Its status is kept, because a restore may need it.
     pub fn forget_replica(&self, group_id: GroupId) {
-        self.set_leads(group_id, false);
+        self.state.lock().replicas.remove(&group_id);
+        self.report(Task::Base(group_id), None);
         self.report(Task::Log(group_id), None);
     }
 
@@ -96,19 +127,29 @@ impl Progress {
         }
     }
 
-    /// Adopts the statuses that are ahead of this node's.
-    pub fn merge(&self, statuses: impl Iterator<Item = GroupStatus>) {
+    /// Adopts statuses that are in the store. `read_ms` is the cluster time at which they were read, unless this node
+    /// wrote them.
+    pub fn merge(&self, statuses: impl IntoIterator<Item = GroupStatus>, read_ms: Option<u64>) {
         let mut state = self.state.lock();
+        state.read_ms = read_ms.unwrap_or(state.read_ms);
         for status in statuses {
-            let known = state.statuses.entry(status.group_id).or_insert(status);
-            if (status.index, status.recovery_point_ms) > (known.index, known.recovery_point_ms) {
-                *known = status;
-            }
+            state.merge(status);
         }
     }
 
+    /// Asks for the other nodes' statuses to be read soon.
+    pub fn request_read(&self) {
+        self.state.lock().wants_read = true;
+    }
+
+    pub fn take_read_request(&self) -> bool {
+        std::mem::take(&mut self.state.lock().wants_read)
+    }
+
     pub fn retain(&self, is_kept: impl Fn(GroupId) -> bool) {
-        self.state.lock().statuses.retain(|group_id, _| is_kept(*group_id));
+        let mut state = self.state.lock();
+        state.statuses.retain(|group_id, _| is_kept(*group_id));
+        state.stored.retain(|group_id, _| is_kept(*group_id));
     }
 
     pub fn version(&self) -> u64 {
@@ -131,17 +172,39 @@ impl Progress {
         }
     }
 
+    /// Returns the largest lag of any replica. Followers count, because their group may have no leader that archives.
+    fn lag_ms(&self) -> u64 {
+        let now_ms = self.clock.now_ms();
+        let state = self.state.lock();
+        state.replicas.keys().filter_map(|group_id| state.lag_ms(*group_id, now_ms)).max().unwrap_or(0)
+    }
+
+    /// Returns the progress of the groups that this node leads.
     pub fn summary(&self) -> v1::ArchiveStatus {
         let now_ms = self.clock.now_ms();
         let state = self.state.lock();
-        let point_ms = |group_id: &GroupId| state.statuses.get(group_id).map(|status| status.recovery_point_ms);
-        let lags = state.led.iter().map(|(group_id, since)| match point_ms(group_id) {
-            Some(point_ms) => now_ms.saturating_sub(point_ms) as i64,
-            None => since.elapsed().as_millis() as i64,
-        });
-        let lag_ms = lags.max().unwrap_or(0);
-        let recovery_point_ms = state.led.keys().map(point_ms).min().flatten().map(|point_ms| point_ms as i64);
+        let led = || state.replicas.iter().filter(|(_, (leads, _))| *leads).map(|(group_id, _)| *group_id);
+        let lag_ms = led().filter_map(|group_id| state.lag_ms(group_id, now_ms)).max().unwrap_or(0) as i64;
+        let recovery_point_ms =
+            led().map(|group_id| state.point_ms(group_id)).min().flatten().map(|at_ms| at_ms as i64);
         let error = state.errors.values().next().cloned().unwrap_or_default();
         v1::ArchiveStatus { recovery_point_ms, lag_ms, error, gaps: self.gaps.get() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_counts_from_the_stored_recovery_point_on_leaders_and_followers() {
+        let mut state = State { read_ms: 700, ..State::default() };
+        let stored = GroupStatus { group_id: 1, index: 5, recovery_point_ms: 100 };
+        state.merge(stored);
+        state.statuses.insert(1, GroupStatus { recovery_point_ms: 999, ..stored });
+        for (leads, lag_ms) in [(true, 900), (false, 600)] {
+            state.replicas.insert(1, (leads, Instant::now()));
+            assert_eq!(state.lag_ms(1, 1000), Some(lag_ms));
+        }
     }
 }

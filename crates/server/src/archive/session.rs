@@ -17,6 +17,8 @@ use crate::namespaces::cluster_view::ClusterView;
 const IDENTITY_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of status updates per upload interval. A recovery point is visible only after the next update.
 const ROUNDS_PER_INTERVAL: u32 = 2;
+/// The number of rounds between reads of the other nodes' statuses while no replica waits for them.
+const ROUNDS_PER_IDLE_READ: u64 = 20;
 /// The delay before retention is first applied. It is short, so that frequent restarts do not prevent it.
 const EXPIRY_DELAY: Duration = Duration::from_secs(60);
 const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -25,7 +27,10 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
     let Some(claim) = identify(cluster_view.system()).await else { return };
     let mut written = 0;
-    loop {
+    for round in 0_u64.. {
+        if round.is_multiple_of(ROUNDS_PER_IDLE_READ) {
+            context.progress.request_read();
+        }
         let outcome = match context.archive() {
             Some(archive) => exchange(&context, &archive, &cluster_view, &mut written).await,
             None => connect(&context, claim).await,
@@ -33,6 +38,10 @@ pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
         // Any error other than an outage can mean that the archive has been replaced.
         if !matches!(outcome, Ok(()) | Err(ArchiveError::Repository(dwell_backup::Error::Store { .. }))) {
             context.claimed.send_if_modified(|claimed| claimed.take().is_some());
+        }
+        // A round without requests must not clear the error.
+        if outcome.is_err() {
+            context.progress.request_read();
         }
         context.progress.report(Task::Session, outcome.err());
         tokio::time::sleep(context.interval / ROUNDS_PER_INTERVAL).await;
@@ -65,25 +74,31 @@ async fn connect(context: &Context, claim: Claim) -> Result<(), ArchiveError> {
     let archive = repository.claim(claim).await?;
     let statuses = archive.statuses().await?;
     context.progress.retain(|_| false);
-    context.progress.merge(statuses.into_values());
+    context.progress.merge(statuses.into_values(), None);
     context.claimed.send_replace(Some(Arc::new(archive)));
     tracing::info!(location = %context.location, "writing to the archive");
     Ok(())
 }
 
-/// Reads the progress of the other nodes, and writes this node's if it has changed since version `written`.
+/// Writes this node's progress if it has changed since version `written`, and reads that of the others on request.
 async fn exchange(
     context: &Context,
     archive: &Archive,
     cluster_view: &ClusterView,
     written: &mut u64,
 ) -> Result<(), ArchiveError> {
-    let (statuses, catalog) = (archive.statuses().await?, cluster_view.catalog());
-    context.progress.merge(statuses.into_values().filter(|status| !catalog.is_deleted(status.group_id)));
     let version = context.progress.version();
     if version != *written {
-        archive.write_status(context.node_id, context.progress.statuses()).await?;
+        let statuses = context.progress.statuses();
+        archive.write_status(context.node_id, statuses.clone()).await?;
+        context.progress.merge(statuses, None);
         *written = version;
+    }
+    if context.progress.take_read_request() {
+        let read_ms = cluster_view.system().clock.now_ms();
+        let (statuses, catalog) = (archive.statuses().await?, cluster_view.catalog());
+        let current = statuses.into_values().filter(|status| !catalog.is_deleted(status.group_id));
+        context.progress.merge(current, Some(read_ms));
     }
     Ok(())
 }

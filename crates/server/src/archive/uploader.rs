@@ -177,7 +177,10 @@ impl Uploader {
         self.group.log().keep_from(archived.map_or(0, |index| index + 1))?;
         if self.is_archived() {
             self.stall = None;
-        } else if self.is_stalled(archived, FOLLOWER_INTERVALS) {
+            return Ok(());
+        }
+        self.context.progress.request_read();
+        if self.is_stalled(archived, FOLLOWER_INTERVALS) {
             self.stall = Some((archived, Instant::now()));
             let before = self.head.map(|head| head.position.index).max(archived);
             if self.load_head(archive).await? == before && before.is_some() {
