@@ -117,6 +117,9 @@ pub(super) struct CompactionState {
     pub mode_set_at: Option<Instant>,
     /// Whether an erasure needs blob files to be collected in every mode.
     pub forces_blob_collection: bool,
+    /// Whether an erasure is compacting a range. It continues despite a pause, and RocksDB does not count it as running
+    /// between two levels.
+    pub is_compacting_manually: bool,
     /// RocksDB's number for the set of files that the measurements describe.
     pub version: Option<u64>,
     pub sizes: FileSizes,

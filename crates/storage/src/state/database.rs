@@ -238,7 +238,11 @@ impl Database {
         let (handle, mut state) = (self.family(family), self.compaction[family as usize].lock());
         let is_zero = |name: &PropName| self.db.property_int_value(name).map(|count| count == Some(0));
         // A compaction that started before the pause could move tombstones into the ranges.
-        if !state.mode.is_paused || state.is_searched || !is_zero(NUM_RUNNING_COMPACTIONS)? {
+        if !state.mode.is_paused
+            || state.is_searched
+            || state.is_compacting_manually
+            || !is_zero(NUM_RUNNING_COMPACTIONS)?
+        {
             return Ok(());
         }
         let dead = dead_files::find(&self.db, family, handle)?;
@@ -293,11 +297,20 @@ impl Database {
     }
 
     /// Rewrites every table file with keys from `first` to `last` into the last level. Blocks, and reports no errors.
-    pub(super) fn compact(&self, family: Family, first: Option<Vec<u8>>, last: Option<Vec<u8>>) {
+    /// Returns `false` without doing so if compaction is paused, which RocksDB itself would ignore.
+    pub(super) fn compact(&self, family: Family, first: Option<&[u8]>, last: Option<&[u8]>) -> bool {
+        let mut state = self.compaction[family as usize].lock();
+        if state.mode.is_paused {
+            return false;
+        }
+        state.is_compacting_manually = true;
+        drop(state);
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(self.family(family), first, last, &options);
+        self.compaction[family as usize].lock().is_compacting_manually = false;
+        true
     }
 
     /// Returns the last key of each table file in the last level.

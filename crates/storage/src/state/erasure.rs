@@ -121,8 +121,13 @@ impl FileErasure {
                 let old = files.filter(|path| path.extension().is_some_and(|it| it == "sst")).collect();
                 self.stage = Stage::Tables { ranges: key_ranges(database).map_err(reported)?, old };
             }
-            Stage::Tables { ranges, old } => match ranges.pop_front() {
-                Some(KeyRange { family, first, last }) => database.compact(family, first, last),
+            Stage::Tables { ranges, old } => match ranges.front() {
+                Some(KeyRange { family, first, last }) => {
+                    if !database.compact(*family, first.as_deref(), last.as_deref()) {
+                        return Err(FileErasureError::Paused);
+                    }
+                    ranges.pop_front();
+                }
                 None => {
                     // The bindings discard a compaction's error, so check its effect instead.
                     database.flush().map_err(reported)?;

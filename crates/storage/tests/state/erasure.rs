@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dwell_machine::{Store, StoreRead, Table};
-use dwell_storage::state::ErasureStep;
+use dwell_storage::state::{CompactionPlan, ErasureStep, FileErasureError};
 use dwell_test_support::stores::files_containing;
 
-use crate::support::{incompressible, open};
+use crate::support::{incompressible, open, resources};
 
 #[test]
 fn deleted_rows_leave_tables_and_blobs_once_old_snapshots_are_released() {
@@ -42,4 +42,20 @@ fn deleted_rows_leave_tables_and_blobs_once_old_snapshots_are_released() {
     assert_eq!(store.erasure().recorded(), Some(7));
     store.install(&store.current_snapshot().unwrap()).unwrap();
     assert!(store.erasure().recorded().is_none() && erasure.record(8).is_err());
+}
+
+#[test]
+fn an_erasure_does_not_compact_while_compaction_is_paused() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    store.put(Table::Messages, &[1], Bytes::from(incompressible(1, 120)));
+    store.commit(b"inserted").unwrap();
+    store.flush().unwrap();
+    let mut erasure = store.erasure();
+    let mut run = |room_bytes: u64| {
+        CompactionPlan::measure(resources(), &[store.reader()]).unwrap().apply(room_bytes, false).unwrap();
+        std::iter::repeat_with(|| erasure.advance()).find(|step| !matches!(step, Ok(ErasureStep::Advanced)))
+    };
+    assert!(matches!(run(0), Some(Err(FileErasureError::Paused))));
+    assert!(matches!(run(u64::MAX), Some(Ok(ErasureStep::Finished))));
 }
