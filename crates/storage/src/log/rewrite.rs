@@ -12,6 +12,7 @@ use std::sync::mpsc;
 
 use raft_engine::internals::LogQueue;
 
+use super::entry::Adapter;
 use super::error::LogError;
 use super::group_logs::Written;
 use super::queue::Request;
@@ -38,7 +39,9 @@ pub(super) fn rewrite(shared: &Shared, sealed: u64) -> Result<(), LogError> {
     // Purges reach the engine only with the next write.
     sync(shared)?;
     let _cleaning = shared.cleaning.lock();
-    let needed = copied_bytes_max(shared, sealed).map_err(incomplete)? + space::RESERVE_BYTES;
+    let copied_bytes = verify_entries(shared)?.min(sealed_bytes(shared, sealed).map_err(incomplete)?);
+    // The node keeps writing during the copy, so leave as much space again.
+    let needed = 2 * copied_bytes + space::RESERVE_BYTES;
     space::check(directory(shared), needed).map_err(incomplete)?;
     let (engine, manager) = (&shared.engine, shared.engine.purge_manager());
     let (_, last_rewritten) = engine.file_span(LogQueue::Rewrite);
@@ -81,7 +84,23 @@ fn empty_recycled(shared: &Shared, first_used: u64) -> io::Result<()> {
     Ok(())
 }
 
-fn copied_bytes_max(shared: &Shared, sealed: u64) -> io::Result<u64> {
+/// Reads all live entries, and returns their size. If the copy itself met a corrupt entry, it would stop the node, and
+/// do so again after every restart.
+fn verify_entries(shared: &Shared) -> Result<u64, LogError> {
+    let (engine, mut bytes) = (&shared.engine, 0_u64);
+    for group in engine.raft_groups() {
+        let (Some(first), Some(last)) = (engine.first_index(group), engine.last_index(group)) else { continue };
+        for index in first..=last {
+            let entry = engine.get_entry::<Adapter>(group, index).map_err(|error| {
+                incomplete(format!("entry {index} of group {group} is unreadable ({error}); run `dwell cluster scrub`"))
+            })?;
+            bytes += entry.map_or(0, |entry| entry.weight() as u64);
+        }
+    }
+    Ok(bytes)
+}
+
+fn sealed_bytes(shared: &Shared, sealed: u64) -> io::Result<u64> {
     let (first, _) = shared.engine.file_span(LogQueue::Append);
     let mut files = numbered_files(directory(shared), ".raftlog")?;
     files.retain(|(number, _)| (first..=sealed).contains(number));
