@@ -21,7 +21,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time after which the rewrite of blob files counts as stalled. The next attempt continues it.
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
-/// The time after which entries are purged even if they have not been archived.
+/// The time that one attempt waits for entries to be archived.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -59,15 +59,16 @@ pub async fn catch_up(group: Group) -> Result<(), ErasureError> {
     timeout(CATCH_UP_TIMEOUT, group.recovery().catch_up()).await.map_err(|_| ErasureError::Behind)
 }
 
-/// Erases everything that the replica has deleted so far. Does nothing if it has applied no entry since the last time.
-pub async fn erase(group: Group) -> Result<(), ErasureError> {
+/// Rewrites the database and the snapshot without what the replica has deleted so far, unless it has applied no entry
+/// since the last time. Then starts to purge the log. Follow this with [`release`].
+pub async fn rewrite(group: Group) -> Result<(), ErasureError> {
     let start = with_state(group.raft(), |state| {
         (state.applied_index(), state.machine().pending_deletions(), state.store().erasure())
     });
     let (index, pending, mut files) = start.await.map_err(stopped)?;
     if blocking::in_place(|| files.recorded()) == Some(index) {
         // A crash can undo a purge.
-        return purge_log(&group, index).await;
+        return Ok(group.snapshots().purge_log(index).await?);
     }
     let started = Instant::now();
     loop {
@@ -85,9 +86,29 @@ pub async fn erase(group: Group) -> Result<(), ErasureError> {
     group.snapshots().cover_applied(SNAPSHOT_TIMEOUT).await?;
     // The snapshot that Raft knows may have been started before the rewrite ended.
     group.snapshots().renew_snapshot().await?;
-    purge_log(&group, index).await?;
-    await_leftovers(&files).await?;
-    Ok(blocking::in_place(|| files.record(index))?)
+    blocking::in_place(|| files.record(index))?;
+    Ok(group.snapshots().purge_log(index).await?)
+}
+
+/// Waits until the log entries and the files that [`rewrite`] has made obsolete are gone.
+///
+/// The timeouts count from `since`, so that a node's replicas can share them. Entries that the archive lacks are given
+/// up only after `archive_deadline`.
+pub async fn release(group: Group, since: Instant, archive_deadline: Instant) -> Result<(), ErasureError> {
+    let files = with_state(group.raft(), |state| state.store().erasure()).await.map_err(stopped)?;
+    let index = blocking::in_place(|| files.recorded()).ok_or(FileErasureError::Replaced)?;
+    while group.logs().extent(group.group_id)?.purged.is_none_or(|(purged, _)| purged < index) {
+        if since.elapsed() < ARCHIVE_TIMEOUT || !group.log().has_deferred_purges() {
+            group.snapshots().purge_log(index).await?;
+            pause(since, RELEASE_TIMEOUT, "the log to be purged").await?;
+        } else if Instant::now() < archive_deadline {
+            return Err(ErasureError::Waiting("the log to be archived"));
+        } else {
+            tracing::warn!(group_id = group.group_id, "purging unarchived entries to erase deleted data");
+            group.log().force_purges(Duration::ZERO).map_err(ErasureError::Purge)?;
+        }
+    }
+    await_leftovers(&files, since).await
 }
 
 async fn rewrite_database(group: &Group, mut files: FileErasure) -> Result<FileErasure, ErasureError> {
@@ -108,22 +129,9 @@ async fn rewrite_database(group: &Group, mut files: FileErasure) -> Result<FileE
     }
 }
 
-async fn purge_log(group: &Group, index: u64) -> Result<(), ErasureError> {
-    let started = Instant::now();
-    let force_at = started + ARCHIVE_TIMEOUT;
-    while group.logs().extent(group.group_id)?.purged.is_none_or(|(purged, _)| purged < index) {
-        group.snapshots().purge_log(index).await?;
-        if Instant::now() >= force_at {
-            group.log().force_purges(Duration::ZERO).map_err(ErasureError::Purge)?;
-        }
-        pause(started, RELEASE_TIMEOUT, "the log to be purged").await?;
-    }
-    Ok(())
-}
-
 /// Waits until the files that are obsolete now are gone. Those that become obsolete later hold no erased data.
-async fn await_leftovers(files: &FileErasure) -> Result<(), ErasureError> {
-    let (started, mut leftovers) = (Instant::now(), blocking::in_place(|| files.leftovers())?);
+async fn await_leftovers(files: &FileErasure, started: Instant) -> Result<(), ErasureError> {
+    let mut leftovers = blocking::in_place(|| files.leftovers())?;
     while let Some(path) = leftovers.first().cloned() {
         if started.elapsed() >= RELEASE_TIMEOUT {
             return Err(ErasureError::Leftover(path));

@@ -84,13 +84,14 @@ impl Eraser {
             // Data can be deleted just after a pass starts. The next pass then has half of the interval to finish.
             if request_id > attempted_id || age >= self.interval / 2 {
                 let record = ErasureRecord { request_id: request_id.max(attempted_id), started_at_ms: wall_clock_ms() };
-                (incomplete, retry_at, retry_delay) = (Some(Pass::new(record)), Instant::now(), RETRY_MIN);
+                let patience = archive_patience(self.interval, self.state.lock().age(), request_id > attempted_id);
+                (incomplete, retry_at, retry_delay) = (Some(Pass::new(record, patience)), Instant::now(), RETRY_MIN);
             }
             if let Some(mut pass) = incomplete.take_if(|_| Instant::now() >= retry_at)
                 && !self.attempt(&mut pass, &files).await
             {
                 (incomplete, retry_at) = (Some(pass), Instant::now() + retry_delay);
-                retry_delay = RETRY_MAX.min(retry_delay * 2);
+                retry_delay = (retry_delay * 2).min(self.interval / 16).clamp(RETRY_MIN, RETRY_MAX);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -130,6 +131,24 @@ impl Eraser {
     }
 }
 
+/// Returns how long a new pass may wait for the archive, given the `age` of the last complete one.
+fn archive_patience(interval: Duration, age: Duration, is_requested: bool) -> Duration {
+    if is_requested { Duration::ZERO } else { (interval * 3 / 4).saturating_sub(age) }
+}
+
 fn wall_clock_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_periodic_pass_with_time_to_spare_waits_for_the_archive() {
+        let patience = |age, is_requested| {
+            archive_patience(Duration::from_secs(100), Duration::from_secs(age), is_requested).as_secs()
+        };
+        assert_eq!([patience(50, false), patience(80, false), patience(50, true)], [25, 0, 0]);
+    }
 }

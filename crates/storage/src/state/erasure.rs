@@ -94,7 +94,7 @@ impl FileErasure {
         <[u8; 8]>::try_from(&body[..]).ok().map(u64::from_be_bytes)
     }
 
-    /// Durably records that everything deleted up to log index `index` has been erased.
+    /// Durably records that the database and its snapshot hold nothing that was deleted up to log index `index`.
     pub fn record(&self, index: u64) -> Result<(), FileErasureError> {
         self.check_current()?;
         let path = self.database.directory().join(MARKER);

@@ -1,6 +1,6 @@
 //! One erasure of all the files on a node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use dwell_consensus::types::{DEFAULT_GROUP, GroupId};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_storage::data_directory::{DataDirectory, ErasureRecord};
 use dwell_storage::log::GroupLogs;
+use dwell_storage::state::FileErasureError;
 use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -36,17 +37,35 @@ pub struct NodeFiles {
     pub replica: Box<dyn Fn(GroupId) -> Option<Group> + Send + Sync>,
 }
 
-/// An erasure of everything that was deleted before it started. It can take several attempts.
+/// What a pass has to do next with a replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    CatchUp,
+    Rewrite,
+    Release,
+    Done,
+}
+
+/// An erasure of everything that was deleted before it started. It can take several attempts, none of which repeats
+/// finished work.
 pub(super) struct Pass {
     pub record: ErasureRecord,
     pub started: Instant,
-    /// The replicas that later attempts skip.
-    erased: BTreeSet<GroupId>,
+    /// The time from which erasing matters more than an archive without gaps.
+    archive_deadline: Instant,
+    steps: BTreeMap<GroupId, Step>,
+    /// The last log file that can hold deleted data, or `None` if the current one can.
+    sealed: Option<u64>,
+    /// Whether the sealed files have been rewritten since a replica last purged its log.
+    is_log_rewritten: bool,
 }
 
 impl Pass {
-    pub fn new(record: ErasureRecord) -> Pass {
-        Pass { record, started: Instant::now(), erased: BTreeSet::new() }
+    /// Starts a pass that keeps unarchived log entries for `archive_patience`.
+    pub fn new(record: ErasureRecord, archive_patience: Duration) -> Pass {
+        let started = Instant::now();
+        let archive_deadline = started + archive_patience;
+        Pass { record, started, archive_deadline, steps: BTreeMap::new(), sealed: None, is_log_rewritten: false }
     }
 
     /// Erases as much as possible, and describes each place in which deleted data may remain.
@@ -59,33 +78,30 @@ impl Pass {
     }
 
     async fn erase(&mut self, files: &NodeFiles, problems: &mut Vec<String>) -> Result<(), NodeError> {
-        let remaining = Vec::from_iter(&files.settled().await? - &self.erased);
-        let (mut current, mut failures) = (Vec::new(), Vec::new());
-        for ids in remaining.chunks(CATCHING_UP_MAX) {
-            let waits: Vec<_> = ids.iter().map(|id| files.run_on(*id, erasure::catch_up)).collect();
-            let results = join_all(waits).await;
-            for (id, result) in ids.iter().zip(results) {
-                match result {
-                    Ok(()) => current.push(*id),
-                    Err(error) => failures.push((*id, error)),
-                }
-            }
+        for id in files.settled().await? {
+            self.steps.entry(id).or_insert(Step::CatchUp);
         }
+        let mut failures = self.catch_up(files).await;
         // The entries with deleted bodies have all arrived, so they are in the sealed files.
-        let logs = files.logs.clone();
-        let sealed = blocking::offload(move || logs.seal()).await??;
-        for id in current {
-            match files.run_on(id, erasure::erase).await {
-                Ok(()) => self.erased.extend([id]),
-                Err(error) => failures.push((id, error)),
+        self.seal(files).await?;
+        let more = self.erase_replicas(files).await;
+        failures.extend(more);
+        let stored = files.stored()?;
+        for (id, error) in failures {
+            if stored.contains(&id) {
+                problems.push(format!("{}: {error}", files.describe(id)));
+            } else {
+                // A replica that has been removed in the meantime is left only in the log's files.
+                self.steps.remove(&id);
+                self.sealed = None;
             }
         }
-        // A replica that has been removed in the meantime is left only in the log's files.
-        let stored = files.stored()?;
-        failures.retain(|(id, _)| stored.contains(id));
-        problems.extend(failures.iter().map(|(id, error)| format!("{}: {error}", files.describe(*id))));
-        let logs = files.logs.clone();
-        blocking::offload(move || logs.rewrite(sealed)).await??;
+        let sealed = self.seal(files).await?;
+        if !self.is_log_rewritten {
+            let logs = files.logs.clone();
+            blocking::offload(move || logs.rewrite(sealed)).await??;
+            self.is_log_rewritten = true;
+        }
         // Quarantined files can hold the only copy of live messages, so the decision is the operator's.
         for path in blocking::in_place(|| files.directory.quarantined())? {
             problems.push(format!("{} is quarantined; delete it once it is no longer needed", path.display()));
@@ -94,6 +110,65 @@ impl Pass {
             blocking::in_place(|| files.directory.write_last_erasure(self.record))?;
         }
         Ok(())
+    }
+
+    async fn catch_up(&mut self, files: &NodeFiles) -> Vec<(GroupId, ErasureError)> {
+        let (behind, mut failures) = (self.replicas_at(Step::CatchUp), Vec::new());
+        for ids in behind.chunks(CATCHING_UP_MAX) {
+            let waits: Vec<_> = ids.iter().map(|id| files.run_on(*id, erasure::catch_up)).collect();
+            let results = join_all(waits).await;
+            for (id, result) in ids.iter().zip(results) {
+                match result {
+                    Ok(()) => {
+                        self.steps.insert(*id, Step::Rewrite);
+                        self.sealed = None;
+                    }
+                    Err(error) => failures.push((*id, error)),
+                }
+            }
+        }
+        failures
+    }
+
+    async fn erase_replicas(&mut self, files: &NodeFiles) -> Vec<(GroupId, ErasureError)> {
+        let mut failures = Vec::new();
+        for id in self.replicas_at(Step::Rewrite) {
+            match files.run_on(id, erasure::rewrite).await {
+                Ok(()) => self.steps.extend([(id, Step::Release)]),
+                Err(error) => failures.push((id, error)),
+            }
+        }
+        let (since, archive_deadline) = (Instant::now(), self.archive_deadline);
+        for id in self.replicas_at(Step::Release) {
+            match files.run_on(id, move |group| erasure::release(group, since, archive_deadline)).await {
+                Ok(()) => {
+                    self.steps.insert(id, Step::Done);
+                    self.is_log_rewritten = false;
+                }
+                Err(error) => {
+                    if matches!(error, ErasureError::Files(FileErasureError::Replaced)) {
+                        self.steps.insert(id, Step::CatchUp);
+                    }
+                    failures.push((id, error));
+                }
+            }
+        }
+        failures
+    }
+
+    /// Returns the last log file that can hold deleted data, after starting a new file if necessary.
+    async fn seal(&mut self, files: &NodeFiles) -> Result<u64, NodeError> {
+        if let Some(sealed) = self.sealed {
+            return Ok(sealed);
+        }
+        let logs = files.logs.clone();
+        let sealed = blocking::offload(move || logs.seal()).await??;
+        (self.sealed, self.is_log_rewritten) = (Some(sealed), false);
+        Ok(sealed)
+    }
+
+    fn replicas_at(&self, step: Step) -> Vec<GroupId> {
+        self.steps.iter().filter(|(_, next)| **next == step).map(|(id, _)| *id).collect()
     }
 }
 
@@ -132,7 +207,7 @@ impl NodeFiles {
     }
 
     /// Runs `task` among a replica's own tasks, so that it cannot delay the replica's removal.
-    async fn run_on<F>(&self, id: GroupId, task: fn(Group) -> F) -> Result<(), ErasureError>
+    async fn run_on<F>(&self, id: GroupId, task: impl FnOnce(Group) -> F) -> Result<(), ErasureError>
     where
         F: Future<Output = Result<(), ErasureError>> + Send + 'static,
     {
