@@ -40,6 +40,19 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         "deleted data may remain on {failed} of {}; each node erases it as soon as it can",
         output::plural(members.len(), "node")
     );
+    // A node that had not erased yet may have sent its files to one that had.
+    let current = client.list_namespaces().await?;
+    let moved = current.iter().find(|now| {
+        namespaces
+            .iter()
+            .any(|then| then.group_id == now.group_id && (then.r#move.is_some() || then.node_ids != now.node_ids))
+    });
+    if let Some(namespace) = moved {
+        anyhow::bail!(
+            "namespace `{}` was moving, so its new replica may hold deleted data; run the command again after the move",
+            namespace.name
+        );
+    }
     Ok(())
 }
 
