@@ -59,9 +59,16 @@ pub async fn create(
         bytes_read: 0,
         reported_at: Instant::now(),
     };
-    let bases = match only {
-        Some(name) => vec![transfer.copy(name, node).await?],
-        None => transfer.copy_all(node).await?,
+    let copied = match only {
+        Some(name) => transfer.copy(name, node).await.map(|base| vec![base]),
+        None => transfer.copy_all(node).await,
+    };
+    let bases = match copied {
+        Ok(bases) => bases,
+        Err(error) => {
+            transfer.writer.abandon().await;
+            return Err(error);
+        }
     };
     let is_partial = match only {
         Some(name) => name != DEFAULT_NAMESPACE || !namespaces(cluster).await?.is_empty(),

@@ -80,6 +80,12 @@ impl ChunkWriter {
         Ok(Chunk { hash, size_bytes })
     }
 
+    /// Abandons the upload. Unlike dropping it, this lets pruning continue even if the process exits next.
+    pub async fn abandon(self) {
+        drop(self.uploads);
+        self.lock.release().await;
+    }
+
     async fn drain_to(&mut self, running: usize) -> Result<()> {
         while self.uploads.len() > running
             && let Some(uploaded) = self.uploads.join_next().await

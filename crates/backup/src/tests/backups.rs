@@ -71,6 +71,7 @@ async fn pruning_keeps_the_chunks_that_a_running_backup_relies_on() {
     let bases = vec![base(&mut writer, 1, 1).await];
     assert!(repository.prune_backups(Retention::default()).await.unwrap().deferred);
     repository.commit_backup(writer, Backup { cluster_id: 7, bases, ..Backup::default() }).await.unwrap();
+    repository.begin_backup().await.unwrap().abandon().await;
     assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
     repository.verify(None).await.unwrap();
 }
