@@ -129,7 +129,14 @@ impl Location {
         if let Some(cause) = cause.filter(|cause| !reason.contains(cause)) {
             reason = format!("{reason}: {cause}");
         }
-        Error::Store { object: self.url(name), reason: redact(&reason) }
+        let mut reason = redact(&reason);
+        // Without a key, the error names only the cloud's metadata service, which the user never configured.
+        if matches!(self.kind, Kind::Bucket { service: Service::S3, .. })
+            && std::env::var_os("AWS_ACCESS_KEY_ID").is_none()
+        {
+            reason.push_str(" (AWS_ACCESS_KEY_ID is not set, so the machine's cloud identity applies)");
+        }
+        Error::Store { object: self.url(name), reason }
     }
 }
 
