@@ -66,14 +66,6 @@ impl Repository {
         }
     }
 
-    /// Returns whether any cluster has claimed an archive at `location`.
-    pub async fn claimed_at(location: &Location) -> Result<bool> {
-        match location.connect(&[]).await {
-            Err(Error::NoRepository { .. }) => Ok(false),
-            store => Ok(Objects::new(location, store?).written(names::CLAIM).await?.is_some()),
-        }
-    }
-
     /// Calls `progress` with the size of each object that is sent or received from now on.
     #[must_use]
     pub fn with_progress(mut self, progress: impl Fn(Transferred) + Send + Sync + 'static) -> Repository {

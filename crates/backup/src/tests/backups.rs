@@ -15,7 +15,6 @@ async fn a_directory_is_private_and_opens_only_with_its_key() {
     let [encrypted, plain] = ["a", "b"].map(|name| root.path().join(name).to_str().unwrap().parse().unwrap());
     let key = Key::new(b"key");
     assert!(matches!(Repository::open(&plain, None).await, Err(Error::NoRepository { .. })));
-    assert!(!Repository::claimed_at(&plain).await.unwrap());
     Repository::open_or_create(&plain, None).await.unwrap();
     back_up(&Repository::open_or_create(&encrypted, Some(&key)).await.unwrap(), 7, 1, 3).await;
     assert_eq!(fs::metadata(root.path().join("a")).unwrap().permissions().mode() & 0o777, 0o700);
