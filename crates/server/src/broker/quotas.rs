@@ -40,8 +40,13 @@ impl WriteAdmission {
     /// Reserves in-flight capacity for messages with a total size of `bytes`. Fails if the namespace has reached a
     /// watermark.
     pub fn admit_bytes(&self, bytes: usize) -> Result<InFlight, Exhausted> {
-        self.watermarks.check(self.executor.group())?;
+        self.check_watermarks()?;
         self.watermarks.admit(fairness_key(), bytes)
+    }
+
+    /// Fails if the namespace has reached a memory or disk watermark.
+    pub(super) fn check_watermarks(&self) -> Result<(), Exhausted> {
+        self.watermarks.check(self.executor.group())
     }
 
     /// Like [`Self::admit_bytes`], but admits a transaction without messages even at a watermark, because its acks free

@@ -95,7 +95,8 @@ impl NamespacesHandler {
                 Some(Part::End(_)) => break,
                 Some(Part::Begin(_)) | None => return Err(out_of_order()),
             };
-            let _room = self.admission.admit_bytes(data.len())?;
+            // The limits on in-flight publishes do not apply, or any burst of publishes would abort the whole upload.
+            self.admission.check_watermarks()?;
             restoration = restoration.write(piece, data).await?;
         }
         let turn = restoration.finish(self.executor.group().node_id, address).await?;
