@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use dwell_backup::{Key, Location, Plan, Repository, Target};
 use dwell_server::Config;
+use dwell_server::offline::restore::restore;
 use dwell_storage::data_directory::enrolment::Enrolment;
 
 /// The file in the data directory that contains the cluster ID that the restore produced.
@@ -26,6 +27,8 @@ pub struct RestoreSource {
     pub key_file: Option<PathBuf>,
     /// The backup or moment to restore.
     pub target: Target,
+    /// The namespaces to leave out.
+    pub omit: Vec<String>,
 }
 
 impl RestoreSource {
@@ -52,9 +55,9 @@ impl Restore {
         let staging = stage(&self.config.data_dir).with_context(context)?;
         let plan = self.source.plan().await.with_context(context)?;
         let config = Config { data_dir: staging.clone(), ..self.config.clone() };
-        let restored = dwell_server::offline::restore::restore(&plan, &config).await.with_context(context)?;
+        let restored = restore(&plan, &self.source.omit, &config).await.with_context(context)?;
         if !restored.omitted.is_empty() {
-            tracing::warn!(namespaces = ?restored.omitted, "the repository lacks namespaces of the original cluster");
+            tracing::warn!(namespaces = ?restored.omitted, "namespaces of the original cluster were not restored");
         }
         enrolment.write(&staging).with_context(context)?;
         commit(&staging, &self.config.data_dir, restored.cluster_id.0).with_context(context)?;

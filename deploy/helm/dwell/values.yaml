@@ -99,6 +99,8 @@ restore:
   backup: ""
   # An RFC 3339 time to restore from the archive instead.
   time: ""
+  # Namespaces to leave out, like `dwell backup restore --omit`.
+  omit: []
 
 resources:
   requests:

@@ -22,6 +22,10 @@ use crate::node::format::{TestFormatError, newest_format};
 
 type Members = BTreeMap<NodeId, NodeAddress>;
 
+/// The age at the end of an archive up to which a namespace may lack its first base. Leaving it out moves the recovery
+/// point back by at most this much.
+const UNARCHIVED_AGE_MS_MAX: u64 = 10_000;
+
 /// An error from restoring a node.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -52,8 +56,14 @@ pub enum RestoreError {
     /// The restored records are unreadable or have an unsupported format.
     #[error(transparent)]
     Rows(#[from] StoreError),
+    /// A namespace existed at the restored moment, but the archive has no base of it.
+    #[error("it was never archived")]
+    NeverArchived,
+    /// A namespace that should be omitted is `default`, or did not exist at the restored moment.
+    #[error("cannot omit `{0}`: it must be a namespace other than `default` that existed at the restored moment")]
+    CannotOmit(String),
     /// One namespace could not be restored.
-    #[error("namespace `{name}`: {reason}")]
+    #[error("namespace `{name}`: {reason}; to restore the cluster without it, use `--omit {name}` on every member")]
     Namespace {
         /// The name of the namespace.
         name: String,
@@ -76,7 +86,7 @@ pub struct Restored {
     pub members: BTreeMap<NodeId, NodeAddress>,
     /// The nodes that host each restored namespace other than `default`.
     pub placed: BTreeMap<String, Vec<NodeId>>,
-    /// The namespaces that existed in the old cluster but were not backed up or archived.
+    /// The namespaces that existed in the old cluster but were left out of the backup or of the restore.
     pub omitted: Vec<String>,
 }
 
@@ -89,7 +99,8 @@ struct RestoredGroup {
 }
 
 /// Executes `plan` in an unused data directory, making the node an initial member of a new cluster whose namespaces are
-/// paused. Every configured member must be restored to the same point with the same member list.
+/// paused. Every configured member must be restored to the same point with the same member list. The namespaces in
+/// `omit` are treated as deleted.
 ///
 /// A node refuses to start from the data directory until the restore has succeeded.
 ///
@@ -99,7 +110,7 @@ struct RestoredGroup {
 /// restored cluster. The new cluster ID is therefore derived from the old one, and from each group's log position,
 /// recovery point and members. Nodes that differ in any of these get different cluster IDs and reject each other. All
 /// members are recorded as holding data, so a member that starts with an empty disk is detected and exits.
-pub async fn restore(plan: &Plan, config: &Config) -> Result<Restored, RestoreError> {
+pub async fn restore(plan: &Plan, omit: &[String], config: &Config) -> Result<Restored, RestoreError> {
     let members = config.first_members();
     if members.is_empty() {
         return Err(RestoreError::Joins);
@@ -109,7 +120,7 @@ pub async fn restore(plan: &Plan, config: &Config) -> Result<Restored, RestoreEr
     if owner == Some(plan.cluster_id) {
         return Err(RestoreError::ArchiveClaimed);
     }
-    let restored = stores.build(plan, members).await?;
+    let restored = stores.build(plan, omit, members).await?;
     // Members that were restored earlier may already be writing the new cluster's archive.
     if owner.is_some_and(|owner| owner != restored.cluster_id.0) {
         return Err(RestoreError::ArchiveClaimed);
@@ -156,9 +167,12 @@ impl Stores {
     }
 
     /// Builds the state stores for the system Raft group and for the namespaces assigned to this node.
-    async fn build(&self, plan: &Plan, members: Members) -> Result<Restored, RestoreError> {
+    async fn build(&self, plan: &Plan, omit: &[String], members: Members) -> Result<Restored, RestoreError> {
         let system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone()).await?;
         let namespaces: Vec<_> = read_catalog(&self.open(DEFAULT_GROUP)?)?.namespaces().cloned().collect();
+        if let Some(name) = omit.iter().find(|name| namespaces.iter().all(|record| record.name != **name)) {
+            return Err(RestoreError::CannotOmit(name.clone()));
+        }
         let mut recovery_point_ms = system.recovery_point_ms;
         let mut groups = BTreeMap::from([(DEFAULT_GROUP, system)]);
         let (mut placed, mut omitted) = (BTreeMap::new(), Vec::new());
@@ -166,11 +180,20 @@ impl Stores {
         // Zones are not known yet, so the cluster rebalances across them later.
         let mut round_robin = members.iter().cycle();
         for record in namespaces {
+            if omit.contains(&record.name) {
+                omitted.push(record.name.clone());
+                continue;
+            }
             let within = |reason| RestoreError::Namespace { name: record.name.clone(), reason: Box::new(reason) };
             let Some(part) = plan.group(record.group_id).await.map_err(RestoreError::from).map_err(within)? else {
-                // A backup can leave a namespace out on request. In an archive, its absence means that writes are lost.
-                if !matches!(plan.target, Target::Backup(_)) {
-                    recovery_point_ms = recovery_point_ms.min(record.created_at_ms);
+                let age_ms = plan.root.recovery_point_ms.saturating_sub(record.created_at_ms);
+                match plan.target {
+                    // A backup leaves a namespace out on request, or if it was created or deleted meanwhile.
+                    Target::Backup(_) => {}
+                    Target::Latest if age_ms <= UNARCHIVED_AGE_MS_MAX => {
+                        recovery_point_ms = recovery_point_ms.min(record.created_at_ms);
+                    }
+                    Target::Latest | Target::Time(_) => return Err(within(RestoreError::NeverArchived)),
                 }
                 omitted.push(record.name.clone());
                 continue;
@@ -264,7 +287,73 @@ fn new_cluster_id(old_cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use dwell_backup::{Base, Claim, Position};
+    use dwell_machine::{BootstrapNode, Command, CreateNamespace, Machine};
+
     use super::*;
+
+    const CREATED_MS: u64 = 1000;
+
+    /// Archives only `default`, `age_ms` after the creation of the namespace `shop`, and plans a restore of that.
+    async fn plan_without_shop(directory: &Path, age_ms: u64) -> Plan {
+        let stores = Stores::stage(&Config { data_dir: directory.join("old"), ..Config::default() }).unwrap();
+        let mut state = stores.open(DEFAULT_GROUP).unwrap();
+        let bootstrap_nodes = vec![BootstrapNode { node_id: 1, ..BootstrapNode::default() }];
+        let shop = CreateNamespace { name: "shop".into(), replicas: 1, bootstrap_nodes, ..Default::default() };
+        Machine::open(&state).unwrap().apply(&mut state, CREATED_MS, vec![Command::CreateNamespace(shop)]).unwrap();
+        state.commit(b"applied").unwrap();
+        let mut chunks = Vec::new();
+        let exported = state.reader().export::<StateError>(drop, |chunk| {
+            chunks.push(chunk);
+            Ok(())
+        });
+        exported.unwrap();
+
+        let location: Location = directory.join("archive").to_str().unwrap().parse().unwrap();
+        let repository = Repository::open_or_create(&location, None).await.unwrap();
+        let archive = repository.claim(Claim { cluster_id: 7, token: 1 }).await.unwrap();
+        let mut writer = archive.begin_base(DEFAULT_GROUP).await.unwrap();
+        let position = Position { term: 1, node_id: 1, index: 5 };
+        let mut base = Base { group_id: DEFAULT_GROUP, position, time_ms: CREATED_MS + age_ms, ..Base::default() };
+        for chunk in chunks {
+            base.chunks.push(writer.add(chunk).await.unwrap());
+        }
+        archive.commit_base(writer, base, true).await.unwrap();
+        repository.plan(&Target::Latest).await.unwrap()
+    }
+
+    async fn run(plan: &Plan, omit: &[String], join: bool) -> Result<Restored, RestoreError> {
+        let directory = tempfile::tempdir().unwrap();
+        let config = Config { data_dir: directory.path().join("new"), join, ..Config::default() };
+        restore(plan, omit, &config).await
+    }
+
+    #[tokio::test]
+    async fn an_unarchived_namespace_is_omitted_only_on_request() {
+        let (directory, age_ms) = (tempfile::tempdir().unwrap(), UNARCHIVED_AGE_MS_MAX + 1);
+        let plan = plan_without_shop(directory.path(), age_ms).await;
+        assert!(matches!(run(&plan, &[], false).await, Err(RestoreError::Namespace { name, .. }) if name == "shop"));
+        assert!(matches!(run(&plan, &["shpo".to_owned()], false).await, Err(RestoreError::CannotOmit(_))));
+        let restored = run(&plan, &["shop".to_owned()], false).await.unwrap();
+        assert_eq!(restored.omitted, ["shop"]);
+        assert_eq!(restored.recovery_point_ms, CREATED_MS + age_ms);
+    }
+
+    #[tokio::test]
+    async fn a_namespace_too_new_to_be_archived_moves_the_recovery_point_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let plan = plan_without_shop(directory.path(), UNARCHIVED_AGE_MS_MAX).await;
+        assert_eq!(run(&plan, &[], false).await.unwrap().recovery_point_ms, CREATED_MS);
+    }
+
+    #[tokio::test]
+    async fn a_joining_node_cannot_be_restored() {
+        let directory = tempfile::tempdir().unwrap();
+        let plan = plan_without_shop(directory.path(), 0).await;
+        assert!(matches!(run(&plan, &[], true).await, Err(RestoreError::Joins)));
+    }
 
     #[test]
     fn the_cluster_id_depends_on_the_source_and_on_the_point_and_members_of_every_group() {

@@ -47,6 +47,9 @@ envFrom:
 {{- with .Values.restore.time }}
 - {{ printf "--restore-time=%s" . | quote }}
 {{- end }}
+{{- range .Values.restore.omit }}
+- {{ printf "--restore-omit=%s" . | quote }}
+{{- end }}
 {{- with include "dwell.repositoryKeyFile" . }}
 - --restore-key-file={{ . }}
 {{- end }}

@@ -23,6 +23,9 @@ pub struct RestoreArguments {
     url: String,
     #[command(flatten)]
     point: PointArguments,
+    /// Restore the cluster without this namespace (repeatable)
+    #[arg(long, value_name = "NAMESPACE")]
+    omit: Vec<String>,
     #[command(flatten)]
     node: NodeArguments,
 }
@@ -67,16 +70,17 @@ pub async fn with_progress<T>(format: OutputFormat, repository: &Repository, wor
 }
 
 pub async fn run(global: &GlobalArguments, arguments: RestoreArguments, key_file: Option<&Path>) -> anyhow::Result<()> {
-    let RestoreArguments { url, point, node } = arguments;
+    let RestoreArguments { url, point, omit, node } = arguments;
     let (file, overrides) = node.into_overrides();
     let config = Config::load(file.as_deref(), overrides).context("nothing was restored")?;
     let failed = || format!("nothing was restored to {}", config.data_dir.display());
     let repository = open(&url, key_file).await.with_context(failed)?;
     let plan = repository.plan(&point.target(global)?).await.with_context(failed)?;
-    let restored = with_progress(global.output, &repository, restore(&plan, &config)).await.with_context(failed)?;
+    let restored =
+        with_progress(global.output, &repository, restore(&plan, &omit, &config)).await.with_context(failed)?;
     if !restored.omitted.is_empty() {
         let names = restored.omitted.join(", ");
-        output::notice(global.output, &format!("the source omits these namespaces of the original cluster: {names}"));
+        output::notice(global.output, &format!("these namespaces of the original cluster were not restored: {names}"));
     }
     show(global.output, &plan.target, &restored, &config)?;
     output::notice(

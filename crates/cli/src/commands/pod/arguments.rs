@@ -166,6 +166,9 @@ pub struct RestoreSourceArguments {
     /// Moment to restore from the archive, in RFC 3339 format
     #[arg(long = "restore-time", value_name = "TIME", requires = "location")]
     pub time: Option<jiff::Timestamp>,
+    /// Namespace to leave out of the restore (repeatable)
+    #[arg(long = "restore-omit", value_name = "NAMESPACE", requires = "location")]
+    pub omit: Vec<String>,
     /// File with the key of an encrypted repository
     #[arg(long = "restore-key-file", value_name = "FILE", requires = "location")]
     pub key_file: Option<PathBuf>,

@@ -80,8 +80,8 @@ fn release(arguments: PrepareArguments) -> Release {
 }
 
 fn restore_source(arguments: RestoreSourceArguments) -> Option<RestoreSource> {
-    let RestoreSourceArguments { location, backup, time, key_file } = arguments;
+    let RestoreSourceArguments { location, backup, time, omit, key_file } = arguments;
     let time = time.map(|time| Target::Time(u64::try_from(time.as_millisecond()).unwrap_or(0)));
     let target = backup.map(Target::Backup).or(time).unwrap_or(Target::Latest);
-    Some(RestoreSource { location: location?, key_file, target })
+    Some(RestoreSource { location: location?, key_file, target, omit })
 }
