@@ -42,6 +42,7 @@ mod archive;
 mod group_plan;
 
 mod plan;
+mod restore_progress;
 mod verify;
 
 mod repository;
@@ -61,4 +62,5 @@ pub use objects::Transferred;
 pub use plan::{Plan, Target};
 pub use records::{Backup, Base, Chunk, Claim, GroupStatus, Position, Segment};
 pub use repository::Repository;
+pub use restore_progress::RestoreProgress;
 pub use verify::Verified;

@@ -9,13 +9,16 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
-use dwell_backup::{Key, Location, Plan, Repository, Target};
+use dwell_backup::{Key, Location, Plan, Repository, RestoreProgress, Target};
 use dwell_server::Config;
 use dwell_server::offline::restore::restore;
 use dwell_storage::data_directory::enrolment::Enrolment;
 
+/// The interval at which a restore logs its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The file in the data directory that contains the cluster ID that the restore produced.
 const RESTORED: &str = "RESTORED";
 
@@ -55,7 +58,8 @@ impl Restore {
         let staging = stage(&self.config.data_dir).with_context(context)?;
         let plan = self.source.plan().await.with_context(context)?;
         let config = Config { data_dir: staging.clone(), ..self.config.clone() };
-        let restored = restore(&plan, &self.source.omit, &config).await.with_context(context)?;
+        let progress = RestoreProgress::new(PROGRESS_INTERVAL, |line| tracing::info!("restoring {line}"));
+        let restored = restore(&plan, &self.source.omit, &config, &progress).await.with_context(context)?;
         if !restored.omitted.is_empty() {
             tracing::warn!(namespaces = ?restored.omitted, "namespaces of the original cluster were not restored");
         }

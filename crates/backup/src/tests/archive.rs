@@ -80,6 +80,17 @@ async fn the_end_is_found_wherever_the_last_bases_are() {
 }
 
 #[tokio::test]
+async fn the_progress_of_a_restore_has_a_total() {
+    let (repository, ..) = archived().await;
+    let plan = repository.plan(&Target::Latest).await.unwrap().root;
+    let (sender, lines) = std::sync::mpsc::channel::<String>();
+    let progress = RestoreProgress::new(Duration::ZERO, move |line| sender.send(line.to_owned()).unwrap());
+    assert_eq!(progress.entries(&plan).try_concat().await.unwrap().len(), 6);
+    let expected = [2, 4, 6].map(|read| format!("namespace default: read {read} of 6 log entries"));
+    assert_eq!(lines.try_iter().collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
 async fn racing_writers_cannot_fork_the_log() {
     let (repository, archive, _) = archived().await;
     assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), at(7));

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use dwell_admin::backup::Created;
+use dwell_admin::backup::{Created, PROGRESS_INTERVAL};
 use dwell_admin::plural;
 use dwell_backup::{Backup, Key, Location, Repository, Retention};
 use serde_json::json;
 
-use self::restore::{RestoreArguments, open, with_progress};
+use self::restore::{RestoreArguments, open};
 use crate::arguments::GlobalArguments;
 use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
 use crate::time::parse_duration;
@@ -129,7 +129,13 @@ fn show_created(format: OutputFormat, created: &Created) -> anyhow::Result<()> {
 }
 
 async fn verify(format: OutputFormat, repository: &Repository, backup: Option<&str>) -> anyhow::Result<()> {
-    let verified = with_progress(format, repository, repository.verify(backup)).await;
+    let mut verifying = std::pin::pin!(repository.verify(backup));
+    let verified = loop {
+        if let Ok(verified) = tokio::time::timeout(PROGRESS_INTERVAL, &mut verifying).await {
+            break verified;
+        }
+        output::notice(format, &format!("{} read", bytes_text(repository.transferred().received_bytes)));
+    };
     let verified = verified.with_context(|| format!("{} failed verification", repository.location()))?;
     let rows = [
         ("backups", verified.backups.len().to_string()),

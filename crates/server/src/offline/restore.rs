@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 
-use dwell_backup::{GroupPlan, Key, Location, Plan, Repository, Target};
+use dwell_backup::{GroupPlan, Key, Location, Plan, Repository, RestoreProgress, Target};
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::maintenance::backup::first_applied;
 use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
@@ -110,7 +110,12 @@ struct RestoredGroup {
 /// restored cluster. The new cluster ID is therefore derived from the old one, and from each group's log position,
 /// recovery point and members. Nodes that differ in any of these get different cluster IDs and reject each other. All
 /// members are recorded as holding data, so a member that starts with an empty disk is detected and exits.
-pub async fn restore(plan: &Plan, omit: &[String], config: &Config) -> Result<Restored, RestoreError> {
+pub async fn restore(
+    plan: &Plan,
+    omit: &[String],
+    config: &Config,
+    progress: &RestoreProgress,
+) -> Result<Restored, RestoreError> {
     let members = config.first_members();
     if members.is_empty() {
         return Err(RestoreError::Joins);
@@ -120,7 +125,7 @@ pub async fn restore(plan: &Plan, omit: &[String], config: &Config) -> Result<Re
     if owner == Some(plan.cluster_id) {
         return Err(RestoreError::ArchiveClaimed);
     }
-    let restored = stores.build(plan, omit, members).await?;
+    let restored = stores.build(plan, omit, members, progress).await?;
     // Members that were restored earlier may already be writing the new cluster's archive.
     if owner.is_some_and(|owner| owner != restored.cluster_id.0) {
         return Err(RestoreError::ArchiveClaimed);
@@ -167,8 +172,14 @@ impl Stores {
     }
 
     /// Builds the state stores for the system Raft group and for the namespaces assigned to this node.
-    async fn build(&self, plan: &Plan, omit: &[String], members: Members) -> Result<Restored, RestoreError> {
-        let system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone()).await?;
+    async fn build(
+        &self,
+        plan: &Plan,
+        omit: &[String],
+        members: Members,
+        progress: &RestoreProgress,
+    ) -> Result<Restored, RestoreError> {
+        let system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone(), progress).await?;
         let namespaces: Vec<_> = read_catalog(&self.open(DEFAULT_GROUP)?)?.namespaces().cloned().collect();
         if let Some(name) = omit.iter().find(|name| namespaces.iter().all(|record| record.name != **name)) {
             return Err(RestoreError::CannotOmit(name.clone()));
@@ -202,7 +213,10 @@ impl Stores {
             let voters: Members = round_robin.by_ref().take(replicas).map(|(id, at)| (*id, at.clone())).collect();
             placed.insert(record.name.clone(), voters.keys().copied().collect());
             recovery_point_ms = recovery_point_ms.min(part.recovery_point_ms);
-            groups.insert(record.group_id, self.restore_group(record.group_id, &part, voters).await.map_err(within)?);
+            groups.insert(
+                record.group_id,
+                self.restore_group(record.group_id, &part, voters, progress).await.map_err(within)?,
+            );
         }
         let cluster_id = new_cluster_id(plan.cluster_id, &groups);
         blocking::in_place(|| self.bootstrap(cluster_id, &groups))?;
@@ -214,9 +228,14 @@ impl Stores {
         group_id: GroupId,
         plan: &GroupPlan,
         voters: Members,
+        progress: &RestoreProgress,
     ) -> Result<RestoredGroup, RestoreError> {
         let is_hosted = voters.contains_key(&self.node_id);
-        let index = if is_hosted { replay(self.open(group_id)?, plan).await? } else { verify(plan).await? };
+        let index = if is_hosted {
+            replay(self.open(group_id)?, plan, progress).await?
+        } else {
+            verify(plan, progress).await?
+        };
         Ok(RestoredGroup { index, recovery_point_ms: plan.recovery_point_ms, voters })
     }
 
@@ -239,13 +258,13 @@ impl Stores {
 
 /// Loads the base into `state` and applies the log, while the plan's streams download ahead. Returns the index of the
 /// last restored entry.
-async fn replay(state: StateStore, plan: &GroupPlan) -> Result<u64, RestoreError> {
+async fn replay(state: StateStore, plan: &GroupPlan, progress: &RestoreProgress) -> Result<u64, RestoreError> {
     let mut replay = Replay::new(state, LogCursor::new(plan.base.position.index, plan.until_ms));
-    let mut chunks = plan.chunks();
+    let mut chunks = progress.chunks(plan);
     while let Some(chunk) = chunks.try_next().await? {
         blocking::in_place(|| replay.import(&chunk))?;
     }
-    let mut segments = plan.entries();
+    let mut segments = progress.entries(plan);
     while let Some(entries) = segments.try_next().await? {
         blocking::in_place(|| entries.into_iter().try_for_each(|entry| replay.apply(entry)))?;
     }
@@ -256,11 +275,11 @@ async fn replay(state: StateStore, plan: &GroupPlan) -> Result<u64, RestoreError
 
 /// Reads a group that this node does not host, so that all members agree on whether it can be restored. Returns the same
 /// index as [`replay`].
-async fn verify(plan: &GroupPlan) -> Result<u64, RestoreError> {
-    let mut chunks = plan.chunks();
+async fn verify(plan: &GroupPlan, progress: &RestoreProgress) -> Result<u64, RestoreError> {
+    let mut chunks = progress.chunks(plan);
     while chunks.try_next().await?.is_some() {}
     let mut cursor = LogCursor::new(plan.base.position.index, plan.until_ms);
-    let mut segments = plan.entries();
+    let mut segments = progress.entries(plan);
     while let Some(entries) = segments.try_next().await? {
         blocking::in_place(|| entries.into_iter().try_for_each(|entry| cursor.advance(entry).map(drop)))?;
     }
@@ -288,6 +307,7 @@ fn new_cluster_id(old_cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::time::Duration;
 
     use dwell_backup::{Base, Claim, Position};
     use dwell_machine::{BootstrapNode, Command, CreateNamespace, Machine};
@@ -327,7 +347,7 @@ mod tests {
     async fn run(plan: &Plan, omit: &[String], join: bool) -> Result<Restored, RestoreError> {
         let directory = tempfile::tempdir().unwrap();
         let config = Config { data_dir: directory.path().join("new"), join, ..Config::default() };
-        restore(plan, omit, &config).await
+        restore(plan, omit, &config, &RestoreProgress::new(Duration::MAX, |_| {})).await
     }
 
     #[tokio::test]

@@ -5,14 +5,13 @@ use std::path::Path;
 use anyhow::Context as _;
 use clap::Args;
 use dwell_admin::backup::PROGRESS_INTERVAL;
-use dwell_backup::{Key, Location, Repository, Target};
+use dwell_backup::{Key, Location, Repository, RestoreProgress, Target};
 use dwell_server::Config;
 use dwell_server::offline::restore::{Restored, restore};
 use serde_json::json;
-use tokio::task::JoinSet;
 
 use crate::arguments::{GlobalArguments, NodeArguments, Time};
-use crate::output::{self, OutputFormat, bytes_text};
+use crate::output::{self, OutputFormat};
 use crate::time::format_time_ms;
 
 /// Options for `dwell backup restore`. The node configuration is loaded in the same way as for `dwell server`.
@@ -56,17 +55,9 @@ pub async fn open(url: &str, key_file: Option<&Path>) -> anyhow::Result<Reposito
     Ok(Repository::open(&url.parse::<Location>()?, key.as_ref()).await?)
 }
 
-/// Runs `work`, and meanwhile reports how much it has read from the repository.
-pub async fn with_progress<T>(format: OutputFormat, repository: &Repository, work: impl Future<Output = T>) -> T {
-    // A replay blocks its own task for long periods.
-    let (mut reporter, repository) = (JoinSet::<()>::new(), repository.clone());
-    reporter.spawn(async move {
-        loop {
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
-            output::notice(format, &format!("{} read", bytes_text(repository.transferred().received_bytes)));
-        }
-    });
-    work.await
+/// Returns a reporter that prints a restore's progress.
+pub fn progress(format: OutputFormat) -> RestoreProgress {
+    RestoreProgress::new(PROGRESS_INTERVAL, move |line| output::notice(format, line))
 }
 
 pub async fn run(global: &GlobalArguments, arguments: RestoreArguments, key_file: Option<&Path>) -> anyhow::Result<()> {
@@ -76,8 +67,7 @@ pub async fn run(global: &GlobalArguments, arguments: RestoreArguments, key_file
     let failed = || format!("nothing was restored to {}", config.data_dir.display());
     let repository = open(&url, key_file).await.with_context(failed)?;
     let plan = repository.plan(&point.target(global)?).await.with_context(failed)?;
-    let restored =
-        with_progress(global.output, &repository, restore(&plan, &omit, &config)).await.with_context(failed)?;
+    let restored = restore(&plan, &omit, &config, &progress(global.output)).await.with_context(failed)?;
     if !restored.omitted.is_empty() {
         let names = restored.omitted.join(", ");
         output::notice(global.output, &format!("these namespaces of the original cluster were not restored: {names}"));

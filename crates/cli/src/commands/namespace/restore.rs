@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use dwell_admin::MoveTimeout;
-use dwell_backup::{Error, GroupPlan};
+use dwell_backup::{Error, GroupPlan, RestoreProgress};
 use dwell_client::{Client, Namespace, NamespaceSettings, RestorePart, RestorePoint};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::arguments::GlobalArguments;
-use crate::commands::backup::restore::{PointArguments, open, with_progress};
+use crate::commands::backup::restore::{PointArguments, open, progress};
 use crate::output;
 
 /// The interval between checks of the replica placement.
@@ -50,7 +50,7 @@ impl Source {
             Err(error @ Error::NoNamespace { .. }) => bail!("{error}; select a namespace with --source"),
             plan => plan.context("nothing was restored")?,
         };
-        let mut namespace = with_progress(format, &repository, upload(client, name, settings, &plan)).await?;
+        let mut namespace = upload(client, name, settings, &plan, &progress(format)).await?;
         if !is_placed(client, &namespace).await? {
             output::notice(
                 format,
@@ -83,6 +83,7 @@ async fn upload(
     name: &str,
     settings: NamespaceSettings,
     plan: &GroupPlan,
+    progress: &RestoreProgress,
 ) -> anyhow::Result<Namespace> {
     let point = RestorePoint {
         base_index: plan.base.position.index,
@@ -90,7 +91,7 @@ async fn upload(
         until_ms: plan.until_ms,
     };
     let failure = Arc::new(OnceLock::new());
-    let restored = client.restore_namespace(name, settings, point, || parts(plan, failure.clone())).await;
+    let restored = client.restore_namespace(name, settings, point, || parts(plan, progress, failure.clone())).await;
     match (restored, failure.get()) {
         (Err(_), Some(error)) => bail!("nothing was restored: {error}"),
         (restored, _) => Ok(restored?),
@@ -99,9 +100,14 @@ async fn upload(
 
 /// Streams the plan's data. If a read fails, the stream stores the error in `failure` and omits the end marker, which
 /// causes the cluster to reject the upload.
-fn parts(plan: &GroupPlan, failure: Arc<OnceLock<String>>) -> BoxStream<'static, RestorePart> {
-    let chunks = plan.chunks().map_ok(|chunk| vec![RestorePart::Chunk(chunk)]);
-    let entries = plan.entries().map_ok(|entries| entries.into_iter().map(RestorePart::Entry).collect::<Vec<_>>());
+fn parts(
+    plan: &GroupPlan,
+    progress: &RestoreProgress,
+    failure: Arc<OnceLock<String>>,
+) -> BoxStream<'static, RestorePart> {
+    let chunks = progress.chunks(plan).map_ok(|chunk| vec![RestorePart::Chunk(chunk)]);
+    let entries =
+        progress.entries(plan).map_ok(|entries| entries.into_iter().map(RestorePart::Entry).collect::<Vec<_>>());
     let batches = chunks.chain(entries).chain(stream::iter([Ok(vec![RestorePart::End])]));
     let intact = batches.scan(failure, |failure, batch| {
         future::ready(batch.map_err(|error| failure.set(format!("{:#}", anyhow::Error::from(error)))).ok())
