@@ -127,11 +127,16 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
             let (namespace, recovery_point_ms) = source.restore(&client, &name, settings, global).await?;
             let (point, nodes) = (format_time_ms(recovery_point_ms.cast_signed()), placement_text(&namespace));
-            let text = format!(
+            let mut text = format!(
                 "namespace {name}: restored as of {point} on {nodes}; paused until `dwell namespace resume {name}`"
             );
             let mut value = namespace.to_json();
             value["recovery_point"] = json!(point);
+            // The restore has succeeded even if this call fails.
+            if let Ok(Some(status)) = client.pause_status(&name).await {
+                text = format!("{text}\n{}", pause::overdue_text(status));
+                value["pause"] = json!(resources::PauseStatus::from(status));
+            }
             output::print(format, text, value)
         }
         NamespaceCommand::Update { name, settings } => {

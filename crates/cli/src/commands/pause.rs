@@ -17,7 +17,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the rows that `dwell namespace describe` adds for a paused namespace.
 pub fn rows(name: &str, pause: PauseStatus) -> [(&'static str, String); 4] {
-    let caveat = if pause.exact { "" } else { " (not all messages were counted)" };
+    let caveat = caveat(pause);
     let (messages, schedules) = (plural(pause.messages_due, "message"), plural(pause.schedules_due, "schedule"));
     [
         ("paused", format!("nothing is delivered or fired until `dwell namespace resume {name}`")),
@@ -25,6 +25,16 @@ pub fn rows(name: &str, pause: PauseStatus) -> [(&'static str, String); 4] {
         ("overdue", format!("{messages}, {schedules}{caveat}")),
         ("expiring", format!("{} on resume{caveat}", plural(pause.messages_expiring, "message"))),
     ]
+}
+
+/// Describes in one line what a resume would set off.
+pub fn overdue_text(pause: PauseStatus) -> String {
+    let (messages, schedules) = (plural(pause.messages_due, "message"), plural(pause.schedules_due, "schedule"));
+    format!("{messages} and {schedules} overdue, {} expiring on resume{}", pause.messages_expiring, caveat(pause))
+}
+
+fn caveat(pause: PauseStatus) -> &'static str {
+    if pause.exact { "" } else { " (not all messages were counted)" }
 }
 
 /// Prints a notice if any namespaces are known to be paused.

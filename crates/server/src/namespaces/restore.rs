@@ -21,9 +21,9 @@ use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
 use dwell_consensus::raft::codec::{COUNT_MAX, CodecError};
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{NodeAddress, NodeId};
-use dwell_machine::{Command, Identify, Machine, StoreError, bootstrap_namespace, pause_restored};
+use dwell_machine::{Command, Identify, Machine, PauseStatus, StoreError, bootstrap_namespace, pause_restored};
 use dwell_metrics::RegistryExt as _;
-use dwell_proto::v1::RestorePoint;
+use dwell_proto::v1::{self, RestorePoint};
 use dwell_storage::corruption::CorruptionSignal;
 use dwell_storage::data_directory::replicas::ReplicaDirectories;
 use dwell_storage::snapshot::SnapshotError;
@@ -266,6 +266,13 @@ impl PendingRestore {
         })
         .await
     }
+}
+
+/// Converts the status of a restored namespace for the API.
+pub fn pause_to_proto(status: PauseStatus) -> v1::PauseStatus {
+    let PauseStatus { recovery_point_ms, messages_due, messages_expiring, schedules_due, exact } = status;
+    let recovery_point_ms = i64::try_from(recovery_point_ms).unwrap_or(i64::MAX);
+    v1::PauseStatus { recovery_point_ms, messages_due, messages_expiring, schedules_due, exact }
 }
 
 async fn on_disk<T: Send + 'static>(

@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 
 use dwell_backup::{GroupPlan, Key, Location, Plan, Repository, RestoreProgress, Target};
+use dwell_consensus::clock::{Clock as _, SystemClock};
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::maintenance::backup::first_applied;
 use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
 use dwell_consensus::raft::codec::CodecError;
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
-use dwell_machine::{StoreError, pause_restored, read_catalog, rebootstrap};
+use dwell_machine::{Machine, StoreError, pause_restored, read_catalog, rebootstrap};
+use dwell_proto::DEFAULT_NAMESPACE;
+use dwell_proto::v1::PauseStatus;
 use dwell_storage::data_directory::{DataDirectory, StageError, StagedStores};
 use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
 use futures::TryStreamExt as _;
@@ -18,6 +21,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::admission::memory_budget::MemoryBudget;
 use crate::config::Config;
+use crate::namespaces::restore::pause_to_proto;
 use crate::node::format::{TestFormatError, newest_format};
 
 type Members = BTreeMap<NodeId, NodeAddress>;
@@ -88,11 +92,14 @@ pub struct Restored {
     pub placed: BTreeMap<String, Vec<NodeId>>,
     /// The namespaces that existed in the old cluster but were left out of the backup or of the restore.
     pub omitted: Vec<String>,
+    /// The recovery point of each namespace on this node, and what is overdue in it by this node's wall clock.
+    pub paused: BTreeMap<String, PauseStatus>,
 }
 
 /// The point to which a Raft group was restored, and its new members.
 #[derive(Clone)]
 struct RestoredGroup {
+    name: String,
     index: u64,
     recovery_point_ms: u64,
     voters: Members,
@@ -219,8 +226,8 @@ impl Stores {
             );
         }
         let cluster_id = new_cluster_id(plan.cluster_id, &groups);
-        blocking::in_place(|| self.bootstrap(cluster_id, &groups))?;
-        Ok(Restored { cluster_id: ClusterId(cluster_id), recovery_point_ms, members, placed, omitted })
+        let paused = blocking::in_place(|| self.bootstrap(cluster_id, &groups))?;
+        Ok(Restored { cluster_id: ClusterId(cluster_id), recovery_point_ms, members, placed, omitted, paused })
     }
 
     async fn restore_group(
@@ -236,14 +243,21 @@ impl Stores {
         } else {
             verify(plan, progress).await?
         };
-        Ok(RestoredGroup { index, recovery_point_ms: plan.recovery_point_ms, voters })
+        // A backup of one namespace becomes `default`.
+        let name = if group_id == DEFAULT_GROUP { DEFAULT_NAMESPACE } else { plan.base.namespace.as_str() };
+        Ok(RestoredGroup { name: name.to_owned(), index, recovery_point_ms: plan.recovery_point_ms, voters })
     }
 
-    /// Durably turns each replayed store into the initial state of a group of the new cluster.
-    fn bootstrap(&self, cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>) -> Result<(), RestoreError> {
+    /// Durably turns each replayed store into the initial state of a group of the new cluster. Returns their statuses.
+    fn bootstrap(
+        &self,
+        cluster_id: u64,
+        groups: &BTreeMap<GroupId, RestoredGroup>,
+    ) -> Result<BTreeMap<String, PauseStatus>, RestoreError> {
         let namespaces = groups.iter().filter(|(group_id, _)| **group_id != DEFAULT_GROUP);
         let placed = namespaces.map(|(group_id, group)| (*group_id, group.voters.keys().copied().collect())).collect();
         let newest_format = self.resources.newest_format();
+        let mut paused = BTreeMap::new();
         for (group_id, group) in groups.iter().filter(|(_, group)| group.voters.contains_key(&self.node_id)) {
             let mut state = self.open(*group_id)?;
             // Only the system group has a catalog, so `placed` has no effect on the others.
@@ -251,8 +265,12 @@ impl Stores {
             pause_restored(&mut state, newest_format, group.recovery_point_ms)?;
             state.commit(&first_applied(group.index, group.voters.clone())?)?;
             state.flush()?;
+            let machine = Machine::open_supporting(&state, newest_format)?;
+            if let Some(status) = machine.pause_status(&state, SystemClock.wall_us() / 1000, |_| true)? {
+                paused.insert(group.name.clone(), pause_to_proto(status));
+            }
         }
-        Ok(())
+        Ok(paused)
     }
 }
 
@@ -310,7 +328,7 @@ mod tests {
     use std::time::Duration;
 
     use dwell_backup::{Base, Claim, Position};
-    use dwell_machine::{BootstrapNode, Command, CreateNamespace, Machine};
+    use dwell_machine::{BootstrapNode, Command, CreateNamespace};
 
     use super::*;
 
@@ -378,7 +396,7 @@ mod tests {
     #[test]
     fn the_cluster_id_depends_on_the_source_and_on_the_point_and_members_of_every_group() {
         let at = |client: &str| Members::from([(1, NodeAddress { peer: "a:1".into(), client: client.into() })]);
-        let group = RestoredGroup { index: 5, recovery_point_ms: 100, voters: at("a:2") };
+        let group = RestoredGroup { name: String::new(), index: 5, recovery_point_ms: 100, voters: at("a:2") };
         let id = |source, second| new_cluster_id(source, &BTreeMap::from([(1, group.clone()), (2, second)]));
         let others = [
             id(8, group.clone()),

@@ -58,6 +58,7 @@ async fn a_restore_has_the_messages_and_namespaces_of_the_given_time() {
     for node in 1..=3 {
         let restored = fresh.restore_with(directory.path(), node, &["--time", &before_ms]).await.unwrap();
         assert_eq!(restored["namespaces"], json!({ "shop": [1] }));
+        assert_eq!(restored["paused"]["shop"]["messages_due"].as_u64(), (node == 1).then_some(1));
     }
     let client = fresh.start().await;
     assert!(client.digest().await.unwrap().is_equal());

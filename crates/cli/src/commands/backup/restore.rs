@@ -6,11 +6,13 @@ use anyhow::Context as _;
 use clap::Args;
 use dwell_admin::backup::PROGRESS_INTERVAL;
 use dwell_backup::{Key, Location, Repository, RestoreProgress, Target};
+use dwell_http::resources;
 use dwell_server::Config;
 use dwell_server::offline::restore::{Restored, restore};
 use serde_json::json;
 
 use crate::arguments::{GlobalArguments, NodeArguments, Time};
+use crate::commands::pause;
 use crate::output::{self, OutputFormat};
 use crate::time::format_time_ms;
 
@@ -93,6 +95,12 @@ fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Con
         ("members", members.collect::<Vec<_>>().join("; ")),
     ];
     rows.extend(restored.placed.iter().map(|(name, nodes)| ("namespace", format!("{name}, on nodes {nodes:?}"))));
+    let mut paused = serde_json::Map::new();
+    for (name, status) in &restored.paused {
+        let point = format_time_ms(status.recovery_point_ms);
+        rows.push(("paused", format!("{name}, as of {point}: {}", pause::overdue_text(*status))));
+        paused.insert(name.clone(), json!(resources::PauseStatus::from(*status)));
+    }
     let value = json!({
         "outcome": "restored",
         "backup": backup,
@@ -102,6 +110,7 @@ fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Con
         "data_dir": config.data_dir.display().to_string(),
         "members": restored.members.keys().collect::<Vec<_>>(),
         "namespaces": restored.placed,
+        "paused": paused,
         "omitted": restored.omitted,
     });
     output::record(format, &rows, value)

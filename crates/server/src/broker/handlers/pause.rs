@@ -7,10 +7,10 @@ use dwell_proto::v1;
 
 use crate::auth::Requirement;
 use crate::broker::context::CallContext;
-use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
+use crate::namespaces::restore::pause_to_proto;
 
 /// Handles requests about a namespace's pause.
 #[derive(Clone)]
@@ -35,13 +35,7 @@ impl PauseHandler {
         let read = permit.read(move |machine, store| {
             caller.with_permissions(|meets| machine.pause_status(store, now_ms, |name| meets(&Requirement::List(name))))
         });
-        let pause = read.await??.map(|status| v1::PauseStatus {
-            recovery_point_ms: signed(status.recovery_point_ms),
-            messages_due: status.messages_due,
-            messages_expiring: status.messages_expiring,
-            schedules_due: status.schedules_due,
-            exact: status.exact,
-        });
+        let pause = read.await??.map(pause_to_proto);
         Ok(v1::GetPauseStatusResponse { pause })
     }
 
