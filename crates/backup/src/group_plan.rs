@@ -24,7 +24,6 @@ pub struct GroupPlan {
     objects: Objects,
     scope: String,
     segments: Vec<u64>,
-    log_bytes: u64,
 }
 
 impl GroupPlan {
@@ -37,7 +36,6 @@ impl GroupPlan {
             objects: objects.clone(),
             scope: names::BACKUPS.to_owned(),
             segments: Vec::new(),
-            log_bytes: 0,
         }
     }
 
@@ -78,7 +76,6 @@ impl GroupPlan {
                 until_ms,
                 objects: objects.clone(),
                 scope: names::group(group_id),
-                log_bytes: segments.iter().map(|first_index| history.segments[first_index].size_bytes).sum(),
                 segments,
             }));
         }
@@ -89,11 +86,6 @@ impl GroupPlan {
             None if history.segments.is_empty() && status.is_none_or(|status| status.index == 0) => Ok(None),
             None => Err(objects.missing(&names::bases(group_id))),
         }
-    }
-
-    /// Returns the uncompressed size of the base plus the stored size of the log.
-    pub fn size_bytes(&self) -> u64 {
-        self.base.size_bytes().saturating_add(self.log_bytes)
     }
 
     /// Downloads the chunks of the base in order, at most eight ahead of the reader.
