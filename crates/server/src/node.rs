@@ -178,7 +178,7 @@ impl Node {
             replica_health,
             archiver,
             restorer,
-            eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &registry)?,
+            eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &storage.resources, &registry)?,
             queue_monitor: QueueMonitor::default(),
             backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
@@ -200,6 +200,7 @@ impl Node {
             resources.group.spawn(resources.eraser.clone().run(NodeFiles {
                 directory: DataDirectory::new(&config.data_dir),
                 logs: storage.logs.clone(),
+                databases: storage.resources.clone(),
                 cluster_view: resources.cluster_view.clone(),
                 replica: Box::new(move |id| erased.get(id).map(|replica| replica.resources.group.clone())),
             }));

@@ -13,6 +13,7 @@ use dwell_machine::Machine;
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1;
 use dwell_storage::data_directory::{DataDirectory, ErasureRecord};
+use dwell_storage::state::StateResources;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::time::{Instant, sleep};
@@ -31,11 +32,14 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 pub struct Eraser {
     /// The time within which deleted data must be gone.
     interval: Duration,
+    databases: StateResources,
     state: Arc<Mutex<State>>,
 }
 
 struct State {
     status: v1::GetErasureStatusResponse,
+    /// The number of installed snapshots that the latest attempt has covered.
+    snapshots_installed: u64,
     /// The age that the last complete pass had at `measured_at`. A running node does not depend on its wall clock.
     age: Duration,
     measured_at: Instant,
@@ -50,8 +54,17 @@ impl State {
 impl Eraser {
     /// Creates an eraser that removes data within `interval` of its deletion. Fails if its metrics are already
     /// registered.
-    pub fn new(interval: Duration, registry: &Registry) -> Result<Eraser, prometheus::Error> {
-        let state = State { status: Default::default(), age: Duration::ZERO, measured_at: Instant::now() };
+    pub fn new(
+        interval: Duration,
+        databases: &StateResources,
+        registry: &Registry,
+    ) -> Result<Eraser, prometheus::Error> {
+        let state = State {
+            status: Default::default(),
+            snapshots_installed: 0,
+            age: Duration::ZERO,
+            measured_at: Instant::now(),
+        };
         let state = Arc::new(Mutex::new(state));
         let measured = state.clone();
         let help = "Time since the start of the last complete erasure. Data that was deleted earlier is in none of \
@@ -59,12 +72,17 @@ impl Eraser {
         registry.gauge_fn("dwell_erasure_age_seconds", help, move || measured.lock().age().as_secs_f64())?;
         let help = "The time within which deleted data must be erased, from `erasure_interval_ms`.";
         registry.constant("dwell_erasure_interval_seconds", help, interval.as_secs())?;
-        Ok(Eraser { interval, state })
+        Ok(Eraser { interval, databases: databases.clone(), state })
     }
 
     /// Returns the outcome of the latest attempt.
     pub fn status(&self) -> v1::GetErasureStatusResponse {
-        self.state.lock().status.clone()
+        let state = self.state.lock();
+        let mut status = state.status.clone();
+        if self.databases.snapshots_installed() > state.snapshots_installed {
+            status.problems.push("a replica has since received a snapshot, which may hold deleted data".to_owned());
+        }
+        status
     }
 
     /// Erases until the system group stops.
@@ -110,6 +128,7 @@ impl Eraser {
         }
         state.status.attempted_request_id = pass.record.request_id;
         state.status.problems = problems;
+        state.snapshots_installed = pass.snapshots_installed;
         is_complete
     }
 

@@ -1,7 +1,7 @@
 //! RocksDB options, and the resources shared by all databases on a node.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, DBCompressionType, Env, InfoLogger, LogLevel,
@@ -122,6 +122,7 @@ pub struct StateResources {
     write_buffers: WriteBufferManager,
     env: Env,
     writer: Arc<Writer>,
+    snapshots_installed: Arc<AtomicU64>,
 }
 
 impl StateResources {
@@ -139,7 +140,14 @@ impl StateResources {
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let writer = Writer::new(options.unwritten_bytes_max(), write_buffers.clone());
-        Ok(StateResources { options, cache, write_buffers, env: Env::new()?, writer: Arc::new(writer) })
+        Ok(StateResources {
+            options,
+            cache,
+            write_buffers,
+            env: Env::new()?,
+            writer: Arc::new(writer),
+            snapshots_installed: Arc::default(),
+        })
     }
 
     /// Returns a clone that shares these resources but reports corrupt files to the given signal.
@@ -161,6 +169,15 @@ impl StateResources {
     pub fn unflushed_bytes(&self) -> u64 {
         let StateMemory { memtable_bytes, unwritten_bytes, .. } = self.memory();
         if self.options.compacts { (memtable_bytes + unwritten_bytes) as u64 } else { 0 }
+    }
+
+    /// Returns how often a snapshot has replaced one of the databases.
+    pub fn snapshots_installed(&self) -> u64 {
+        self.snapshots_installed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_installation(&self) {
+        self.snapshots_installed.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn options(&self) -> &StateOptions {

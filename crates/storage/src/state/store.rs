@@ -211,6 +211,7 @@ impl StateStore {
         self.snapshots.keep(snapshot)?;
         pointer::write(&self.directory, generation)?;
         self.switch_to(generation, database);
+        self.resources.count_installation();
         Ok(())
     }
 

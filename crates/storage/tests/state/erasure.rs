@@ -40,7 +40,9 @@ fn deleted_rows_leave_tables_and_blobs_once_old_snapshots_are_released() {
 
     erasure.record(7).unwrap();
     assert_eq!(store.erasure().recorded(), Some(7));
+    let installed = resources().snapshots_installed();
     store.install(&store.current_snapshot().unwrap()).unwrap();
+    assert!(resources().snapshots_installed() > installed);
     assert!(store.erasure().recorded().is_none() && erasure.record(8).is_err());
 }
 

@@ -37,10 +37,15 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let failed = try_join_all(nodes).await?.into_iter().filter(|is_erased| !is_erased).count();
     anyhow::ensure!(
         failed == 0,
-        "deleted data may remain on {failed} of {}; each node erases it as soon as it can",
+        "deleted data may remain on {failed} of {}; the nodes keep trying, so run the command again to confirm",
         output::plural(members.len(), "node")
     );
     // A node that had not erased yet may have sent its files to one that had.
+    for member in &members {
+        if let Some(problem) = wait(&client, member, request_id, global.output).await?.first() {
+            anyhow::bail!("node {}: {problem}; run the command again", member.node_id);
+        }
+    }
     let current = client.list_namespaces().await?;
     let moved = current.iter().find(|now| {
         namespaces

@@ -12,7 +12,7 @@ use dwell_consensus::types::{DEFAULT_GROUP, GroupId};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_storage::data_directory::{DataDirectory, ErasureRecord};
 use dwell_storage::log::GroupLogs;
-use dwell_storage::state::FileErasureError;
+use dwell_storage::state::{FileErasureError, StateResources};
 use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -32,6 +32,7 @@ type NodeError = Box<dyn Error + Send + Sync>;
 pub struct NodeFiles {
     pub directory: DataDirectory,
     pub logs: Arc<dyn GroupLogs>,
+    pub databases: StateResources,
     pub cluster_view: ClusterView,
     /// Returns the running replica of a namespace other than `default`.
     pub replica: Box<dyn Fn(GroupId) -> Option<Group> + Send + Sync>,
@@ -51,6 +52,8 @@ enum Step {
 pub(super) struct Pass {
     pub record: ErasureRecord,
     pub started: Instant,
+    /// The node's number of installed snapshots when the replicas had caught up.
+    pub snapshots_installed: u64,
     /// The time from which erasing matters more than an archive without gaps.
     archive_deadline: Instant,
     steps: BTreeMap<GroupId, Step>,
@@ -65,7 +68,15 @@ impl Pass {
     pub fn new(record: ErasureRecord, archive_patience: Duration) -> Pass {
         let started = Instant::now();
         let archive_deadline = started + archive_patience;
-        Pass { record, started, archive_deadline, steps: BTreeMap::new(), sealed: None, is_log_rewritten: false }
+        Pass {
+            record,
+            started,
+            snapshots_installed: 0,
+            archive_deadline,
+            steps: BTreeMap::new(),
+            sealed: None,
+            is_log_rewritten: false,
+        }
     }
 
     /// Erases as much as possible, and describes each place in which deleted data may remain.
@@ -82,6 +93,7 @@ impl Pass {
             self.steps.entry(id).or_insert(Step::CatchUp);
         }
         let mut failures = self.catch_up(files).await;
+        self.snapshots_installed = files.databases.snapshots_installed();
         // The entries with deleted bodies have all arrived, so they are in the sealed files.
         self.seal(files).await?;
         let more = self.erase_replicas(files).await;
@@ -105,6 +117,10 @@ impl Pass {
         // Quarantined files can hold the only copy of live messages, so the decision is the operator's.
         for path in blocking::in_place(|| files.directory.quarantined())? {
             problems.push(format!("{} is quarantined; delete it once it is no longer needed", path.display()));
+        }
+        let replicas = files.directory.replicas();
+        for origin in blocking::in_place(|| replicas.restored())? {
+            problems.push(format!("{} belongs to an unfinished restore", replicas.restored_path(origin).display()));
         }
         if problems.is_empty() {
             blocking::in_place(|| files.directory.write_last_erasure(self.record))?;
