@@ -16,6 +16,7 @@ use dwell_storage::data_directory::Space;
 use crate::admission::principal::Principal;
 use crate::admission::watermarks::{DiskSpace, Watermarks};
 use crate::archive::Archiver;
+use crate::auth::Requirement;
 use crate::broker::context::{AbsentReplica, CallContext};
 use crate::broker::error::{NamespaceError, RequestError};
 use crate::broker::executor::Executor;
@@ -119,6 +120,13 @@ impl ClusterHandler {
                 _ => String::new(),
             },
         };
+        // A store's errors name the bucket, and often the account.
+        if let Some(archive) = &mut status.archive
+            && !archive.error.is_empty()
+            && !call.caller.meets(&Requirement::Administrator)
+        {
+            archive.error = "only administrators can see the reason".to_owned();
+        }
         let Some(absent) = &call.absent_replica else { return Ok(status) };
         status.members.retain(|member| absent.record.is_on(member.node_id));
         status.members.iter_mut().for_each(|member| member.voter = !absent.record.joining.contains(&member.node_id));
