@@ -26,7 +26,7 @@ use super::error::StateError;
 use super::options::StateResources;
 use super::overlay::Overlay;
 use crate::corruption::CorruptionSignal;
-use crate::file::DirectoryGuard;
+use crate::file::{DirectoryGuard, IoResultExt, durable, file_names};
 use crate::snapshot::{SnapshotError, space};
 use crate::verify::manifest_framing;
 
@@ -68,10 +68,26 @@ impl Database {
         options.create_if_missing(create);
         let files = fs::read_dir(path).into_iter().flatten().flatten();
         let is_paused = space::check(path, files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()).is_err();
+        // List them first, because a compaction may start to write new files as soon as the database is open.
+        let names = file_names(path).at(path)?;
         let db = DB::open_cf_descriptors(&options, path, descriptors(resources, is_paused))?;
         let database = Database::new(db, path, resources);
         database.compaction.iter().for_each(|state| state.lock().mode.is_paused = is_paused);
+        database.remove_unused_blob_files(&names)?;
         Ok(database)
+    }
+
+    /// Removes the blob files among `names` that the database does not use. RocksDB 11.8 keeps those of an interrupted
+    /// flush or compaction forever, with the message bodies in them.
+    fn remove_unused_blob_files(&self, names: &[String]) -> Result<(), StateError> {
+        let used = self.blob_files(|_| true)?;
+        for name in names.iter().filter(|name| name.ends_with(".blob")) {
+            let path = self.directory().join(name);
+            if !used.contains(&path) {
+                durable::remove_file(&path).at(&path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Opens a snapshot's database in read-only mode.

@@ -61,3 +61,19 @@ fn an_erasure_does_not_compact_while_compaction_is_paused() {
     assert!(matches!(run(0), Some(Err(FileErasureError::Paused))));
     assert!(matches!(run(u64::MAX), Some(Ok(ErasureStep::Finished))));
 }
+
+#[test]
+fn a_blob_file_that_a_crash_left_unfinished_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut store, body) = (open(directory.path()), Bytes::from(incompressible(1, 8000)));
+    store.put(Table::Messages, &[1], body.clone());
+    store.commit(b"inserted").unwrap();
+    store.flush().unwrap();
+    drop(store);
+    let unfinished = directory.path().join("db-1/000100.blob");
+    std::fs::write(&unfinished, incompressible(2, 5000)).unwrap();
+
+    let store = open(directory.path());
+    assert!(!unfinished.exists());
+    assert_eq!(store.get(Table::Messages, &[1]).unwrap(), Some(body));
+}
