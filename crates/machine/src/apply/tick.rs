@@ -46,13 +46,14 @@ pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResu
 }
 
 /// Does the work that a pause must not delay: returns the messages whose leases the restore invalidated, so that they
-/// can be recalled, and deletes the rows of removed messages.
+/// can be recalled, ends the sessions that would lock out new consumers, and deletes the rows of removed messages.
 #[cold]
 fn run_paused(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()> {
     if step.queues.any_deferred() {
         finish_routing(step, limit)?;
     }
     limit -= lease_expiry::run(step, limit)?;
+    limit -= session::expire(step, limit)?;
     follow_up::run(step)?;
     for queue_id in step.queues.awaiting_sweep() {
         if limit == 0 {
@@ -90,12 +91,12 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
     let backlog = (queues.next_cleanup().is_some() || !queues.behind().is_empty()).then_some(clock.now_ms());
     let policies = state.meta.row().policy_cursor.is_some().then_some(clock.now_ms());
     let lease = leases.next_expiry().map(|(deadline_ms, ..)| clock.to_cluster_time(deadline_ms));
+    let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));
     if state.meta.is_paused() {
         let sweep = (state.meta.row().garbage > 0).then_some(clock.now_ms());
         let routing = queues.any_deferred().then_some(clock.now_ms().saturating_add(1));
-        return [backlog, policies, lease, sweep, routing].into_iter().flatten().min();
+        return [backlog, policies, lease, session, sweep, routing].into_iter().flatten().min();
     }
-    let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));
     let retained = retention::next_due_ms(&state.meta, clock);
     [retained, backlog, policies, lease, session, timers.next_due_ms(clock), due.next_due_ms()]
         .into_iter()

@@ -16,7 +16,7 @@ fn restore(node: &mut Node) {
     node.effects.clear();
     node.machine.apply(&mut node.store, now_ms + YEAR_MS, vec![Command::DetachAll(DetachAll {})]).unwrap();
     node.run_until(now_ms + YEAR_MS);
-    assert_eq!(node.machine.next_wake_ms(), None);
+    assert!(node.machine.next_wake_ms().is_none() || node.view().consumers > 0);
 }
 
 fn resume(node: &mut Node) {
@@ -98,6 +98,15 @@ fn a_consumer_that_leaves_during_a_pause_does_not_delete_the_messages() {
     node.attach(1, 1);
     node.apply(Command::Detach(Detach { consumer: 1, attachment: 1, close: true, ..Detach::default() }));
     assert_eq!((node.view().counts.ready, node.runs.len()), (1, 0));
+}
+
+#[test]
+fn the_session_of_a_lost_consumer_ends_during_a_pause() {
+    let mut node = Node::plain();
+    node.attach(1, 1);
+    restore(&mut node);
+    node.run_until(2 * YEAR_MS);
+    assert_eq!(node.view().consumers, 0);
 }
 
 #[test]
