@@ -38,8 +38,8 @@ use crate::namespaces::cluster_view::ClusterView;
 const AHEAD_MS_MAX: u64 = 60_000;
 /// The delay before a failed proposal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// The maximum size of a chunk or log entry. A node holds only one at a time.
-const ITEM_BYTES_MAX: usize = 256 << 20;
+/// The maximum size of a chunk or log entry. Nothing larger can have been replicated. A node holds one at a time.
+const ITEM_BYTES_MAX: usize = dwell_consensus::peer::MESSAGE_BYTES_MAX;
 /// The highest accepted log index of a base, which leaves room for the log to grow.
 const BASE_INDEX_MAX: u64 = COUNT_MAX / 2;
 const COMPLETED: &str = "completed";
