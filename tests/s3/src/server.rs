@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_local_cluster::free_ports;
+use reqwest::{Client, Method};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 const BUCKET: &str = "dwell";
 const CREDENTIALS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "dwell"), ("AWS_SECRET_ACCESS_KEY", "dwell-test-secret")];
@@ -36,6 +35,7 @@ pub fn environment(address: SocketAddr) -> Vec<(&'static str, String)> {
 #[derive(Debug)]
 pub struct S3Server {
     process: Child,
+    http: Client,
     address: SocketAddr,
     /// The port of SeaweedFS's own file API, which needs no signatures.
     filer: u16,
@@ -46,6 +46,9 @@ pub struct S3Server {
 impl S3Server {
     /// Starts the server and waits until its bucket accepts writes, which takes about 15 seconds.
     pub async fn start() -> anyhow::Result<S3Server> {
+        // `reqwest` needs a provider even without TLS. This fails only if there already is one.
+        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let http = Client::builder().no_proxy().build()?;
         let directory = TempDir::with_prefix("dwell-s3-")?;
         let log = directory.path().join("server.log");
         let (ports, grpc_ports) = (free_ports(SERVICES.len())?, free_ports(SERVICES.len())?);
@@ -58,17 +61,23 @@ impl S3Server {
         let process =
             command.spawn().context("cannot run `weed`; install it with `tools/setup s3` and put it on PATH")?;
         let (s3, master, filer) = (ports[0], ports[1], ports[2]);
-        let mut server =
-            S3Server { process, address: (Ipv4Addr::LOCALHOST, s3).into(), filer, grpc_ports, _directory: directory };
+        let mut server = S3Server {
+            process,
+            http,
+            address: (Ipv4Addr::LOCALHOST, s3).into(),
+            filer,
+            grpc_ports,
+            _directory: directory,
+        };
         let requests = [
-            (s3, "GET /healthz".to_owned()),
-            (filer, format!("POST /buckets/{BUCKET}/")),
+            (s3, Method::GET, "/healthz".to_owned()),
+            (filer, Method::POST, format!("/buckets/{BUCKET}/")),
             // Without volumes, the first write would stall for several seconds.
-            (master, format!("GET /vol/grow?collection={BUCKET}&count=2")),
+            (master, Method::GET, format!("/vol/grow?collection={BUCKET}&count=2")),
         ];
-        for (port, request) in requests {
-            server.send_until_accepted(port, &request).await.with_context(|| {
-                format!("SeaweedFS did not accept `{request}`:\n{}", std::fs::read_to_string(&log).unwrap_or_default())
+        for (port, method, path) in requests {
+            server.send_until_accepted(port, method, &path).await.with_context(|| {
+                format!("SeaweedFS did not accept `{path}`:\n{}", std::fs::read_to_string(&log).unwrap_or_default())
             })?;
         }
         Ok(server)
@@ -82,7 +91,7 @@ impl S3Server {
     /// Returns the sorted paths of the first 10,000 objects in a directory of the bucket. Fails if there are none.
     pub async fn list(&self, directory: &str) -> anyhow::Result<Vec<String>> {
         let bucket = format!("/buckets/{BUCKET}/");
-        let listing = send(self.filer, &format!("GET {bucket}{directory}/?limit=10000")).await?;
+        let listing = self.send(self.filer, Method::GET, &format!("{bucket}{directory}/?limit=10000")).await?;
         let listing: serde_json::Value = serde_json::from_str(&listing)?;
         let entries = listing["Entries"].as_array().with_context(|| format!("{directory} is empty"))?;
         let paths = entries.iter().filter_map(|entry| entry["FullPath"].as_str()?.strip_prefix(&bucket));
@@ -91,12 +100,18 @@ impl S3Server {
 
     /// Deletes the object at `path` in the bucket.
     pub async fn delete(&self, path: &str) -> anyhow::Result<()> {
-        send(self.filer, &format!("DELETE /buckets/{BUCKET}/{path}")).await.map(drop)
+        self.send(self.filer, Method::DELETE, &format!("/buckets/{BUCKET}/{path}")).await.map(drop)
     }
 
-    async fn send_until_accepted(&mut self, port: u16, request: &str) -> anyhow::Result<()> {
+    /// Sends a request without a body, and returns the body of a successful response.
+    async fn send(&self, port: u16, method: Method, path: &str) -> anyhow::Result<String> {
+        let request = self.http.request(method, format!("http://127.0.0.1:{port}{path}"));
+        Ok(request.header("Accept", "application/json").send().await?.error_for_status()?.text().await?)
+    }
+
+    async fn send_until_accepted(&mut self, port: u16, method: Method, path: &str) -> anyhow::Result<()> {
         let attempts = async {
-            while send(port, request).await.is_err() {
+            while self.send(port, method.clone(), path).await.is_err() {
                 anyhow::ensure!(self.process.try_wait()?.is_none(), "the process exited");
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -116,15 +131,4 @@ impl Drop for S3Server {
             let _ = std::fs::remove_file(format!("/tmp/seaweedfs-{service}-grpc-{port}.sock"));
         }
     }
-}
-
-/// Sends a request without a body, and returns the body of a successful response.
-async fn send(port: u16, request: &str) -> anyhow::Result<String> {
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    stream.write_all(format!("{request} HTTP/1.0\r\nAccept: application/json\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    anyhow::ensure!(head.starts_with("HTTP/1.0 2"), "`{request}` failed: {response}");
-    Ok(body.to_owned())
 }
