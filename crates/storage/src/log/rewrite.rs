@@ -2,7 +2,7 @@
 //!
 //! By itself, raft-engine releases old files only when the log is large, and keeps their contents when it recycles them.
 //! Its forced operations assume that nothing else runs, so this module excludes the cleaner. It excludes the writer
-//! only for short steps, and not while entries are copied.
+//! only for short steps. While entries are copied, the writer waits only if it has to replace some.
 
 use std::fs::{self, File};
 use std::io;

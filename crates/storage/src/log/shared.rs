@@ -19,7 +19,8 @@ pub(super) struct Shared {
     pub engine: Arc<Engine>,
     pub queue: Queue,
     pub groups: RwLock<HashMap<u64, Arc<Group>>>,
-    /// The lock held while old files are cleaned up.
+    /// The lock held while old files are cleaned up, and while a batch replaces entries. Its holder must not wait
+    /// for the writer.
     pub cleaning: Mutex<()>,
     /// The lock held while a batch is written. It is taken after `cleaning`.
     pub writing: Mutex<()>,

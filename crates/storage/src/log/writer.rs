@@ -69,9 +69,9 @@ impl Writer {
         let mut entries_count = 0;
         let has_vote = changes(requests).any(|(_, change)| matches!(change, Change::CopyVote(_)));
         self.write_vote_copies(requests).map_err(|error| LogError::write("copying votes", &error))?;
-        // Block the cleaner thread, because raft-engine panics if a group is recreated while its old entries are being
-        // rewritten.
-        let cleaning = self.recreates_group(requests).then(|| self.shared.cleaning.lock());
+        // raft-engine requires that entries are not replaced while the cleaner or an erasure copies them.
+        let replaces_entries = self.recreates_group(requests) || self.overwrites_entries(requests);
+        let cleaning = replaces_entries.then(|| self.shared.cleaning.lock());
         for request in &mut *requests {
             entries_count += add(batch, request).map_err(LogError::failed)?;
         }
@@ -135,6 +135,15 @@ impl Writer {
             }
         }
         recreates_group
+    }
+
+    /// Returns whether any request appends at an index that the engine holds. This includes truncated entries, which
+    /// stay in the engine until they are overwritten.
+    fn overwrites_entries(&self, requests: &[Request]) -> bool {
+        changes(requests).any(|(group, change)| {
+            let Change::Append(entries) = change else { return false };
+            entries.first().zip(self.shared.engine.last_index(group)).is_some_and(|(first, last)| first.index() <= last)
+        })
     }
 }
 
@@ -222,4 +231,39 @@ pub(super) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
         .cloned()
         .or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned()))
         .unwrap_or_else(|| "panicked".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use futures::executor::block_on;
+
+    use crate::log::{GroupLogs, Log, LogEntry, LogOptions, Written};
+
+    #[test]
+    fn only_an_append_that_overwrites_waits_for_cleaning() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Log::open(directory.path(), LogOptions::default()).unwrap();
+        let append = |group: u64, index: u64| {
+            let (sender, receiver) = mpsc::channel();
+            let written: Written = Box::new(move |result| drop(sender.send(result)));
+            block_on(log.append(group, vec![LogEntry::new(index, Bytes::from("entry"))], written)).unwrap();
+            receiver
+        };
+        for (group, is_truncated) in [(1, false), (2, true)] {
+            let cleaning = log.shared.cleaning.lock();
+            append(group, 1).recv().unwrap().unwrap();
+            append(group, 2).recv().unwrap().unwrap();
+            if is_truncated {
+                log.truncate(group, 2, Box::new(drop)).unwrap();
+            }
+            let overwritten = append(group, 2);
+            assert!(overwritten.recv_timeout(Duration::from_millis(100)).is_err(), "group {group} did not wait");
+            drop(cleaning);
+            overwritten.recv().unwrap().unwrap();
+        }
+    }
 }
