@@ -131,8 +131,8 @@ settings! {
     replace_node_after_ms: u64 = 600_000, limits = 0..=30 * 24 * HOUR_MS;
     /// The rate limit for copying a namespace to another node.
     move_bytes_per_second: u64 = RaftOptions::default().move_bytes_per_second, limits = 1 << 17..=1 << 40;
-    /// The time within which a deleted message leaves this node's log, database and snapshots. Twice per interval, the
-    /// node rewrites the replicas that have changed. `dwell cluster erase` does so at once.
+    /// The time within which a deleted message leaves this node's log, database and snapshots. About twice per
+    /// interval, the node rewrites the replicas that have changed. `dwell cluster erase` does so at once.
     erasure_interval_ms: u64 = 7 * 24 * HOUR_MS, limits = 1000..=365 * 24 * HOUR_MS;
     /// The interval at which the scrubber verifies the checksums of all replicas on the node. The first pass starts
     /// within a minute of startup. If 0, replicas are scrubbed only on request.

@@ -89,18 +89,20 @@ impl Eraser {
     pub async fn run(self, files: NodeFiles) {
         blocking::in_place(|| self.load(&files.directory));
         let (mut incomplete, mut retry_at, mut retry_delay) = (None::<Pass>, Instant::now(), RETRY_MIN);
+        let mut period = staggered_period(self.interval, rand::random());
         while let Ok(request_id) =
             files.cluster_view.system().read(Consistency::Stale, Machine::erasure_request_id).await
         {
-            let (age, attempted_id) = {
+            let (is_due, attempted_id) = {
                 let state = self.state.lock();
-                (
-                    incomplete.as_ref().map_or(state.age(), |pass| pass.started.elapsed()),
-                    state.status.attempted_request_id,
-                )
+                let is_due = match &incomplete {
+                    Some(pass) => pass.started.elapsed() >= self.interval / 2,
+                    None => state.age() >= period,
+                };
+                (is_due, state.status.attempted_request_id)
             };
-            // Data can be deleted just after a pass starts. The next pass then has half of the interval to finish.
-            if request_id > attempted_id || age >= self.interval / 2 {
+            if request_id > attempted_id || is_due {
+                period = staggered_period(self.interval, rand::random());
                 let record = ErasureRecord { request_id: request_id.max(attempted_id), started_at_ms: wall_clock_ms() };
                 let patience = archive_patience(self.interval, self.state.lock().age(), request_id > attempted_id);
                 (incomplete, retry_at, retry_delay) = (Some(Pass::new(record, patience)), Instant::now(), RETRY_MIN);
@@ -150,6 +152,14 @@ impl Eraser {
     }
 }
 
+/// Returns the time from the start of one pass to the start of the next, given a `random` number from 0 to 1.
+///
+/// Data can be deleted just after a pass starts, so the next one must have half of the interval left to finish. It
+/// starts somewhat earlier, so that nodes that were created or asked to erase together do not all compact at once.
+fn staggered_period(interval: Duration, random: f64) -> Duration {
+    interval / 2 - (interval / 8).mul_f64(random)
+}
+
 /// Returns how long a new pass may wait for the archive, given the `age` of the last complete one.
 fn archive_patience(interval: Duration, age: Duration, is_requested: bool) -> Duration {
     if is_requested { Duration::ZERO } else { (interval * 3 / 4).saturating_sub(age) }
@@ -162,6 +172,12 @@ fn wall_clock_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn staggered_passes_have_at_least_half_of_the_interval_to_finish() {
+        let periods = [0.0, 0.5, 1.0].map(|random| staggered_period(Duration::from_secs(80), random).as_secs());
+        assert_eq!(periods, [40, 35, 30]);
+    }
 
     #[test]
     fn only_a_periodic_pass_with_time_to_spare_waits_for_the_archive() {
