@@ -108,6 +108,8 @@ REFUSED = [
     ({"backup": {"keep": 0}}, "keep"),
     ({"backup": {"url": "bucket/path"}}, "url"),
     ({"archive": {"url": "s3://user:password@bucket/path"}}, "url"),
+    ({"backup": {"url": "az://container/path?sig=secret"}}, "url"),
+    ({"backup": {"url": "s3://store:9000/bucket"}}, "url"),
     ({"archive": {"url": "/var/lib/dwell/archive"}}, "extraVolumeMounts"),
     ({"restore": {"backup": "x"}}, "restore.url"),
     ({"restore": {"url": "s3://a", "backup": "x", "time": "2031-05-04T09:30:00Z"}}, "only one"),
