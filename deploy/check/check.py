@@ -111,6 +111,7 @@ REFUSED = [
     ({"backup": {"url": "az://container/path?sig=secret"}}, "url"),
     ({"backup": {"url": "s3://store:9000/bucket"}}, "url"),
     ({"archive": {"url": "/var/lib/dwell/archive"}}, "extraVolumeMounts"),
+    ({"restore": {"omit": ["x"]}}, "restore.url"),
     ({"restore": {"backup": "x"}}, "restore.url"),
     ({"restore": {"url": "s3://a", "backup": "x", "time": "2031-05-04T09:30:00Z"}}, "only one"),
     ({"restore": {"url": "s3://a/b"}, "archive": {"url": "s3://a/b/"}}, "new archive"),

@@ -69,8 +69,8 @@
 
 {{- define "dwell.checkRepositories" -}}
 {{- with .Values.restore -}}
-{{- if and (or .backup .time) (not .url) -}}
-{{- fail "restore.backup and restore.time require restore.url" -}}
+{{- if and (or .backup .time .omit) (not .url) -}}
+{{- fail "restore.backup, restore.time and restore.omit require restore.url" -}}
 {{- end -}}
 {{- if and .backup .time -}}
 {{- fail "restore.backup conflicts with restore.time; set only one" -}}
