@@ -64,7 +64,9 @@ func (*GetBackupIndexRequest) Descriptor() ([]byte, []int) {
 type GetBackupIndexResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The log index to pass as `CreateBackupRequest.index_min`.
-	Index         uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// The cluster time of the call, in milliseconds since the Unix epoch. This is the backup's recovery point.
+	TimeMs        int64 `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -102,6 +104,13 @@ func (*GetBackupIndexResponse) Descriptor() ([]byte, []int) {
 func (x *GetBackupIndexResponse) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
+	}
+	return 0
+}
+
+func (x *GetBackupIndexResponse) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
 	}
 	return 0
 }
@@ -214,7 +223,7 @@ func (x *CreateBackupResponse) GetBegin() *BackupBegin {
 	return nil
 }
 
-func (x *CreateBackupResponse) GetChunk() *BackupChunk {
+func (x *CreateBackupResponse) GetChunk() []byte {
 	if x != nil {
 		if x, ok := x.Part.(*CreateBackupResponse_Chunk); ok {
 			return x.Chunk
@@ -242,8 +251,8 @@ type CreateBackupResponse_Begin struct {
 }
 
 type CreateBackupResponse_Chunk struct {
-	// The next chunk of a file.
-	Chunk *BackupChunk `protobuf:"bytes,2,opt,name=chunk,proto3,oneof"`
+	// The next rows, in an internal format. A chunk exceeds 2 MiB only if it has a single row.
+	Chunk []byte `protobuf:"bytes,4,opt,name=chunk,proto3,oneof"`
 }
 
 type CreateBackupResponse_End struct {
@@ -260,24 +269,20 @@ func (*CreateBackupResponse_End) isCreateBackupResponse_Part() {}
 // The metadata of a backup.
 type BackupBegin struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The unique ID of the backup.
-	BackupId uint64 `protobuf:"fixed64,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
 	// The cluster ID in hexadecimal, as in `GetClusterStatusResponse`. Empty if the cluster has no ID yet.
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The ID of the node that created the backup.
 	NodeId uint64 `protobuf:"varint,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// The server version of the node that created the backup.
-	NodeVersion string `protobuf:"bytes,4,opt,name=node_version,json=nodeVersion,proto3" json:"node_version,omitempty"`
 	// The index of the last log entry in the backup.
 	Index uint64 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
 	// The Raft term of the last log entry in the backup.
 	Term uint64 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
-	// The start time of the backup according to the node's clock, in milliseconds since the Unix epoch.
-	StartedAtMs int64 `protobuf:"varint,7,opt,name=started_at_ms,json=startedAtMs,proto3" json:"started_at_ms,omitempty"`
-	// The cluster's members.
-	Members []*Member `protobuf:"bytes,8,rep,name=members,proto3" json:"members,omitempty"`
-	// The list of files with their lengths and checksums, in an internal storage format.
-	Manifest      []byte `protobuf:"bytes,9,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	// The ID of the node that proposed the last log entry in the backup.
+	LeaderId uint64 `protobuf:"varint,10,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
+	// The cluster time of the last command in the backup, in milliseconds since the Unix epoch.
+	TimeMs int64 `protobuf:"varint,11,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	// The ID of the namespace's Raft group.
+	GroupId       uint64 `protobuf:"varint,12,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,13 +317,6 @@ func (*BackupBegin) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_backups_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *BackupBegin) GetBackupId() uint64 {
-	if x != nil {
-		return x.BackupId
-	}
-	return 0
-}
-
 func (x *BackupBegin) GetClusterId() string {
 	if x != nil {
 		return x.ClusterId
@@ -331,13 +329,6 @@ func (x *BackupBegin) GetNodeId() uint64 {
 		return x.NodeId
 	}
 	return 0
-}
-
-func (x *BackupBegin) GetNodeVersion() string {
-	if x != nil {
-		return x.NodeVersion
-	}
-	return ""
 }
 
 func (x *BackupBegin) GetIndex() uint64 {
@@ -354,89 +345,25 @@ func (x *BackupBegin) GetTerm() uint64 {
 	return 0
 }
 
-func (x *BackupBegin) GetStartedAtMs() int64 {
+func (x *BackupBegin) GetLeaderId() uint64 {
 	if x != nil {
-		return x.StartedAtMs
+		return x.LeaderId
 	}
 	return 0
 }
 
-func (x *BackupBegin) GetMembers() []*Member {
+func (x *BackupBegin) GetTimeMs() int64 {
 	if x != nil {
-		return x.Members
-	}
-	return nil
-}
-
-func (x *BackupBegin) GetManifest() []byte {
-	if x != nil {
-		return x.Manifest
-	}
-	return nil
-}
-
-// A chunk of a backup file. Files are sent one at a time, each from start to end.
-type BackupChunk struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the file.
-	File string `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	// The byte offset of `data` in the file.
-	Offset uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	// The contents of the chunk.
-	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *BackupChunk) Reset() {
-	*x = BackupChunk{}
-	mi := &file_dwell_v1_backups_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *BackupChunk) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*BackupChunk) ProtoMessage() {}
-
-func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_backups_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
-func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_backups_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *BackupChunk) GetFile() string {
-	if x != nil {
-		return x.File
-	}
-	return ""
-}
-
-func (x *BackupChunk) GetOffset() uint64 {
-	if x != nil {
-		return x.Offset
+		return x.TimeMs
 	}
 	return 0
 }
 
-func (x *BackupChunk) GetData() []byte {
+func (x *BackupBegin) GetGroupId() uint64 {
 	if x != nil {
-		return x.Data
+		return x.GroupId
 	}
-	return nil
+	return 0
 }
 
 // The marker that ends a complete backup.
@@ -448,7 +375,7 @@ type BackupEnd struct {
 
 func (x *BackupEnd) Reset() {
 	*x = BackupEnd{}
-	mi := &file_dwell_v1_backups_proto_msgTypes[6]
+	mi := &file_dwell_v1_backups_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +387,7 @@ func (x *BackupEnd) String() string {
 func (*BackupEnd) ProtoMessage() {}
 
 func (x *BackupEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_backups_proto_msgTypes[6]
+	mi := &file_dwell_v1_backups_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,39 +400,36 @@ func (x *BackupEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupEnd.ProtoReflect.Descriptor instead.
 func (*BackupEnd) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_backups_proto_rawDescGZIP(), []int{6}
+	return file_dwell_v1_backups_proto_rawDescGZIP(), []int{5}
 }
 
 var File_dwell_v1_backups_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_backups_proto_rawDesc = "" +
 	"\n" +
-	"\x16dwell/v1/backups.proto\x12\bdwell.v1\x1a\x16dwell/v1/cluster.proto\"\x17\n" +
-	"\x15GetBackupIndexRequest\".\n" +
+	"\x16dwell/v1/backups.proto\x12\bdwell.v1\"\x17\n" +
+	"\x15GetBackupIndexRequest\"G\n" +
 	"\x16GetBackupIndexResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"2\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x17\n" +
+	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\"2\n" +
 	"\x13CreateBackupRequest\x12\x1b\n" +
-	"\tindex_min\x18\x01 \x01(\x04R\bindexMin\"\xa5\x01\n" +
+	"\tindex_min\x18\x01 \x01(\x04R\bindexMin\"\x94\x01\n" +
 	"\x14CreateBackupResponse\x12-\n" +
-	"\x05begin\x18\x01 \x01(\v2\x15.dwell.v1.BackupBeginH\x00R\x05begin\x12-\n" +
-	"\x05chunk\x18\x02 \x01(\v2\x15.dwell.v1.BackupChunkH\x00R\x05chunk\x12'\n" +
+	"\x05begin\x18\x01 \x01(\v2\x15.dwell.v1.BackupBeginH\x00R\x05begin\x12\x16\n" +
+	"\x05chunk\x18\x04 \x01(\fH\x00R\x05chunk\x12'\n" +
 	"\x03end\x18\x03 \x01(\v2\x13.dwell.v1.BackupEndH\x00R\x03endB\x06\n" +
-	"\x04part\"\x9b\x02\n" +
-	"\vBackupBegin\x12\x1b\n" +
-	"\tbackup_id\x18\x01 \x01(\x06R\bbackupId\x12\x1d\n" +
+	"\x04partJ\x04\b\x02\x10\x03\"\xd2\x01\n" +
+	"\vBackupBegin\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x17\n" +
-	"\anode_id\x18\x03 \x01(\x04R\x06nodeId\x12!\n" +
-	"\fnode_version\x18\x04 \x01(\tR\vnodeVersion\x12\x14\n" +
+	"\anode_id\x18\x03 \x01(\x04R\x06nodeId\x12\x14\n" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x06 \x01(\x04R\x04term\x12\"\n" +
-	"\rstarted_at_ms\x18\a \x01(\x03R\vstartedAtMs\x12*\n" +
-	"\amembers\x18\b \x03(\v2\x10.dwell.v1.MemberR\amembers\x12\x1a\n" +
-	"\bmanifest\x18\t \x01(\fR\bmanifest\"M\n" +
-	"\vBackupChunk\x12\x12\n" +
-	"\x04file\x18\x01 \x01(\tR\x04file\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"\v\n" +
+	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x1b\n" +
+	"\tleader_id\x18\n" +
+	" \x01(\x04R\bleaderId\x12\x17\n" +
+	"\atime_ms\x18\v \x01(\x03R\x06timeMs\x12\x19\n" +
+	"\bgroup_id\x18\f \x01(\x04R\agroupIdJ\x04\b\x01\x10\x02J\x04\b\x04\x10\x05J\x04\b\a\x10\n" +
+	"\"\v\n" +
 	"\tBackupEnd2\xaf\x01\n" +
 	"\aBackups\x12S\n" +
 	"\x0eGetBackupIndex\x12\x1f.dwell.v1.GetBackupIndexRequest\x1a .dwell.v1.GetBackupIndexResponse\x12O\n" +
@@ -524,31 +448,27 @@ func file_dwell_v1_backups_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_backups_proto_rawDescData
 }
 
-var file_dwell_v1_backups_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_dwell_v1_backups_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_dwell_v1_backups_proto_goTypes = []any{
 	(*GetBackupIndexRequest)(nil),  // 0: dwell.v1.GetBackupIndexRequest
 	(*GetBackupIndexResponse)(nil), // 1: dwell.v1.GetBackupIndexResponse
 	(*CreateBackupRequest)(nil),    // 2: dwell.v1.CreateBackupRequest
 	(*CreateBackupResponse)(nil),   // 3: dwell.v1.CreateBackupResponse
 	(*BackupBegin)(nil),            // 4: dwell.v1.BackupBegin
-	(*BackupChunk)(nil),            // 5: dwell.v1.BackupChunk
-	(*BackupEnd)(nil),              // 6: dwell.v1.BackupEnd
-	(*Member)(nil),                 // 7: dwell.v1.Member
+	(*BackupEnd)(nil),              // 5: dwell.v1.BackupEnd
 }
 var file_dwell_v1_backups_proto_depIdxs = []int32{
 	4, // 0: dwell.v1.CreateBackupResponse.begin:type_name -> dwell.v1.BackupBegin
-	5, // 1: dwell.v1.CreateBackupResponse.chunk:type_name -> dwell.v1.BackupChunk
-	6, // 2: dwell.v1.CreateBackupResponse.end:type_name -> dwell.v1.BackupEnd
-	7, // 3: dwell.v1.BackupBegin.members:type_name -> dwell.v1.Member
-	0, // 4: dwell.v1.Backups.GetBackupIndex:input_type -> dwell.v1.GetBackupIndexRequest
-	2, // 5: dwell.v1.Backups.CreateBackup:input_type -> dwell.v1.CreateBackupRequest
-	1, // 6: dwell.v1.Backups.GetBackupIndex:output_type -> dwell.v1.GetBackupIndexResponse
-	3, // 7: dwell.v1.Backups.CreateBackup:output_type -> dwell.v1.CreateBackupResponse
-	6, // [6:8] is the sub-list for method output_type
-	4, // [4:6] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	5, // 1: dwell.v1.CreateBackupResponse.end:type_name -> dwell.v1.BackupEnd
+	0, // 2: dwell.v1.Backups.GetBackupIndex:input_type -> dwell.v1.GetBackupIndexRequest
+	2, // 3: dwell.v1.Backups.CreateBackup:input_type -> dwell.v1.CreateBackupRequest
+	1, // 4: dwell.v1.Backups.GetBackupIndex:output_type -> dwell.v1.GetBackupIndexResponse
+	3, // 5: dwell.v1.Backups.CreateBackup:output_type -> dwell.v1.CreateBackupResponse
+	4, // [4:6] is the sub-list for method output_type
+	2, // [2:4] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_backups_proto_init() }
@@ -556,7 +476,6 @@ func file_dwell_v1_backups_proto_init() {
 	if File_dwell_v1_backups_proto != nil {
 		return
 	}
-	file_dwell_v1_cluster_proto_init()
 	file_dwell_v1_backups_proto_msgTypes[3].OneofWrappers = []any{
 		(*CreateBackupResponse_Begin)(nil),
 		(*CreateBackupResponse_Chunk)(nil),
@@ -568,7 +487,7 @@ func file_dwell_v1_backups_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_backups_proto_rawDesc), len(file_dwell_v1_backups_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

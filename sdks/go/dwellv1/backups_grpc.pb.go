@@ -37,9 +37,9 @@ type BackupsClient interface {
 	//
 	// - `UNAVAILABLE`: This node is not the leader.
 	GetBackupIndex(ctx context.Context, in *GetBackupIndexRequest, opts ...grpc.CallOption) (*GetBackupIndexResponse, error)
-	// Streams a snapshot of the receiving node's data, consistent as of one log index.
+	// Streams the rows of the receiving node's replica, consistent as of one log index.
 	//
-	// The stream consists of `begin`, the file chunks, and `end`. A backup without `end` is incomplete. The node sends
+	// The stream consists of `begin`, the chunks, and `end`. A backup without `end` is incomplete. The node sends
 	// data as fast as the client reads it.
 	//
 	// Errors:
@@ -100,9 +100,9 @@ type BackupsServer interface {
 	//
 	// - `UNAVAILABLE`: This node is not the leader.
 	GetBackupIndex(context.Context, *GetBackupIndexRequest) (*GetBackupIndexResponse, error)
-	// Streams a snapshot of the receiving node's data, consistent as of one log index.
+	// Streams the rows of the receiving node's replica, consistent as of one log index.
 	//
-	// The stream consists of `begin`, the file chunks, and `end`. A backup without `end` is incomplete. The node sends
+	// The stream consists of `begin`, the chunks, and `end`. A backup without `end` is incomplete. The node sends
 	// data as fast as the client reads it.
 	//
 	// Errors:

@@ -135,7 +135,7 @@ func (x ClockStatus_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClockStatus_Mode.Descriptor instead.
 func (ClockStatus_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{19, 0}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{24, 0}
 }
 
 // Request message for `Membership.AddMember`.
@@ -900,6 +900,190 @@ func (x *ClientConnection) GetConnectedAtMs() int64 {
 	return 0
 }
 
+// Request message for `Cluster.RequestErasure`.
+type RequestErasureRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestErasureRequest) Reset() {
+	*x = RequestErasureRequest{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestErasureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestErasureRequest) ProtoMessage() {}
+
+func (x *RequestErasureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestErasureRequest.ProtoReflect.Descriptor instead.
+func (*RequestErasureRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{13}
+}
+
+// Response message for `Cluster.RequestErasure`.
+type RequestErasureResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the request. IDs increase, and a request includes all earlier ones.
+	RequestId     uint64 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestErasureResponse) Reset() {
+	*x = RequestErasureResponse{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestErasureResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestErasureResponse) ProtoMessage() {}
+
+func (x *RequestErasureResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestErasureResponse.ProtoReflect.Descriptor instead.
+func (*RequestErasureResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RequestErasureResponse) GetRequestId() uint64 {
+	if x != nil {
+		return x.RequestId
+	}
+	return 0
+}
+
+// Request message for `Cluster.GetErasureStatus`.
+type GetErasureStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetErasureStatusRequest) Reset() {
+	*x = GetErasureStatusRequest{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetErasureStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetErasureStatusRequest) ProtoMessage() {}
+
+func (x *GetErasureStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetErasureStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetErasureStatusRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{15}
+}
+
+// Response message for `Cluster.GetErasureStatus`.
+type GetErasureStatusResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The latest request that has been replicated to the node, or 0.
+	ReceivedRequestId uint64 `protobuf:"varint,1,opt,name=received_request_id,json=receivedRequestId,proto3" json:"received_request_id,omitempty"`
+	// The latest request for which the node has finished an attempt, or 0. It is fulfilled if `problems` is empty.
+	AttemptedRequestId uint64 `protobuf:"varint,2,opt,name=attempted_request_id,json=attemptedRequestId,proto3" json:"attempted_request_id,omitempty"`
+	// A description of each place in which deleted data may remain. The node keeps trying.
+	Problems      []string `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetErasureStatusResponse) Reset() {
+	*x = GetErasureStatusResponse{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetErasureStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetErasureStatusResponse) ProtoMessage() {}
+
+func (x *GetErasureStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetErasureStatusResponse.ProtoReflect.Descriptor instead.
+func (*GetErasureStatusResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *GetErasureStatusResponse) GetReceivedRequestId() uint64 {
+	if x != nil {
+		return x.ReceivedRequestId
+	}
+	return 0
+}
+
+func (x *GetErasureStatusResponse) GetAttemptedRequestId() uint64 {
+	if x != nil {
+		return x.AttemptedRequestId
+	}
+	return 0
+}
+
+func (x *GetErasureStatusResponse) GetProblems() []string {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
 // Request message for `Cluster.Scrub`.
 type ScrubRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -909,7 +1093,7 @@ type ScrubRequest struct {
 
 func (x *ScrubRequest) Reset() {
 	*x = ScrubRequest{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +1105,7 @@ func (x *ScrubRequest) String() string {
 func (*ScrubRequest) ProtoMessage() {}
 
 func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[13]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1118,7 @@ func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
 func (*ScrubRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 // The progress of a scrub (checksum verification). The totals are computed when the scrub starts. Data that is deleted
@@ -962,7 +1146,7 @@ type ScrubProgress struct {
 
 func (x *ScrubProgress) Reset() {
 	*x = ScrubProgress{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1158,7 @@ func (x *ScrubProgress) String() string {
 func (*ScrubProgress) ProtoMessage() {}
 
 func (x *ScrubProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[14]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1171,7 @@ func (x *ScrubProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubProgress.ProtoReflect.Descriptor instead.
 func (*ScrubProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ScrubProgress) GetFileBytesDone() uint64 {
@@ -1048,7 +1232,7 @@ type GetClusterStatusRequest struct {
 
 func (x *GetClusterStatusRequest) Reset() {
 	*x = GetClusterStatusRequest{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1244,7 @@ func (x *GetClusterStatusRequest) String() string {
 func (*GetClusterStatusRequest) ProtoMessage() {}
 
 func (x *GetClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[15]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1257,7 @@ func (x *GetClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 // Response message for `Cluster.GetClusterStatus`.
@@ -1124,13 +1308,15 @@ type GetClusterStatusResponse struct {
 	DegradedNamespaces []*DegradedNamespace `protobuf:"bytes,30,rep,name=degraded_namespaces,json=degradedNamespaces,proto3" json:"degraded_namespaces,omitempty"`
 	// The IDs of the nodes that are being drained.
 	DrainingNodeIds []uint64 `protobuf:"varint,31,rep,packed,name=draining_node_ids,json=drainingNodeIds,proto3" json:"draining_node_ids,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// This node's part in the continuous archive. Unset if it has no archive, or in a namespace other than `default`.
+	Archive       *ArchiveStatus `protobuf:"bytes,45,opt,name=archive,proto3" json:"archive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetClusterStatusResponse) Reset() {
 	*x = GetClusterStatusResponse{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1142,7 +1328,7 @@ func (x *GetClusterStatusResponse) String() string {
 func (*GetClusterStatusResponse) ProtoMessage() {}
 
 func (x *GetClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[16]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1155,7 +1341,7 @@ func (x *GetClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetClusterStatusResponse) GetNodeId() uint64 {
@@ -1305,6 +1491,87 @@ func (x *GetClusterStatusResponse) GetDrainingNodeIds() []uint64 {
 	return nil
 }
 
+func (x *GetClusterStatusResponse) GetArchive() *ArchiveStatus {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+// The progress of the continuous archive, for the namespaces that one node leads.
+type ArchiveStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cluster time before which every confirmed write is archived, in milliseconds since the Unix epoch. Unset if the
+	// node leads no namespace, or one whose recovery point it does not know yet.
+	RecoveryPointMs *int64 `protobuf:"varint,1,opt,name=recovery_point_ms,json=recoveryPointMs,proto3,oneof" json:"recovery_point_ms,omitempty"`
+	// The age of the oldest recovery point. For a namespace without one, the time for which the node has led it.
+	LagMs int64 `protobuf:"varint,2,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
+	// The reason that the node cannot update the archive. Empty if it can.
+	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// The number of gaps that the node has found since it started. Times within a gap cannot be restored.
+	Gaps          uint64 `protobuf:"varint,4,opt,name=gaps,proto3" json:"gaps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveStatus) Reset() {
+	*x = ArchiveStatus{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveStatus) ProtoMessage() {}
+
+func (x *ArchiveStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveStatus.ProtoReflect.Descriptor instead.
+func (*ArchiveStatus) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ArchiveStatus) GetRecoveryPointMs() int64 {
+	if x != nil && x.RecoveryPointMs != nil {
+		return *x.RecoveryPointMs
+	}
+	return 0
+}
+
+func (x *ArchiveStatus) GetLagMs() int64 {
+	if x != nil {
+		return x.LagMs
+	}
+	return 0
+}
+
+func (x *ArchiveStatus) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *ArchiveStatus) GetGaps() uint64 {
+	if x != nil {
+		return x.Gaps
+	}
+	return 0
+}
+
 // A namespace with at least one unreachable voter.
 type DegradedNamespace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1318,7 +1585,7 @@ type DegradedNamespace struct {
 
 func (x *DegradedNamespace) Reset() {
 	*x = DegradedNamespace{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1597,7 @@ func (x *DegradedNamespace) String() string {
 func (*DegradedNamespace) ProtoMessage() {}
 
 func (x *DegradedNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[17]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1610,7 @@ func (x *DegradedNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DegradedNamespace.ProtoReflect.Descriptor instead.
 func (*DegradedNamespace) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DegradedNamespace) GetName() string {
@@ -1381,7 +1648,7 @@ type DiskSpace struct {
 
 func (x *DiskSpace) Reset() {
 	*x = DiskSpace{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1660,7 @@ func (x *DiskSpace) String() string {
 func (*DiskSpace) ProtoMessage() {}
 
 func (x *DiskSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[18]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1673,7 @@ func (x *DiskSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpace.ProtoReflect.Descriptor instead.
 func (*DiskSpace) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DiskSpace) GetFreeBytes() uint64 {
@@ -1469,7 +1736,7 @@ type ClockStatus struct {
 
 func (x *ClockStatus) Reset() {
 	*x = ClockStatus{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[19]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1481,7 +1748,7 @@ func (x *ClockStatus) String() string {
 func (*ClockStatus) ProtoMessage() {}
 
 func (x *ClockStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[19]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1494,7 +1761,7 @@ func (x *ClockStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockStatus.ProtoReflect.Descriptor instead.
 func (*ClockStatus) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ClockStatus) GetMode() ClockStatus_Mode {
@@ -1556,7 +1823,7 @@ type NodeClock struct {
 
 func (x *NodeClock) Reset() {
 	*x = NodeClock{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[20]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1835,7 @@ func (x *NodeClock) String() string {
 func (*NodeClock) ProtoMessage() {}
 
 func (x *NodeClock) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[20]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1848,7 @@ func (x *NodeClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeClock.ProtoReflect.Descriptor instead.
 func (*NodeClock) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeClock) GetNodeId() uint64 {
@@ -1631,7 +1898,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[21]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1643,7 +1910,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[21]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1656,7 +1923,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Member) GetNodeId() uint64 {
@@ -1749,7 +2016,16 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12&\n" +
-	"\x0fconnected_at_ms\x18\a \x01(\x03R\rconnectedAtMs\"\x0e\n" +
+	"\x0fconnected_at_ms\x18\a \x01(\x03R\rconnectedAtMs\"\x17\n" +
+	"\x15RequestErasureRequest\"7\n" +
+	"\x16RequestErasureResponse\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\x04R\trequestId\"\x19\n" +
+	"\x17GetErasureStatusRequest\"\x98\x01\n" +
+	"\x18GetErasureStatusResponse\x12.\n" +
+	"\x13received_request_id\x18\x01 \x01(\x04R\x11receivedRequestId\x120\n" +
+	"\x14attempted_request_id\x18\x02 \x01(\x04R\x12attemptedRequestId\x12\x1a\n" +
+	"\bproblems\x18\x03 \x03(\tR\bproblems\"\x0e\n" +
 	"\fScrubRequest\"\x8f\x02\n" +
 	"\rScrubProgress\x12&\n" +
 	"\x0ffile_bytes_done\x18\x01 \x01(\x04R\rfileBytesDone\x12(\n" +
@@ -1761,7 +2037,7 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"corruption\x18\x06 \x01(\tR\n" +
 	"corruption\x12\x1a\n" +
 	"\brepaired\x18\a \x01(\bR\brepaired\"\x19\n" +
-	"\x17GetClusterStatusRequest\"\xc1\x06\n" +
+	"\x17GetClusterStatusRequest\"\xf4\x06\n" +
 	"\x18GetClusterStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12 \n" +
 	"\tleader_id\x18\x02 \x01(\x04H\x00R\bleaderId\x88\x01\x01\x12\x12\n" +
@@ -1785,9 +2061,16 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\x11replication_fault\x18\x12 \x01(\tR\x10replicationFault\x12\x12\n" +
 	"\x04user\x18\x19 \x01(\tR\x04user\x12L\n" +
 	"\x13degraded_namespaces\x18\x1e \x03(\v2\x1b.dwell.v1.DegradedNamespaceR\x12degradedNamespaces\x12*\n" +
-	"\x11draining_node_ids\x18\x1f \x03(\x04R\x0fdrainingNodeIdsB\f\n" +
+	"\x11draining_node_ids\x18\x1f \x03(\x04R\x0fdrainingNodeIds\x121\n" +
+	"\aarchive\x18- \x01(\v2\x17.dwell.v1.ArchiveStatusR\aarchiveB\f\n" +
 	"\n" +
-	"_leader_id\"D\n" +
+	"_leader_id\"\x97\x01\n" +
+	"\rArchiveStatus\x12/\n" +
+	"\x11recovery_point_ms\x18\x01 \x01(\x03H\x00R\x0frecoveryPointMs\x88\x01\x01\x12\x15\n" +
+	"\x06lag_ms\x18\x02 \x01(\x03R\x05lagMs\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
+	"\x04gaps\x18\x04 \x01(\x04R\x04gapsB\x14\n" +
+	"\x12_recovery_point_ms\"D\n" +
 	"\x11DegradedNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tvoter_ids\x18\x02 \x03(\x04R\bvoterIds\"\xbc\x01\n" +
@@ -1830,12 +2113,14 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\x0eClientProtocol\x12\x1f\n" +
 	"\x1bCLIENT_PROTOCOL_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14CLIENT_PROTOCOL_GRPC\x10\x01\x12\x18\n" +
-	"\x14CLIENT_PROTOCOL_AMQP\x10\x022\xa2\x03\n" +
+	"\x14CLIENT_PROTOCOL_AMQP\x10\x022\xd2\x04\n" +
 	"\aCluster\x12Y\n" +
 	"\x10GetClusterStatus\x12!.dwell.v1.GetClusterStatusRequest\x1a\".dwell.v1.GetClusterStatusResponse\x12S\n" +
 	"\x0eGetStateDigest\x12\x1f.dwell.v1.GetStateDigestRequest\x1a .dwell.v1.GetStateDigestResponse\x12S\n" +
 	"\x0eCreateSnapshot\x12\x1f.dwell.v1.CreateSnapshotRequest\x1a .dwell.v1.CreateSnapshotResponse\x12:\n" +
-	"\x05Scrub\x12\x16.dwell.v1.ScrubRequest\x1a\x17.dwell.v1.ScrubProgress0\x01\x12V\n" +
+	"\x05Scrub\x12\x16.dwell.v1.ScrubRequest\x1a\x17.dwell.v1.ScrubProgress0\x01\x12S\n" +
+	"\x0eRequestErasure\x12\x1f.dwell.v1.RequestErasureRequest\x1a .dwell.v1.RequestErasureResponse\x12Y\n" +
+	"\x10GetErasureStatus\x12!.dwell.v1.GetErasureStatusRequest\x1a\".dwell.v1.GetErasureStatusResponse\x12V\n" +
 	"\x0fListConnections\x12 .dwell.v1.ListConnectionsRequest\x1a!.dwell.v1.ListConnectionsResponse2\xf6\x01\n" +
 	"\n" +
 	"Membership\x12D\n" +
@@ -1857,7 +2142,7 @@ func file_dwell_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dwell_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_dwell_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_dwell_v1_cluster_proto_goTypes = []any{
 	(ClientProtocol)(0),              // 0: dwell.v1.ClientProtocol
 	(ClockStatus_Mode)(0),            // 1: dwell.v1.ClockStatus.Mode
@@ -1874,46 +2159,56 @@ var file_dwell_v1_cluster_proto_goTypes = []any{
 	(*ListConnectionsRequest)(nil),   // 12: dwell.v1.ListConnectionsRequest
 	(*ListConnectionsResponse)(nil),  // 13: dwell.v1.ListConnectionsResponse
 	(*ClientConnection)(nil),         // 14: dwell.v1.ClientConnection
-	(*ScrubRequest)(nil),             // 15: dwell.v1.ScrubRequest
-	(*ScrubProgress)(nil),            // 16: dwell.v1.ScrubProgress
-	(*GetClusterStatusRequest)(nil),  // 17: dwell.v1.GetClusterStatusRequest
-	(*GetClusterStatusResponse)(nil), // 18: dwell.v1.GetClusterStatusResponse
-	(*DegradedNamespace)(nil),        // 19: dwell.v1.DegradedNamespace
-	(*DiskSpace)(nil),                // 20: dwell.v1.DiskSpace
-	(*ClockStatus)(nil),              // 21: dwell.v1.ClockStatus
-	(*NodeClock)(nil),                // 22: dwell.v1.NodeClock
-	(*Member)(nil),                   // 23: dwell.v1.Member
+	(*RequestErasureRequest)(nil),    // 15: dwell.v1.RequestErasureRequest
+	(*RequestErasureResponse)(nil),   // 16: dwell.v1.RequestErasureResponse
+	(*GetErasureStatusRequest)(nil),  // 17: dwell.v1.GetErasureStatusRequest
+	(*GetErasureStatusResponse)(nil), // 18: dwell.v1.GetErasureStatusResponse
+	(*ScrubRequest)(nil),             // 19: dwell.v1.ScrubRequest
+	(*ScrubProgress)(nil),            // 20: dwell.v1.ScrubProgress
+	(*GetClusterStatusRequest)(nil),  // 21: dwell.v1.GetClusterStatusRequest
+	(*GetClusterStatusResponse)(nil), // 22: dwell.v1.GetClusterStatusResponse
+	(*ArchiveStatus)(nil),            // 23: dwell.v1.ArchiveStatus
+	(*DegradedNamespace)(nil),        // 24: dwell.v1.DegradedNamespace
+	(*DiskSpace)(nil),                // 25: dwell.v1.DiskSpace
+	(*ClockStatus)(nil),              // 26: dwell.v1.ClockStatus
+	(*NodeClock)(nil),                // 27: dwell.v1.NodeClock
+	(*Member)(nil),                   // 28: dwell.v1.Member
 }
 var file_dwell_v1_cluster_proto_depIdxs = []int32{
 	14, // 0: dwell.v1.ListConnectionsResponse.connections:type_name -> dwell.v1.ClientConnection
 	0,  // 1: dwell.v1.ClientConnection.protocol:type_name -> dwell.v1.ClientProtocol
-	23, // 2: dwell.v1.GetClusterStatusResponse.members:type_name -> dwell.v1.Member
-	21, // 3: dwell.v1.GetClusterStatusResponse.clock:type_name -> dwell.v1.ClockStatus
-	20, // 4: dwell.v1.GetClusterStatusResponse.disk:type_name -> dwell.v1.DiskSpace
-	19, // 5: dwell.v1.GetClusterStatusResponse.degraded_namespaces:type_name -> dwell.v1.DegradedNamespace
-	1,  // 6: dwell.v1.ClockStatus.mode:type_name -> dwell.v1.ClockStatus.Mode
-	22, // 7: dwell.v1.ClockStatus.nodes:type_name -> dwell.v1.NodeClock
-	17, // 8: dwell.v1.Cluster.GetClusterStatus:input_type -> dwell.v1.GetClusterStatusRequest
-	8,  // 9: dwell.v1.Cluster.GetStateDigest:input_type -> dwell.v1.GetStateDigestRequest
-	10, // 10: dwell.v1.Cluster.CreateSnapshot:input_type -> dwell.v1.CreateSnapshotRequest
-	15, // 11: dwell.v1.Cluster.Scrub:input_type -> dwell.v1.ScrubRequest
-	12, // 12: dwell.v1.Cluster.ListConnections:input_type -> dwell.v1.ListConnectionsRequest
-	2,  // 13: dwell.v1.Membership.AddMember:input_type -> dwell.v1.AddMemberRequest
-	4,  // 14: dwell.v1.Membership.RemoveMember:input_type -> dwell.v1.RemoveMemberRequest
-	6,  // 15: dwell.v1.Membership.TransferLeader:input_type -> dwell.v1.TransferLeaderRequest
-	18, // 16: dwell.v1.Cluster.GetClusterStatus:output_type -> dwell.v1.GetClusterStatusResponse
-	9,  // 17: dwell.v1.Cluster.GetStateDigest:output_type -> dwell.v1.GetStateDigestResponse
-	11, // 18: dwell.v1.Cluster.CreateSnapshot:output_type -> dwell.v1.CreateSnapshotResponse
-	16, // 19: dwell.v1.Cluster.Scrub:output_type -> dwell.v1.ScrubProgress
-	13, // 20: dwell.v1.Cluster.ListConnections:output_type -> dwell.v1.ListConnectionsResponse
-	3,  // 21: dwell.v1.Membership.AddMember:output_type -> dwell.v1.AddMemberResponse
-	5,  // 22: dwell.v1.Membership.RemoveMember:output_type -> dwell.v1.RemoveMemberResponse
-	7,  // 23: dwell.v1.Membership.TransferLeader:output_type -> dwell.v1.TransferLeaderResponse
-	16, // [16:24] is the sub-list for method output_type
-	8,  // [8:16] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	28, // 2: dwell.v1.GetClusterStatusResponse.members:type_name -> dwell.v1.Member
+	26, // 3: dwell.v1.GetClusterStatusResponse.clock:type_name -> dwell.v1.ClockStatus
+	25, // 4: dwell.v1.GetClusterStatusResponse.disk:type_name -> dwell.v1.DiskSpace
+	24, // 5: dwell.v1.GetClusterStatusResponse.degraded_namespaces:type_name -> dwell.v1.DegradedNamespace
+	23, // 6: dwell.v1.GetClusterStatusResponse.archive:type_name -> dwell.v1.ArchiveStatus
+	1,  // 7: dwell.v1.ClockStatus.mode:type_name -> dwell.v1.ClockStatus.Mode
+	27, // 8: dwell.v1.ClockStatus.nodes:type_name -> dwell.v1.NodeClock
+	21, // 9: dwell.v1.Cluster.GetClusterStatus:input_type -> dwell.v1.GetClusterStatusRequest
+	8,  // 10: dwell.v1.Cluster.GetStateDigest:input_type -> dwell.v1.GetStateDigestRequest
+	10, // 11: dwell.v1.Cluster.CreateSnapshot:input_type -> dwell.v1.CreateSnapshotRequest
+	19, // 12: dwell.v1.Cluster.Scrub:input_type -> dwell.v1.ScrubRequest
+	15, // 13: dwell.v1.Cluster.RequestErasure:input_type -> dwell.v1.RequestErasureRequest
+	17, // 14: dwell.v1.Cluster.GetErasureStatus:input_type -> dwell.v1.GetErasureStatusRequest
+	12, // 15: dwell.v1.Cluster.ListConnections:input_type -> dwell.v1.ListConnectionsRequest
+	2,  // 16: dwell.v1.Membership.AddMember:input_type -> dwell.v1.AddMemberRequest
+	4,  // 17: dwell.v1.Membership.RemoveMember:input_type -> dwell.v1.RemoveMemberRequest
+	6,  // 18: dwell.v1.Membership.TransferLeader:input_type -> dwell.v1.TransferLeaderRequest
+	22, // 19: dwell.v1.Cluster.GetClusterStatus:output_type -> dwell.v1.GetClusterStatusResponse
+	9,  // 20: dwell.v1.Cluster.GetStateDigest:output_type -> dwell.v1.GetStateDigestResponse
+	11, // 21: dwell.v1.Cluster.CreateSnapshot:output_type -> dwell.v1.CreateSnapshotResponse
+	20, // 22: dwell.v1.Cluster.Scrub:output_type -> dwell.v1.ScrubProgress
+	16, // 23: dwell.v1.Cluster.RequestErasure:output_type -> dwell.v1.RequestErasureResponse
+	18, // 24: dwell.v1.Cluster.GetErasureStatus:output_type -> dwell.v1.GetErasureStatusResponse
+	13, // 25: dwell.v1.Cluster.ListConnections:output_type -> dwell.v1.ListConnectionsResponse
+	3,  // 26: dwell.v1.Membership.AddMember:output_type -> dwell.v1.AddMemberResponse
+	5,  // 27: dwell.v1.Membership.RemoveMember:output_type -> dwell.v1.RemoveMemberResponse
+	7,  // 28: dwell.v1.Membership.TransferLeader:output_type -> dwell.v1.TransferLeaderResponse
+	19, // [19:29] is the sub-list for method output_type
+	9,  // [9:19] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_cluster_proto_init() }
@@ -1923,15 +2218,16 @@ func file_dwell_v1_cluster_proto_init() {
 	}
 	file_dwell_v1_cluster_proto_msgTypes[4].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
-	file_dwell_v1_cluster_proto_msgTypes[16].OneofWrappers = []any{}
-	file_dwell_v1_cluster_proto_msgTypes[19].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_cluster_proto_rawDesc), len(file_dwell_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   22,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -25,6 +25,8 @@ const (
 	Cluster_GetStateDigest_FullMethodName   = "/dwell.v1.Cluster/GetStateDigest"
 	Cluster_CreateSnapshot_FullMethodName   = "/dwell.v1.Cluster/CreateSnapshot"
 	Cluster_Scrub_FullMethodName            = "/dwell.v1.Cluster/Scrub"
+	Cluster_RequestErasure_FullMethodName   = "/dwell.v1.Cluster/RequestErasure"
+	Cluster_GetErasureStatus_FullMethodName = "/dwell.v1.Cluster/GetErasureStatus"
 	Cluster_ListConnections_FullMethodName  = "/dwell.v1.Cluster/ListConnections"
 )
 
@@ -32,7 +34,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Inspects and maintains a single node. Each call is handled by the node that receives it and is never forwarded.
+// Inspects and maintains a single node. Each call except `RequestErasure` is handled by the node that receives it and
+// is never forwarded.
 type ClusterClient interface {
 	// Returns the node's view of its Raft group, including the leader, the members and the log positions.
 	GetClusterStatus(ctx context.Context, in *GetClusterStatusRequest, opts ...grpc.CallOption) (*GetClusterStatusResponse, error)
@@ -66,6 +69,11 @@ type ClusterClient interface {
 	// - `UNAVAILABLE`: The replica stopped during the scrub.
 	// - `INTERNAL`: A file is unreadable.
 	Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScrubProgress], error)
+	// Asks every node to erase from its files all data that has been deleted so far, in all namespaces. Returns once the
+	// request is committed. A node that is down fulfills it when it returns.
+	RequestErasure(ctx context.Context, in *RequestErasureRequest, opts ...grpc.CallOption) (*RequestErasureResponse, error)
+	// Returns the outcome of the node's latest erasure.
+	GetErasureStatus(ctx context.Context, in *GetErasureStatusRequest, opts ...grpc.CallOption) (*GetErasureStatusResponse, error)
 	// Lists the node's open gRPC and AMQP client connections, in all namespaces, oldest first.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
 }
@@ -127,6 +135,26 @@ func (c *clusterClient) Scrub(ctx context.Context, in *ScrubRequest, opts ...grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ScrubClient = grpc.ServerStreamingClient[ScrubProgress]
 
+func (c *clusterClient) RequestErasure(ctx context.Context, in *RequestErasureRequest, opts ...grpc.CallOption) (*RequestErasureResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RequestErasureResponse)
+	err := c.cc.Invoke(ctx, Cluster_RequestErasure_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) GetErasureStatus(ctx context.Context, in *GetErasureStatusRequest, opts ...grpc.CallOption) (*GetErasureStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetErasureStatusResponse)
+	err := c.cc.Invoke(ctx, Cluster_GetErasureStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListConnectionsResponse)
@@ -141,7 +169,8 @@ func (c *clusterClient) ListConnections(ctx context.Context, in *ListConnections
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
 //
-// Inspects and maintains a single node. Each call is handled by the node that receives it and is never forwarded.
+// Inspects and maintains a single node. Each call except `RequestErasure` is handled by the node that receives it and
+// is never forwarded.
 type ClusterServer interface {
 	// Returns the node's view of its Raft group, including the leader, the members and the log positions.
 	GetClusterStatus(context.Context, *GetClusterStatusRequest) (*GetClusterStatusResponse, error)
@@ -175,6 +204,11 @@ type ClusterServer interface {
 	// - `UNAVAILABLE`: The replica stopped during the scrub.
 	// - `INTERNAL`: A file is unreadable.
 	Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubProgress]) error
+	// Asks every node to erase from its files all data that has been deleted so far, in all namespaces. Returns once the
+	// request is committed. A node that is down fulfills it when it returns.
+	RequestErasure(context.Context, *RequestErasureRequest) (*RequestErasureResponse, error)
+	// Returns the outcome of the node's latest erasure.
+	GetErasureStatus(context.Context, *GetErasureStatusRequest) (*GetErasureStatusResponse, error)
 	// Lists the node's open gRPC and AMQP client connections, in all namespaces, oldest first.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
 	mustEmbedUnimplementedClusterServer()
@@ -198,6 +232,12 @@ func (UnimplementedClusterServer) CreateSnapshot(context.Context, *CreateSnapsho
 }
 func (UnimplementedClusterServer) Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubProgress]) error {
 	return status.Error(codes.Unimplemented, "method Scrub not implemented")
+}
+func (UnimplementedClusterServer) RequestErasure(context.Context, *RequestErasureRequest) (*RequestErasureResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RequestErasure not implemented")
+}
+func (UnimplementedClusterServer) GetErasureStatus(context.Context, *GetErasureStatusRequest) (*GetErasureStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetErasureStatus not implemented")
 }
 func (UnimplementedClusterServer) ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConnections not implemented")
@@ -288,6 +328,42 @@ func _Cluster_Scrub_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_ScrubServer = grpc.ServerStreamingServer[ScrubProgress]
 
+func _Cluster_RequestErasure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RequestErasureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RequestErasure(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_RequestErasure_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RequestErasure(ctx, req.(*RequestErasureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_GetErasureStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetErasureStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).GetErasureStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_GetErasureStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).GetErasureStatus(ctx, req.(*GetErasureStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_ListConnections_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListConnectionsRequest)
 	if err := dec(in); err != nil {
@@ -324,6 +400,14 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateSnapshot",
 			Handler:    _Cluster_CreateSnapshot_Handler,
+		},
+		{
+			MethodName: "RequestErasure",
+			Handler:    _Cluster_RequestErasure_Handler,
+		},
+		{
+			MethodName: "GetErasureStatus",
+			Handler:    _Cluster_GetErasureStatus_Handler,
 		},
 		{
 			MethodName: "ListConnections",

@@ -128,7 +128,10 @@ type Namespace struct {
 	UsageHidden bool `protobuf:"varint,12,opt,name=usage_hidden,json=usageHidden,proto3" json:"usage_hidden,omitempty"`
 	// True if a deletion has started, but the nodes that have not confirmed it could still serve the namespace. The
 	// deletion completes when they confirm or are removed from the cluster.
-	Deleting      bool `protobuf:"varint,13,opt,name=deleting,proto3" json:"deleting,omitempty"`
+	Deleting bool `protobuf:"varint,13,opt,name=deleting,proto3" json:"deleting,omitempty"`
+	// True if the namespace has been restored and not yet resumed, as last reported by the leader. It is false if
+	// `leader_id` is unset. See `Namespaces.GetPauseStatus`.
+	Paused        bool `protobuf:"varint,14,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -250,6 +253,13 @@ func (x *Namespace) GetUsageHidden() bool {
 func (x *Namespace) GetDeleting() bool {
 	if x != nil {
 		return x.Deleting
+	}
+	return false
+}
+
+func (x *Namespace) GetPaused() bool {
+	if x != nil {
+		return x.Paused
 	}
 	return false
 }
@@ -475,6 +485,9 @@ type RestoreNamespaceRequest struct {
 	//
 	//	*RestoreNamespaceRequest_Begin
 	//	*RestoreNamespaceRequest_Chunk
+	//	*RestoreNamespaceRequest_Entry
+	//	*RestoreNamespaceRequest_Prefix
+	//	*RestoreNamespaceRequest_End
 	Part          isRestoreNamespaceRequest_Part `protobuf_oneof:"part"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -526,10 +539,37 @@ func (x *RestoreNamespaceRequest) GetBegin() *RestoreBegin {
 	return nil
 }
 
-func (x *RestoreNamespaceRequest) GetChunk() *BackupChunk {
+func (x *RestoreNamespaceRequest) GetChunk() []byte {
 	if x != nil {
 		if x, ok := x.Part.(*RestoreNamespaceRequest_Chunk); ok {
 			return x.Chunk
+		}
+	}
+	return nil
+}
+
+func (x *RestoreNamespaceRequest) GetEntry() []byte {
+	if x != nil {
+		if x, ok := x.Part.(*RestoreNamespaceRequest_Entry); ok {
+			return x.Entry
+		}
+	}
+	return nil
+}
+
+func (x *RestoreNamespaceRequest) GetPrefix() []byte {
+	if x != nil {
+		if x, ok := x.Part.(*RestoreNamespaceRequest_Prefix); ok {
+			return x.Prefix
+		}
+	}
+	return nil
+}
+
+func (x *RestoreNamespaceRequest) GetEnd() *RestoreEnd {
+	if x != nil {
+		if x, ok := x.Part.(*RestoreNamespaceRequest_End); ok {
+			return x.End
 		}
 	}
 	return nil
@@ -540,26 +580,47 @@ type isRestoreNamespaceRequest_Part interface {
 }
 
 type RestoreNamespaceRequest_Begin struct {
-	// The namespace settings and backup manifest, sent first.
+	// The namespace settings and the point to restore, sent first.
 	Begin *RestoreBegin `protobuf:"bytes,1,opt,name=begin,proto3,oneof"`
 }
 
 type RestoreNamespaceRequest_Chunk struct {
-	// The next chunk of a backup file.
-	Chunk *BackupChunk `protobuf:"bytes,2,opt,name=chunk,proto3,oneof"`
+	// A chunk of the base, as received from `Backups.CreateBackup`.
+	Chunk []byte `protobuf:"bytes,3,opt,name=chunk,proto3,oneof"`
+}
+
+type RestoreNamespaceRequest_Entry struct {
+	// The next archived log entry, in an internal storage format.
+	Entry []byte `protobuf:"bytes,4,opt,name=entry,proto3,oneof"`
+}
+
+type RestoreNamespaceRequest_Prefix struct {
+	// Leading bytes of the next `chunk` or `entry`, if that is too large for one message. The total is at most 64 MiB.
+	Prefix []byte `protobuf:"bytes,5,opt,name=prefix,proto3,oneof"`
+}
+
+type RestoreNamespaceRequest_End struct {
+	// The end marker, sent last.
+	End *RestoreEnd `protobuf:"bytes,6,opt,name=end,proto3,oneof"`
 }
 
 func (*RestoreNamespaceRequest_Begin) isRestoreNamespaceRequest_Part() {}
 
 func (*RestoreNamespaceRequest_Chunk) isRestoreNamespaceRequest_Part() {}
 
+func (*RestoreNamespaceRequest_Entry) isRestoreNamespaceRequest_Part() {}
+
+func (*RestoreNamespaceRequest_Prefix) isRestoreNamespaceRequest_Part() {}
+
+func (*RestoreNamespaceRequest_End) isRestoreNamespaceRequest_Part() {}
+
 // The first message in a `Namespaces.RestoreNamespace` stream.
 type RestoreBegin struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace to create.
 	Namespace *CreateNamespaceRequest `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The manifest from `BackupBegin.manifest`.
-	Manifest      []byte `protobuf:"bytes,2,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	// The point to restore.
+	Point         *RestorePoint `protobuf:"bytes,3,opt,name=point,proto3" json:"point,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,11 +662,112 @@ func (x *RestoreBegin) GetNamespace() *CreateNamespaceRequest {
 	return nil
 }
 
-func (x *RestoreBegin) GetManifest() []byte {
+func (x *RestoreBegin) GetPoint() *RestorePoint {
 	if x != nil {
-		return x.Manifest
+		return x.Point
 	}
 	return nil
+}
+
+// The point in a namespace's history to restore.
+type RestorePoint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index of the last log entry that the base includes.
+	BaseIndex uint64 `protobuf:"varint,1,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"`
+	// The cluster time before which every confirmed write is included, in milliseconds since the Unix epoch.
+	RecoveryPointMs uint64 `protobuf:"varint,2,opt,name=recovery_point_ms,json=recoveryPointMs,proto3" json:"recovery_point_ms,omitempty"`
+	// If set, replay stops before the first entry that was proposed after this cluster time.
+	UntilMs       *uint64 `protobuf:"varint,3,opt,name=until_ms,json=untilMs,proto3,oneof" json:"until_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestorePoint) Reset() {
+	*x = RestorePoint{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestorePoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestorePoint) ProtoMessage() {}
+
+func (x *RestorePoint) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestorePoint.ProtoReflect.Descriptor instead.
+func (*RestorePoint) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RestorePoint) GetBaseIndex() uint64 {
+	if x != nil {
+		return x.BaseIndex
+	}
+	return 0
+}
+
+func (x *RestorePoint) GetRecoveryPointMs() uint64 {
+	if x != nil {
+		return x.RecoveryPointMs
+	}
+	return 0
+}
+
+func (x *RestorePoint) GetUntilMs() uint64 {
+	if x != nil && x.UntilMs != nil {
+		return *x.UntilMs
+	}
+	return 0
+}
+
+// The marker that ends a complete `Namespaces.RestoreNamespace` stream.
+type RestoreEnd struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreEnd) Reset() {
+	*x = RestoreEnd{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreEnd) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreEnd) ProtoMessage() {}
+
+func (x *RestoreEnd) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreEnd.ProtoReflect.Descriptor instead.
+func (*RestoreEnd) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{8}
 }
 
 // Request message for `Namespaces.UpdateNamespace`.
@@ -629,7 +791,7 @@ type UpdateNamespaceRequest struct {
 
 func (x *UpdateNamespaceRequest) Reset() {
 	*x = UpdateNamespaceRequest{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[7]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +803,7 @@ func (x *UpdateNamespaceRequest) String() string {
 func (*UpdateNamespaceRequest) ProtoMessage() {}
 
 func (x *UpdateNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[7]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,7 +816,7 @@ func (x *UpdateNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{7}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UpdateNamespaceRequest) GetName() string {
@@ -710,7 +872,7 @@ type UpdateNamespaceResponse struct {
 
 func (x *UpdateNamespaceResponse) Reset() {
 	*x = UpdateNamespaceResponse{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[8]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +884,7 @@ func (x *UpdateNamespaceResponse) String() string {
 func (*UpdateNamespaceResponse) ProtoMessage() {}
 
 func (x *UpdateNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[8]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +897,7 @@ func (x *UpdateNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{8}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UpdateNamespaceResponse) GetNamespace() *Namespace {
@@ -756,7 +918,7 @@ type DeleteNamespaceRequest struct {
 
 func (x *DeleteNamespaceRequest) Reset() {
 	*x = DeleteNamespaceRequest{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[9]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +930,7 @@ func (x *DeleteNamespaceRequest) String() string {
 func (*DeleteNamespaceRequest) ProtoMessage() {}
 
 func (x *DeleteNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[9]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +943,7 @@ func (x *DeleteNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{9}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeleteNamespaceRequest) GetName() string {
@@ -802,7 +964,7 @@ type DeleteNamespaceResponse struct {
 
 func (x *DeleteNamespaceResponse) Reset() {
 	*x = DeleteNamespaceResponse{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[10]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -814,7 +976,7 @@ func (x *DeleteNamespaceResponse) String() string {
 func (*DeleteNamespaceResponse) ProtoMessage() {}
 
 func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[10]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -827,7 +989,7 @@ func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteNamespaceResponse) GetDeleted() bool {
@@ -848,7 +1010,7 @@ type DescribeNamespaceRequest struct {
 
 func (x *DescribeNamespaceRequest) Reset() {
 	*x = DescribeNamespaceRequest{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[11]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +1022,7 @@ func (x *DescribeNamespaceRequest) String() string {
 func (*DescribeNamespaceRequest) ProtoMessage() {}
 
 func (x *DescribeNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[11]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +1035,7 @@ func (x *DescribeNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*DescribeNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DescribeNamespaceRequest) GetName() string {
@@ -894,7 +1056,7 @@ type DescribeNamespaceResponse struct {
 
 func (x *DescribeNamespaceResponse) Reset() {
 	*x = DescribeNamespaceResponse{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[12]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -906,7 +1068,7 @@ func (x *DescribeNamespaceResponse) String() string {
 func (*DescribeNamespaceResponse) ProtoMessage() {}
 
 func (x *DescribeNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[12]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -919,7 +1081,7 @@ func (x *DescribeNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*DescribeNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DescribeNamespaceResponse) GetNamespace() *Namespace {
@@ -942,7 +1104,7 @@ type ListNamespacesRequest struct {
 
 func (x *ListNamespacesRequest) Reset() {
 	*x = ListNamespacesRequest{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[13]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -954,7 +1116,7 @@ func (x *ListNamespacesRequest) String() string {
 func (*ListNamespacesRequest) ProtoMessage() {}
 
 func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[13]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -967,7 +1129,7 @@ func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*ListNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListNamespacesRequest) GetPageSize() uint32 {
@@ -997,7 +1159,7 @@ type ListNamespacesResponse struct {
 
 func (x *ListNamespacesResponse) Reset() {
 	*x = ListNamespacesResponse{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[14]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1171,7 @@ func (x *ListNamespacesResponse) String() string {
 func (*ListNamespacesResponse) ProtoMessage() {}
 
 func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[14]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1184,7 @@ func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*ListNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListNamespacesResponse) GetNamespaces() []*Namespace {
@@ -1039,6 +1201,255 @@ func (x *ListNamespacesResponse) GetNextPageToken() string {
 	return ""
 }
 
+// The recovery point of a paused namespace, and the work that is overdue in it. The counts cover the queues and
+// schedules that the caller may list.
+type PauseStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cluster time before which every confirmed change was restored, in milliseconds since the Unix epoch.
+	RecoveryPointMs int64 `protobuf:"varint,1,opt,name=recovery_point_ms,json=recoveryPointMs,proto3" json:"recovery_point_ms,omitempty"`
+	// The number of messages whose due time has passed, except failed and retained ones.
+	MessagesDue uint64 `protobuf:"varint,2,opt,name=messages_due,json=messagesDue,proto3" json:"messages_due,omitempty"`
+	// The number of messages whose expiry time has passed. They expire when the namespace resumes.
+	MessagesExpiring uint64 `protobuf:"varint,3,opt,name=messages_expiring,json=messagesExpiring,proto3" json:"messages_expiring,omitempty"`
+	// The number of schedules that have missed at least one due time.
+	SchedulesDue uint64 `protobuf:"varint,4,opt,name=schedules_due,json=schedulesDue,proto3" json:"schedules_due,omitempty"`
+	// False if there were too many messages to count them all.
+	Exact         bool `protobuf:"varint,5,opt,name=exact,proto3" json:"exact,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PauseStatus) Reset() {
+	*x = PauseStatus{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PauseStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PauseStatus) ProtoMessage() {}
+
+func (x *PauseStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PauseStatus.ProtoReflect.Descriptor instead.
+func (*PauseStatus) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *PauseStatus) GetRecoveryPointMs() int64 {
+	if x != nil {
+		return x.RecoveryPointMs
+	}
+	return 0
+}
+
+func (x *PauseStatus) GetMessagesDue() uint64 {
+	if x != nil {
+		return x.MessagesDue
+	}
+	return 0
+}
+
+func (x *PauseStatus) GetMessagesExpiring() uint64 {
+	if x != nil {
+		return x.MessagesExpiring
+	}
+	return 0
+}
+
+func (x *PauseStatus) GetSchedulesDue() uint64 {
+	if x != nil {
+		return x.SchedulesDue
+	}
+	return 0
+}
+
+func (x *PauseStatus) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
+// Request message for `Namespaces.GetPauseStatus`.
+type GetPauseStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPauseStatusRequest) Reset() {
+	*x = GetPauseStatusRequest{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPauseStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPauseStatusRequest) ProtoMessage() {}
+
+func (x *GetPauseStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPauseStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetPauseStatusRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{18}
+}
+
+// Response message for `Namespaces.GetPauseStatus`.
+type GetPauseStatusResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unset if the namespace is running.
+	Pause         *PauseStatus `protobuf:"bytes,1,opt,name=pause,proto3" json:"pause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPauseStatusResponse) Reset() {
+	*x = GetPauseStatusResponse{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPauseStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPauseStatusResponse) ProtoMessage() {}
+
+func (x *GetPauseStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPauseStatusResponse.ProtoReflect.Descriptor instead.
+func (*GetPauseStatusResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *GetPauseStatusResponse) GetPause() *PauseStatus {
+	if x != nil {
+		return x.Pause
+	}
+	return nil
+}
+
+// Request message for `Namespaces.ResumeNamespace`.
+type ResumeNamespaceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeNamespaceRequest) Reset() {
+	*x = ResumeNamespaceRequest{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeNamespaceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeNamespaceRequest) ProtoMessage() {}
+
+func (x *ResumeNamespaceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeNamespaceRequest.ProtoReflect.Descriptor instead.
+func (*ResumeNamespaceRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{20}
+}
+
+// Response message for `Namespaces.ResumeNamespace`.
+type ResumeNamespaceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the namespace was not paused.
+	Resumed       bool `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeNamespaceResponse) Reset() {
+	*x = ResumeNamespaceResponse{}
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeNamespaceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeNamespaceResponse) ProtoMessage() {}
+
+func (x *ResumeNamespaceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeNamespaceResponse.ProtoReflect.Descriptor instead.
+func (*ResumeNamespaceResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ResumeNamespaceResponse) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
+	}
+	return false
+}
+
 // Request message for `Namespaces.DrainNode`.
 type DrainNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1052,7 +1463,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[15]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1475,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[15]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1488,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DrainNodeRequest) GetNodeId() uint64 {
@@ -1105,7 +1516,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[16]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1528,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[16]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1541,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DrainNodeResponse) GetReplicas() uint32 {
@@ -1149,7 +1560,7 @@ type GetPlacementRequest struct {
 
 func (x *GetPlacementRequest) Reset() {
 	*x = GetPlacementRequest{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[17]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1572,7 @@ func (x *GetPlacementRequest) String() string {
 func (*GetPlacementRequest) ProtoMessage() {}
 
 func (x *GetPlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[17]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1585,7 @@ func (x *GetPlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPlacementRequest.ProtoReflect.Descriptor instead.
 func (*GetPlacementRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{24}
 }
 
 // Response message for `Namespaces.GetPlacement`.
@@ -1190,7 +1601,7 @@ type GetPlacementResponse struct {
 
 func (x *GetPlacementResponse) Reset() {
 	*x = GetPlacementResponse{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[18]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1613,7 @@ func (x *GetPlacementResponse) String() string {
 func (*GetPlacementResponse) ProtoMessage() {}
 
 func (x *GetPlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[18]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1626,7 @@ func (x *GetPlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPlacementResponse.ProtoReflect.Descriptor instead.
 func (*GetPlacementResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetPlacementResponse) GetNodes() []*PlacedNode {
@@ -1255,7 +1666,7 @@ type PlacedNode struct {
 
 func (x *PlacedNode) Reset() {
 	*x = PlacedNode{}
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[19]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1678,7 @@ func (x *PlacedNode) String() string {
 func (*PlacedNode) ProtoMessage() {}
 
 func (x *PlacedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_namespaces_proto_msgTypes[19]
+	mi := &file_dwell_v1_namespaces_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1691,7 @@ func (x *PlacedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedNode.ProtoReflect.Descriptor instead.
 func (*PlacedNode) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_namespaces_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PlacedNode) GetNodeId() uint64 {
@@ -1336,12 +1747,12 @@ var File_dwell_v1_namespaces_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\n" +
-	"\x19dwell/v1/namespaces.proto\x12\bdwell.v1\x1a\x16dwell/v1/backups.proto\"t\n" +
+	"\x19dwell/v1/namespaces.proto\x12\bdwell.v1\"t\n" +
 	"\x06Quotas\x12\x16\n" +
 	"\x06queues\x18\x01 \x01(\x04R\x06queues\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12 \n" +
-	"\vconnections\x18\x04 \x01(\x04R\vconnections\"\x8e\x03\n" +
+	"\vconnections\x18\x04 \x01(\x04R\vconnections\"\xa6\x03\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\x12\x1a\n" +
@@ -1356,7 +1767,8 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	" \x01(\x04R\x05bytes\x12\"\n" +
 	"\x04move\x18\v \x01(\v2\x0e.dwell.v1.MoveR\x04move\x12!\n" +
 	"\fusage_hidden\x18\f \x01(\bR\vusageHidden\x12\x1a\n" +
-	"\bdeleting\x18\r \x01(\bR\bdeletingB\f\n" +
+	"\bdeleting\x18\r \x01(\bR\bdeleting\x12\x16\n" +
+	"\x06paused\x18\x0e \x01(\bR\x06pausedB\f\n" +
 	"\n" +
 	"_leader_id\"\xb1\x01\n" +
 	"\x04Move\x12\x1c\n" +
@@ -1373,14 +1785,25 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\x06quotas\x18\x04 \x01(\v2\x10.dwell.v1.QuotasR\x06quotas\"f\n" +
 	"\x17CreateNamespaceResponse\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.dwell.v1.NamespaceR\tnamespace\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\"\x80\x01\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\xcb\x01\n" +
 	"\x17RestoreNamespaceRequest\x12.\n" +
-	"\x05begin\x18\x01 \x01(\v2\x16.dwell.v1.RestoreBeginH\x00R\x05begin\x12-\n" +
-	"\x05chunk\x18\x02 \x01(\v2\x15.dwell.v1.BackupChunkH\x00R\x05chunkB\x06\n" +
-	"\x04part\"j\n" +
+	"\x05begin\x18\x01 \x01(\v2\x16.dwell.v1.RestoreBeginH\x00R\x05begin\x12\x16\n" +
+	"\x05chunk\x18\x03 \x01(\fH\x00R\x05chunk\x12\x16\n" +
+	"\x05entry\x18\x04 \x01(\fH\x00R\x05entry\x12\x18\n" +
+	"\x06prefix\x18\x05 \x01(\fH\x00R\x06prefix\x12(\n" +
+	"\x03end\x18\x06 \x01(\v2\x14.dwell.v1.RestoreEndH\x00R\x03endB\x06\n" +
+	"\x04partJ\x04\b\x02\x10\x03\"\x82\x01\n" +
 	"\fRestoreBegin\x12>\n" +
-	"\tnamespace\x18\x01 \x01(\v2 .dwell.v1.CreateNamespaceRequestR\tnamespace\x12\x1a\n" +
-	"\bmanifest\x18\x02 \x01(\fR\bmanifest\"\xb8\x02\n" +
+	"\tnamespace\x18\x01 \x01(\v2 .dwell.v1.CreateNamespaceRequestR\tnamespace\x12,\n" +
+	"\x05point\x18\x03 \x01(\v2\x16.dwell.v1.RestorePointR\x05pointJ\x04\b\x02\x10\x03\"\x86\x01\n" +
+	"\fRestorePoint\x12\x1d\n" +
+	"\n" +
+	"base_index\x18\x01 \x01(\x04R\tbaseIndex\x12*\n" +
+	"\x11recovery_point_ms\x18\x02 \x01(\x04R\x0frecoveryPointMs\x12\x1e\n" +
+	"\buntil_ms\x18\x03 \x01(\x04H\x00R\auntilMs\x88\x01\x01B\v\n" +
+	"\t_until_ms\"\f\n" +
+	"\n" +
+	"RestoreEnd\"\xb8\x02\n" +
 	"\x16UpdateNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\breplicas\x18\x02 \x01(\rH\x00R\breplicas\x88\x01\x01\x12\"\n" +
@@ -1413,7 +1836,19 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\v2\x13.dwell.v1.NamespaceR\n" +
 	"namespaces\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"C\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc4\x01\n" +
+	"\vPauseStatus\x12*\n" +
+	"\x11recovery_point_ms\x18\x01 \x01(\x03R\x0frecoveryPointMs\x12!\n" +
+	"\fmessages_due\x18\x02 \x01(\x04R\vmessagesDue\x12+\n" +
+	"\x11messages_expiring\x18\x03 \x01(\x04R\x10messagesExpiring\x12#\n" +
+	"\rschedules_due\x18\x04 \x01(\x04R\fschedulesDue\x12\x14\n" +
+	"\x05exact\x18\x05 \x01(\bR\x05exact\"\x17\n" +
+	"\x15GetPauseStatusRequest\"E\n" +
+	"\x16GetPauseStatusResponse\x12+\n" +
+	"\x05pause\x18\x01 \x01(\v2\x15.dwell.v1.PauseStatusR\x05pause\"\x18\n" +
+	"\x16ResumeNamespaceRequest\"3\n" +
+	"\x17ResumeNamespaceResponse\x12\x18\n" +
+	"\aresumed\x18\x01 \x01(\bR\aresumed\"C\n" +
 	"\x10DrainNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"/\n" +
@@ -1431,7 +1866,7 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x12\x1a\n" +
 	"\breplicas\x18\x05 \x01(\rR\breplicas\x12\x18\n" +
 	"\aleaders\x18\x06 \x01(\rR\aleaders\x12\x14\n" +
-	"\x05bytes\x18\a \x01(\x04R\x05bytes2\xb8\x05\n" +
+	"\x05bytes\x18\a \x01(\x04R\x05bytes2\xe5\x06\n" +
 	"\n" +
 	"Namespaces\x12V\n" +
 	"\x0fCreateNamespace\x12 .dwell.v1.CreateNamespaceRequest\x1a!.dwell.v1.CreateNamespaceResponse\x12Z\n" +
@@ -1439,7 +1874,9 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\x0fUpdateNamespace\x12 .dwell.v1.UpdateNamespaceRequest\x1a!.dwell.v1.UpdateNamespaceResponse\x12V\n" +
 	"\x0fDeleteNamespace\x12 .dwell.v1.DeleteNamespaceRequest\x1a!.dwell.v1.DeleteNamespaceResponse\x12\\\n" +
 	"\x11DescribeNamespace\x12\".dwell.v1.DescribeNamespaceRequest\x1a#.dwell.v1.DescribeNamespaceResponse\x12S\n" +
-	"\x0eListNamespaces\x12\x1f.dwell.v1.ListNamespacesRequest\x1a .dwell.v1.ListNamespacesResponse\x12D\n" +
+	"\x0eListNamespaces\x12\x1f.dwell.v1.ListNamespacesRequest\x1a .dwell.v1.ListNamespacesResponse\x12S\n" +
+	"\x0eGetPauseStatus\x12\x1f.dwell.v1.GetPauseStatusRequest\x1a .dwell.v1.GetPauseStatusResponse\x12V\n" +
+	"\x0fResumeNamespace\x12 .dwell.v1.ResumeNamespaceRequest\x1a!.dwell.v1.ResumeNamespaceResponse\x12D\n" +
 	"\tDrainNode\x12\x1a.dwell.v1.DrainNodeRequest\x1a\x1b.dwell.v1.DrainNodeResponse\x12M\n" +
 	"\fGetPlacement\x12\x1d.dwell.v1.GetPlacementRequest\x1a\x1e.dwell.v1.GetPlacementResponseB}\n" +
 	"\fcom.dwell.v1B\x0fNamespacesProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
@@ -1456,7 +1893,7 @@ func file_dwell_v1_namespaces_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_namespaces_proto_rawDescData
 }
 
-var file_dwell_v1_namespaces_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_dwell_v1_namespaces_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_dwell_v1_namespaces_proto_goTypes = []any{
 	(*Quotas)(nil),                    // 0: dwell.v1.Quotas
 	(*Namespace)(nil),                 // 1: dwell.v1.Namespace
@@ -1465,20 +1902,26 @@ var file_dwell_v1_namespaces_proto_goTypes = []any{
 	(*CreateNamespaceResponse)(nil),   // 4: dwell.v1.CreateNamespaceResponse
 	(*RestoreNamespaceRequest)(nil),   // 5: dwell.v1.RestoreNamespaceRequest
 	(*RestoreBegin)(nil),              // 6: dwell.v1.RestoreBegin
-	(*UpdateNamespaceRequest)(nil),    // 7: dwell.v1.UpdateNamespaceRequest
-	(*UpdateNamespaceResponse)(nil),   // 8: dwell.v1.UpdateNamespaceResponse
-	(*DeleteNamespaceRequest)(nil),    // 9: dwell.v1.DeleteNamespaceRequest
-	(*DeleteNamespaceResponse)(nil),   // 10: dwell.v1.DeleteNamespaceResponse
-	(*DescribeNamespaceRequest)(nil),  // 11: dwell.v1.DescribeNamespaceRequest
-	(*DescribeNamespaceResponse)(nil), // 12: dwell.v1.DescribeNamespaceResponse
-	(*ListNamespacesRequest)(nil),     // 13: dwell.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),    // 14: dwell.v1.ListNamespacesResponse
-	(*DrainNodeRequest)(nil),          // 15: dwell.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),         // 16: dwell.v1.DrainNodeResponse
-	(*GetPlacementRequest)(nil),       // 17: dwell.v1.GetPlacementRequest
-	(*GetPlacementResponse)(nil),      // 18: dwell.v1.GetPlacementResponse
-	(*PlacedNode)(nil),                // 19: dwell.v1.PlacedNode
-	(*BackupChunk)(nil),               // 20: dwell.v1.BackupChunk
+	(*RestorePoint)(nil),              // 7: dwell.v1.RestorePoint
+	(*RestoreEnd)(nil),                // 8: dwell.v1.RestoreEnd
+	(*UpdateNamespaceRequest)(nil),    // 9: dwell.v1.UpdateNamespaceRequest
+	(*UpdateNamespaceResponse)(nil),   // 10: dwell.v1.UpdateNamespaceResponse
+	(*DeleteNamespaceRequest)(nil),    // 11: dwell.v1.DeleteNamespaceRequest
+	(*DeleteNamespaceResponse)(nil),   // 12: dwell.v1.DeleteNamespaceResponse
+	(*DescribeNamespaceRequest)(nil),  // 13: dwell.v1.DescribeNamespaceRequest
+	(*DescribeNamespaceResponse)(nil), // 14: dwell.v1.DescribeNamespaceResponse
+	(*ListNamespacesRequest)(nil),     // 15: dwell.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),    // 16: dwell.v1.ListNamespacesResponse
+	(*PauseStatus)(nil),               // 17: dwell.v1.PauseStatus
+	(*GetPauseStatusRequest)(nil),     // 18: dwell.v1.GetPauseStatusRequest
+	(*GetPauseStatusResponse)(nil),    // 19: dwell.v1.GetPauseStatusResponse
+	(*ResumeNamespaceRequest)(nil),    // 20: dwell.v1.ResumeNamespaceRequest
+	(*ResumeNamespaceResponse)(nil),   // 21: dwell.v1.ResumeNamespaceResponse
+	(*DrainNodeRequest)(nil),          // 22: dwell.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),         // 23: dwell.v1.DrainNodeResponse
+	(*GetPlacementRequest)(nil),       // 24: dwell.v1.GetPlacementRequest
+	(*GetPlacementResponse)(nil),      // 25: dwell.v1.GetPlacementResponse
+	(*PlacedNode)(nil),                // 26: dwell.v1.PlacedNode
 }
 var file_dwell_v1_namespaces_proto_depIdxs = []int32{
 	0,  // 0: dwell.v1.Namespace.quotas:type_name -> dwell.v1.Quotas
@@ -1486,34 +1929,40 @@ var file_dwell_v1_namespaces_proto_depIdxs = []int32{
 	0,  // 2: dwell.v1.CreateNamespaceRequest.quotas:type_name -> dwell.v1.Quotas
 	1,  // 3: dwell.v1.CreateNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
 	6,  // 4: dwell.v1.RestoreNamespaceRequest.begin:type_name -> dwell.v1.RestoreBegin
-	20, // 5: dwell.v1.RestoreNamespaceRequest.chunk:type_name -> dwell.v1.BackupChunk
+	8,  // 5: dwell.v1.RestoreNamespaceRequest.end:type_name -> dwell.v1.RestoreEnd
 	3,  // 6: dwell.v1.RestoreBegin.namespace:type_name -> dwell.v1.CreateNamespaceRequest
-	1,  // 7: dwell.v1.UpdateNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
-	1,  // 8: dwell.v1.DescribeNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
-	1,  // 9: dwell.v1.ListNamespacesResponse.namespaces:type_name -> dwell.v1.Namespace
-	19, // 10: dwell.v1.GetPlacementResponse.nodes:type_name -> dwell.v1.PlacedNode
-	2,  // 11: dwell.v1.GetPlacementResponse.moves:type_name -> dwell.v1.Move
-	3,  // 12: dwell.v1.Namespaces.CreateNamespace:input_type -> dwell.v1.CreateNamespaceRequest
-	5,  // 13: dwell.v1.Namespaces.RestoreNamespace:input_type -> dwell.v1.RestoreNamespaceRequest
-	7,  // 14: dwell.v1.Namespaces.UpdateNamespace:input_type -> dwell.v1.UpdateNamespaceRequest
-	9,  // 15: dwell.v1.Namespaces.DeleteNamespace:input_type -> dwell.v1.DeleteNamespaceRequest
-	11, // 16: dwell.v1.Namespaces.DescribeNamespace:input_type -> dwell.v1.DescribeNamespaceRequest
-	13, // 17: dwell.v1.Namespaces.ListNamespaces:input_type -> dwell.v1.ListNamespacesRequest
-	15, // 18: dwell.v1.Namespaces.DrainNode:input_type -> dwell.v1.DrainNodeRequest
-	17, // 19: dwell.v1.Namespaces.GetPlacement:input_type -> dwell.v1.GetPlacementRequest
-	4,  // 20: dwell.v1.Namespaces.CreateNamespace:output_type -> dwell.v1.CreateNamespaceResponse
-	4,  // 21: dwell.v1.Namespaces.RestoreNamespace:output_type -> dwell.v1.CreateNamespaceResponse
-	8,  // 22: dwell.v1.Namespaces.UpdateNamespace:output_type -> dwell.v1.UpdateNamespaceResponse
-	10, // 23: dwell.v1.Namespaces.DeleteNamespace:output_type -> dwell.v1.DeleteNamespaceResponse
-	12, // 24: dwell.v1.Namespaces.DescribeNamespace:output_type -> dwell.v1.DescribeNamespaceResponse
-	14, // 25: dwell.v1.Namespaces.ListNamespaces:output_type -> dwell.v1.ListNamespacesResponse
-	16, // 26: dwell.v1.Namespaces.DrainNode:output_type -> dwell.v1.DrainNodeResponse
-	18, // 27: dwell.v1.Namespaces.GetPlacement:output_type -> dwell.v1.GetPlacementResponse
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	7,  // 7: dwell.v1.RestoreBegin.point:type_name -> dwell.v1.RestorePoint
+	1,  // 8: dwell.v1.UpdateNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
+	1,  // 9: dwell.v1.DescribeNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
+	1,  // 10: dwell.v1.ListNamespacesResponse.namespaces:type_name -> dwell.v1.Namespace
+	17, // 11: dwell.v1.GetPauseStatusResponse.pause:type_name -> dwell.v1.PauseStatus
+	26, // 12: dwell.v1.GetPlacementResponse.nodes:type_name -> dwell.v1.PlacedNode
+	2,  // 13: dwell.v1.GetPlacementResponse.moves:type_name -> dwell.v1.Move
+	3,  // 14: dwell.v1.Namespaces.CreateNamespace:input_type -> dwell.v1.CreateNamespaceRequest
+	5,  // 15: dwell.v1.Namespaces.RestoreNamespace:input_type -> dwell.v1.RestoreNamespaceRequest
+	9,  // 16: dwell.v1.Namespaces.UpdateNamespace:input_type -> dwell.v1.UpdateNamespaceRequest
+	11, // 17: dwell.v1.Namespaces.DeleteNamespace:input_type -> dwell.v1.DeleteNamespaceRequest
+	13, // 18: dwell.v1.Namespaces.DescribeNamespace:input_type -> dwell.v1.DescribeNamespaceRequest
+	15, // 19: dwell.v1.Namespaces.ListNamespaces:input_type -> dwell.v1.ListNamespacesRequest
+	18, // 20: dwell.v1.Namespaces.GetPauseStatus:input_type -> dwell.v1.GetPauseStatusRequest
+	20, // 21: dwell.v1.Namespaces.ResumeNamespace:input_type -> dwell.v1.ResumeNamespaceRequest
+	22, // 22: dwell.v1.Namespaces.DrainNode:input_type -> dwell.v1.DrainNodeRequest
+	24, // 23: dwell.v1.Namespaces.GetPlacement:input_type -> dwell.v1.GetPlacementRequest
+	4,  // 24: dwell.v1.Namespaces.CreateNamespace:output_type -> dwell.v1.CreateNamespaceResponse
+	4,  // 25: dwell.v1.Namespaces.RestoreNamespace:output_type -> dwell.v1.CreateNamespaceResponse
+	10, // 26: dwell.v1.Namespaces.UpdateNamespace:output_type -> dwell.v1.UpdateNamespaceResponse
+	12, // 27: dwell.v1.Namespaces.DeleteNamespace:output_type -> dwell.v1.DeleteNamespaceResponse
+	14, // 28: dwell.v1.Namespaces.DescribeNamespace:output_type -> dwell.v1.DescribeNamespaceResponse
+	16, // 29: dwell.v1.Namespaces.ListNamespaces:output_type -> dwell.v1.ListNamespacesResponse
+	19, // 30: dwell.v1.Namespaces.GetPauseStatus:output_type -> dwell.v1.GetPauseStatusResponse
+	21, // 31: dwell.v1.Namespaces.ResumeNamespace:output_type -> dwell.v1.ResumeNamespaceResponse
+	23, // 32: dwell.v1.Namespaces.DrainNode:output_type -> dwell.v1.DrainNodeResponse
+	25, // 33: dwell.v1.Namespaces.GetPlacement:output_type -> dwell.v1.GetPlacementResponse
+	24, // [24:34] is the sub-list for method output_type
+	14, // [14:24] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_namespaces_proto_init() }
@@ -1521,21 +1970,24 @@ func file_dwell_v1_namespaces_proto_init() {
 	if File_dwell_v1_namespaces_proto != nil {
 		return
 	}
-	file_dwell_v1_backups_proto_init()
 	file_dwell_v1_namespaces_proto_msgTypes[1].OneofWrappers = []any{}
 	file_dwell_v1_namespaces_proto_msgTypes[2].OneofWrappers = []any{}
 	file_dwell_v1_namespaces_proto_msgTypes[5].OneofWrappers = []any{
 		(*RestoreNamespaceRequest_Begin)(nil),
 		(*RestoreNamespaceRequest_Chunk)(nil),
+		(*RestoreNamespaceRequest_Entry)(nil),
+		(*RestoreNamespaceRequest_Prefix)(nil),
+		(*RestoreNamespaceRequest_End)(nil),
 	}
 	file_dwell_v1_namespaces_proto_msgTypes[7].OneofWrappers = []any{}
+	file_dwell_v1_namespaces_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_namespaces_proto_rawDesc), len(file_dwell_v1_namespaces_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

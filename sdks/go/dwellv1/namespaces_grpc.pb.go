@@ -27,6 +27,8 @@ const (
 	Namespaces_DeleteNamespace_FullMethodName   = "/dwell.v1.Namespaces/DeleteNamespace"
 	Namespaces_DescribeNamespace_FullMethodName = "/dwell.v1.Namespaces/DescribeNamespace"
 	Namespaces_ListNamespaces_FullMethodName    = "/dwell.v1.Namespaces/ListNamespaces"
+	Namespaces_GetPauseStatus_FullMethodName    = "/dwell.v1.Namespaces/GetPauseStatus"
+	Namespaces_ResumeNamespace_FullMethodName   = "/dwell.v1.Namespaces/ResumeNamespace"
 	Namespaces_DrainNode_FullMethodName         = "/dwell.v1.Namespaces/DrainNode"
 	Namespaces_GetPlacement_FullMethodName      = "/dwell.v1.Namespaces/GetPlacement"
 )
@@ -40,7 +42,8 @@ const (
 // A namespace is a Raft group with its own queues, exchanges and schedules. Calls to other services select a namespace
 // with the `dwell-namespace` metadata, which defaults to `default`.
 //
-// Any node accepts calls to this service and forwards them to the cluster leader, regardless of the namespace.
+// Any node accepts calls to this service and forwards them to the cluster leader, regardless of the namespace. The
+// exceptions are `GetPauseStatus` and `ResumeNamespace`, which go to the leader of the selected namespace.
 //
 // Errors:
 //
@@ -58,10 +61,10 @@ type NamespacesClient interface {
 	//     support namespaces.
 	//   - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
 	CreateNamespace(ctx context.Context, in *CreateNamespaceRequest, opts ...grpc.CallOption) (*CreateNamespaceResponse, error)
-	// Creates a namespace from a backup. Users and permissions are not restored.
+	// Creates a paused namespace from a backup or an archive. Users and permissions are not restored.
 	//
-	// Send `begin`, followed by the file chunks as received from `Backups.CreateBackup`. Nothing changes until the last
-	// chunk arrives. The call returns once the namespace accepts calls on one node. Use `DescribeNamespace` to monitor
+	// Send `begin`, the chunks of the base, any log entries that follow it, and `end`. Nothing changes until `end`
+	// arrives. The call returns once the namespace accepts calls on one node. Use `DescribeNamespace` to monitor
 	// the creation of the other replicas.
 	//
 	// The errors of `CreateNamespace` apply in addition to those below.
@@ -69,10 +72,10 @@ type NamespacesClient interface {
 	// Errors:
 	//
 	// - `ALREADY_EXISTS`: A namespace with this name exists, regardless of its settings.
-	// - `INVALID_ARGUMENT`: The files are incomplete or corrupt.
+	// - `INVALID_ARGUMENT`: The upload is incomplete or corrupt.
 	// - `FAILED_PRECONDITION`: The backup is from a newer version, or its timestamp is in the future.
 	// - `RESOURCE_EXHAUSTED`: A resource limit (watermark) has been reached.
-	// - `DEADLINE_EXCEEDED`: No chunk arrived for one minute.
+	// - `DEADLINE_EXCEEDED`: No request arrived for one minute.
 	RestoreNamespace(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[RestoreNamespaceRequest, CreateNamespaceResponse], error)
 	// Updates the fields that are set in the request. Replicas are added or removed in the background, one at a time.
 	//
@@ -94,6 +97,13 @@ type NamespacesClient interface {
 	// Lists namespaces, including `default`, ordered by name. Users other than administrators see only `default` and the
 	// namespaces in which they have a permission.
 	ListNamespaces(ctx context.Context, in *ListNamespacesRequest, opts ...grpc.CallOption) (*ListNamespacesResponse, error)
+	// Returns whether the namespace that the `dwell-namespace` metadata selects is paused, and what is overdue in it.
+	//
+	// A restored namespace starts paused. It delivers no messages, fires no schedules and lets nothing expire. Messages
+	// can still be published, inspected, recalled and rescheduled.
+	GetPauseStatus(ctx context.Context, in *GetPauseStatusRequest, opts ...grpc.CallOption) (*GetPauseStatusResponse, error)
+	// Resumes the namespace that the `dwell-namespace` metadata selects. Also succeeds if it is not paused.
+	ResumeNamespace(ctx context.Context, in *ResumeNamespaceRequest, opts ...grpc.CallOption) (*ResumeNamespaceResponse, error)
 	// Starts draining a node or cancels a drain. The call returns immediately. Draining moves all replicas off the node
 	// and prevents new replicas from being placed there. The exception is the `default` namespace, which keeps a replica
 	// on every cluster member.
@@ -177,6 +187,26 @@ func (c *namespacesClient) ListNamespaces(ctx context.Context, in *ListNamespace
 	return out, nil
 }
 
+func (c *namespacesClient) GetPauseStatus(ctx context.Context, in *GetPauseStatusRequest, opts ...grpc.CallOption) (*GetPauseStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetPauseStatusResponse)
+	err := c.cc.Invoke(ctx, Namespaces_GetPauseStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *namespacesClient) ResumeNamespace(ctx context.Context, in *ResumeNamespaceRequest, opts ...grpc.CallOption) (*ResumeNamespaceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResumeNamespaceResponse)
+	err := c.cc.Invoke(ctx, Namespaces_ResumeNamespace_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *namespacesClient) DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*DrainNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DrainNodeResponse)
@@ -206,7 +236,8 @@ func (c *namespacesClient) GetPlacement(ctx context.Context, in *GetPlacementReq
 // A namespace is a Raft group with its own queues, exchanges and schedules. Calls to other services select a namespace
 // with the `dwell-namespace` metadata, which defaults to `default`.
 //
-// Any node accepts calls to this service and forwards them to the cluster leader, regardless of the namespace.
+// Any node accepts calls to this service and forwards them to the cluster leader, regardless of the namespace. The
+// exceptions are `GetPauseStatus` and `ResumeNamespace`, which go to the leader of the selected namespace.
 //
 // Errors:
 //
@@ -224,10 +255,10 @@ type NamespacesServer interface {
 	//     support namespaces.
 	//   - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
 	CreateNamespace(context.Context, *CreateNamespaceRequest) (*CreateNamespaceResponse, error)
-	// Creates a namespace from a backup. Users and permissions are not restored.
+	// Creates a paused namespace from a backup or an archive. Users and permissions are not restored.
 	//
-	// Send `begin`, followed by the file chunks as received from `Backups.CreateBackup`. Nothing changes until the last
-	// chunk arrives. The call returns once the namespace accepts calls on one node. Use `DescribeNamespace` to monitor
+	// Send `begin`, the chunks of the base, any log entries that follow it, and `end`. Nothing changes until `end`
+	// arrives. The call returns once the namespace accepts calls on one node. Use `DescribeNamespace` to monitor
 	// the creation of the other replicas.
 	//
 	// The errors of `CreateNamespace` apply in addition to those below.
@@ -235,10 +266,10 @@ type NamespacesServer interface {
 	// Errors:
 	//
 	// - `ALREADY_EXISTS`: A namespace with this name exists, regardless of its settings.
-	// - `INVALID_ARGUMENT`: The files are incomplete or corrupt.
+	// - `INVALID_ARGUMENT`: The upload is incomplete or corrupt.
 	// - `FAILED_PRECONDITION`: The backup is from a newer version, or its timestamp is in the future.
 	// - `RESOURCE_EXHAUSTED`: A resource limit (watermark) has been reached.
-	// - `DEADLINE_EXCEEDED`: No chunk arrived for one minute.
+	// - `DEADLINE_EXCEEDED`: No request arrived for one minute.
 	RestoreNamespace(grpc.ClientStreamingServer[RestoreNamespaceRequest, CreateNamespaceResponse]) error
 	// Updates the fields that are set in the request. Replicas are added or removed in the background, one at a time.
 	//
@@ -260,6 +291,13 @@ type NamespacesServer interface {
 	// Lists namespaces, including `default`, ordered by name. Users other than administrators see only `default` and the
 	// namespaces in which they have a permission.
 	ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error)
+	// Returns whether the namespace that the `dwell-namespace` metadata selects is paused, and what is overdue in it.
+	//
+	// A restored namespace starts paused. It delivers no messages, fires no schedules and lets nothing expire. Messages
+	// can still be published, inspected, recalled and rescheduled.
+	GetPauseStatus(context.Context, *GetPauseStatusRequest) (*GetPauseStatusResponse, error)
+	// Resumes the namespace that the `dwell-namespace` metadata selects. Also succeeds if it is not paused.
+	ResumeNamespace(context.Context, *ResumeNamespaceRequest) (*ResumeNamespaceResponse, error)
 	// Starts draining a node or cancels a drain. The call returns immediately. Draining moves all replicas off the node
 	// and prevents new replicas from being placed there. The exception is the `default` namespace, which keeps a replica
 	// on every cluster member.
@@ -297,6 +335,12 @@ func (UnimplementedNamespacesServer) DescribeNamespace(context.Context, *Describ
 }
 func (UnimplementedNamespacesServer) ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListNamespaces not implemented")
+}
+func (UnimplementedNamespacesServer) GetPauseStatus(context.Context, *GetPauseStatusRequest) (*GetPauseStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetPauseStatus not implemented")
+}
+func (UnimplementedNamespacesServer) ResumeNamespace(context.Context, *ResumeNamespaceRequest) (*ResumeNamespaceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResumeNamespace not implemented")
 }
 func (UnimplementedNamespacesServer) DrainNode(context.Context, *DrainNodeRequest) (*DrainNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainNode not implemented")
@@ -422,6 +466,42 @@ func _Namespaces_ListNamespaces_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Namespaces_GetPauseStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetPauseStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NamespacesServer).GetPauseStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Namespaces_GetPauseStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NamespacesServer).GetPauseStatus(ctx, req.(*GetPauseStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Namespaces_ResumeNamespace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResumeNamespaceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NamespacesServer).ResumeNamespace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Namespaces_ResumeNamespace_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NamespacesServer).ResumeNamespace(ctx, req.(*ResumeNamespaceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Namespaces_DrainNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DrainNodeRequest)
 	if err := dec(in); err != nil {
@@ -484,6 +564,14 @@ var Namespaces_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListNamespaces",
 			Handler:    _Namespaces_ListNamespaces_Handler,
+		},
+		{
+			MethodName: "GetPauseStatus",
+			Handler:    _Namespaces_GetPauseStatus_Handler,
+		},
+		{
+			MethodName: "ResumeNamespace",
+			Handler:    _Namespaces_ResumeNamespace_Handler,
 		},
 		{
 			MethodName: "DrainNode",

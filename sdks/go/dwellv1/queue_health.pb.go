@@ -33,7 +33,7 @@ const (
 	QueueStatus_QUEUE_STATUS_LATE QueueStatus = 1
 	// The queue has failed or retained messages, or at least 10% of the attempts in about the last 5 minutes failed.
 	QueueStatus_QUEUE_STATUS_FAILING QueueStatus = 2
-	// The queue is paused.
+	// The queue or its namespace is paused.
 	QueueStatus_QUEUE_STATUS_PAUSED QueueStatus = 3
 	// Messages are ready, but not late.
 	QueueStatus_QUEUE_STATUS_WAITING QueueStatus = 4
@@ -117,6 +117,8 @@ const (
 	// The queue is an AMQP queue that has never been consumed, and dead-letters its messages when they expire. This is
 	// never late.
 	WaitCause_WAIT_CAUSE_AWAITING_EXPIRY WaitCause = 11
+	// The namespace has been restored and not yet resumed. All its queues have this cause, and none is late.
+	WaitCause_WAIT_CAUSE_NAMESPACE_PAUSED WaitCause = 12
 )
 
 // Enum value maps for WaitCause.
@@ -134,6 +136,7 @@ var (
 		9:  "WAIT_CAUSE_LOW_DISK",
 		10: "WAIT_CAUSE_DEAD_LETTERS",
 		11: "WAIT_CAUSE_AWAITING_EXPIRY",
+		12: "WAIT_CAUSE_NAMESPACE_PAUSED",
 	}
 	WaitCause_value = map[string]int32{
 		"WAIT_CAUSE_UNSPECIFIED":       0,
@@ -148,6 +151,7 @@ var (
 		"WAIT_CAUSE_LOW_DISK":          9,
 		"WAIT_CAUSE_DEAD_LETTERS":      10,
 		"WAIT_CAUSE_AWAITING_EXPIRY":   11,
+		"WAIT_CAUSE_NAMESPACE_PAUSED":  12,
 	}
 )
 
@@ -864,7 +868,7 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x14QUEUE_STATUS_FAILING\x10\x02\x12\x17\n" +
 	"\x13QUEUE_STATUS_PAUSED\x10\x03\x12\x18\n" +
 	"\x14QUEUE_STATUS_WAITING\x10\x04\x12\x18\n" +
-	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\xe2\x02\n" +
+	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\x83\x03\n" +
 	"\tWaitCause\x12\x1a\n" +
 	"\x16WAIT_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17WAIT_CAUSE_NO_CONSUMERS\x10\x01\x12\x15\n" +
@@ -878,7 +882,8 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x13WAIT_CAUSE_LOW_DISK\x10\t\x12\x1b\n" +
 	"\x17WAIT_CAUSE_DEAD_LETTERS\x10\n" +
 	"\x12\x1e\n" +
-	"\x1aWAIT_CAUSE_AWAITING_EXPIRY\x10\v*\xc1\x01\n" +
+	"\x1aWAIT_CAUSE_AWAITING_EXPIRY\x10\v\x12\x1f\n" +
+	"\x1bWAIT_CAUSE_NAMESPACE_PAUSED\x10\f*\xc1\x01\n" +
 	"\rConsumerState\x12\x1e\n" +
 	"\x1aCONSUMER_STATE_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSUMER_STATE_AVAILABLE\x10\x01\x12\x17\n" +
