@@ -15,7 +15,7 @@ use dwell_backup::{Backup, Key, Location, Repository, Retention};
 use serde_json::json;
 
 use self::restore::{RestoreArguments, open};
-use crate::arguments::GlobalArguments;
+use crate::arguments::{ConfirmArguments, GlobalArguments};
 use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
 use crate::time::parse_duration;
 
@@ -47,6 +47,7 @@ enum BackupCommand {
         node: Option<u64>,
     },
     /// List a repository's backups and the periods that its archive covers (needs no cluster)
+    #[command(visible_alias = "ls")]
     List(RepositoryArgument),
     /// Check backups and the archive for missing or corrupt objects (needs no cluster)
     Verify {
@@ -69,6 +70,8 @@ enum BackupCommand {
         /// Keep the backups that are younger than this, such as 30d
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         keep_within: Option<Duration>,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
     },
     /// Restore a backup or the archive into an empty data directory to bootstrap a new cluster
     ///
@@ -99,10 +102,12 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
         BackupCommand::Verify { repository, backup } => {
             verify(format, &open(&repository.url, key_file).await?, backup.as_deref()).await
         }
-        BackupCommand::Prune { repository, keep, keep_within } => {
+        BackupCommand::Prune { repository, keep, keep_within, confirm } => {
             let retention =
                 Retention { keep: keep.map_or(1, NonZeroUsize::get), keep_within: keep_within.unwrap_or_default() };
-            prune(format, &open(&repository.url, key_file).await?, retention).await
+            let repository = open(&repository.url, key_file).await?;
+            confirm.ask(&format!("This permanently deletes old backups from {}.", repository.location()))?;
+            prune(format, &repository, retention).await
         }
         BackupCommand::Restore(arguments) => restore::run(global, *arguments, key_file).await,
     }
