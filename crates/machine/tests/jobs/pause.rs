@@ -43,7 +43,8 @@ fn a_paused_namespace_can_be_reconciled_and_delivers_nothing_until_it_resumes() 
     node.start_worker(10);
     node.publish([named("new")]);
     node.receive(10);
-    assert_eq!(["done", "recalled"].map(|id| node.recall(id)), [[MutationOutcome::Done]; 2]);
+    assert_eq!(node.recall("done"), [MutationOutcome::Revoked], "its handler may have run");
+    assert_eq!(node.recall("recalled"), [MutationOutcome::Done]);
     assert_eq!(node.mutate("postponed", postpone(HOUR_MS), false), [MutationOutcome::Done]);
     node.reopen();
     assert!(node.runs.is_empty() && !node.effects.iter().any(|effect| matches!(effect, Effect::Wake { .. })));
