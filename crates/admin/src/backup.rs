@@ -163,7 +163,6 @@ impl Transfer<'_> {
             position: Position { term: begin.term, node_id: begin.leader_id, index: begin.index },
             time_ms: u64::try_from(begin.time_ms).unwrap_or(0),
             chunks,
-            ..Base::default()
         })
     }
 

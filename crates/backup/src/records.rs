@@ -45,9 +45,6 @@ pub struct Base {
     /// The state machine's time at `position`.
     #[prost(uint64, tag = "4")]
     pub time_ms: u64,
-    /// Opaque data for the reader of the chunks.
-    #[prost(bytes = "bytes", tag = "5")]
-    pub metadata: Bytes,
     /// The data, in order.
     #[prost(message, repeated, tag = "6")]
     pub chunks: Vec<Chunk>,

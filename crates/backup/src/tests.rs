@@ -37,7 +37,7 @@ fn at(index: u64) -> Position {
 async fn base(writer: &mut ChunkWriter, group_id: u64, index: u64) -> Base {
     let chunks = vec![writer.add("shared".into()).await.unwrap(), writer.add(index.to_string().into()).await.unwrap()];
     let namespace = if group_id == 1 { "default" } else { "shop" }.to_owned();
-    Base { group_id, namespace, position: at(index), time_ms: index * 10, metadata: Bytes::new(), chunks }
+    Base { group_id, namespace, position: at(index), time_ms: index * 10, chunks }
 }
 
 async fn back_up(repository: &Repository, cluster_id: u64, group_id: u64, index: u64) -> Backup {

@@ -39,7 +39,7 @@ pub async fn upload(archive: &Archive, group: &Group, namespace: &str) -> Result
     }
     let (group_id, time_ms) = (group.group_id, rows.time_ms);
     let position = Position { term: rows.term, node_id: rows.leader_id, index: rows.index };
-    Ok((writer, Base { group_id, namespace: namespace.to_owned(), position, time_ms, chunks, ..Base::default() }))
+    Ok((writer, Base { group_id, namespace: namespace.to_owned(), position, time_ms, chunks }))
 }
 
 /// Adds a base to a group whose log is being archived meanwhile.
