@@ -29,7 +29,8 @@ async fn trust_follows_the_membership_changes_that_a_node_has_missed() {
     assert_eq!(cluster.add_node().unwrap(), 4);
     let (lagging, added) = (cluster.node(3).unwrap(), cluster.node(4).unwrap());
     let files = sign("localhost");
-    let variables = environment(&files, &["PEER"]);
+    let mut variables = environment(&files, &["PEER"]);
+    variables.push(("DWELL_JOIN_HOSTS".into(), r#"["127.0.0.1"]"#.into()));
     let peer_address = added.peer_address().replace("127.0.0.1", "localhost");
     let add = format!("cluster add 4 --peer-address {peer_address} --client-address {}", added.client_address());
 
