@@ -115,7 +115,7 @@ pub(crate) fn download(objects: &Objects, names: Vec<String>) -> BoxStream<'stat
     objects.prefetch(names, |objects, name| async move { objects.get(&name).await })
 }
 
-/// What pruning has deleted.
+/// The backups and objects that pruning deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pruned {
     /// The IDs of the deleted backups, oldest first.

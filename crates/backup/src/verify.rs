@@ -12,7 +12,7 @@ use crate::objects::Objects;
 use crate::records::{Claim, GroupStatus};
 use crate::{backups, chunks, names};
 
-/// What was found to be intact.
+/// The backups and objects that passed verification.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verified {
     /// The IDs of the backups, oldest first.

@@ -62,7 +62,7 @@ pub struct FinishedScan {
     pub jobs: Vec<FinishedJob>,
     /// The position before which older jobs may be found, or `None` at the start of the history.
     pub next: Option<HistoryPosition>,
-    /// What the history covered during the last step.
+    /// The history's coverage during the last step.
     pub coverage: HistoryCoverage,
     outcomes: BTreeSet<HistoryEventKind>,
     limit: usize,

@@ -106,7 +106,7 @@ impl Meta {
         self.0.pause = None;
     }
 
-    /// Returns the cluster time up to which messages have expired. It stands still during a pause.
+    /// Returns the cluster time up to which messages have expired. It does not advance during a pause.
     #[inline]
     pub fn expired_until_ms(&self, clock: &Clock) -> u64 {
         self.0.pause.as_ref().map_or(clock.now_ms(), |pause| pause.since_ms.min(clock.now_ms()))

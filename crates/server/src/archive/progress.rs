@@ -1,4 +1,4 @@
-//! What this node knows about the archive's progress, and the metrics that report it.
+//! This node's view of the archive's progress, and the metrics that report it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

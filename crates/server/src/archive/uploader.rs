@@ -170,7 +170,7 @@ impl Uploader {
         Ok(())
     }
 
-    /// Releases what the leader has archived. Uploads only if the archive stands still, because the leader lacks the
+    /// Releases the archived entries for purging. Uploads only if the archive stalls, because the leader lacks the
     /// entries or cannot reach the store.
     async fn follow(&mut self, archive: &Archive) -> Result<(), ArchiveError> {
         let archived = self.context.progress.index(self.group.group_id);

@@ -38,7 +38,7 @@ pub struct NodeFiles {
     pub replica: Box<dyn Fn(GroupId) -> Option<Group> + Send + Sync>,
 }
 
-/// What a pass has to do next with a replica.
+/// The next step of a pass for one replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     CatchUp,
