@@ -6,13 +6,15 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use futures::stream::BoxStream;
 use prost::Message as _;
 
 use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
 use crate::error::{Error, Result};
 use crate::history::{self, History};
 use crate::objects::{Objects, optional};
-use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position, Segment};
+use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position};
+use crate::segments::{self, PendingSegment};
 use crate::{names, staging};
 
 /// The end of a group's archive.
@@ -86,6 +88,7 @@ impl Archive {
         }
         let position = end.unwrap_or(base.position);
         let segments = history.segments_between(base_index, position.index);
+        let listed_bytes: u64 = segments.iter().map(|first_index| history.segments[first_index].size_bytes).sum();
         Ok(Some(Head {
             position,
             time_ms,
@@ -93,28 +96,28 @@ impl Archive {
             base: base.position,
             base_bytes: base.size_bytes(),
             base_written: listed.written,
-            log_bytes: segments.iter().map(|first_index| history.segments[first_index].size_bytes).sum(),
+            log_bytes: listed_bytes + segments::detached_bytes_after(&self.objects, group_id, base_index).await?,
             segments: segments.len() as u64,
         }))
     }
 
-    /// Appends a segment, and returns the entry that the next one must follow. If another writer was first, that is the
-    /// end of the other writer's segment.
+    /// Appends consecutive segments, uploading up to eight at a time. The first takes one request, and the others two.
+    ///
+    /// Yields each segment's receipt, in order, once it is in the log. Yields `None` if another writer was first and
+    /// ended its segment elsewhere; continue from the new [head](Self::head) then. Nothing is appended after `None` or
+    /// an error, and dropping the stream leaves the log intact.
     ///
     /// # Errors
-    /// Returns [`Error::Diverged`] if the other writer's segment contradicts this one.
+    /// Yields [`Error::Diverged`] if another writer's segment contradicts one of these.
     ///
     /// # Panics
-    /// Panics if the segment is empty, or if its entries do not match its indexes.
-    pub async fn append(&self, group_id: u64, segment: Segment) -> Result<Position> {
-        assert!(segment.is_complete(), "a segment must have one entry per index");
-        let (previous, last) = (segment.previous, segment.last);
-        let name = names::segment(group_id, previous.index + 1);
-        let stored = self.objects.create(&name, segment).await?;
-        if stored.previous != previous || (stored.last.index == last.index && stored.last != last) {
-            return Err(self.objects.diverged(&name));
-        }
-        Ok(stored.last)
+    /// Panics if a segment is empty, or if its entries do not match its indexes.
+    pub fn append_all<'a, P: Send + 'a, T: Send + 'a, E: From<Error> + Send + 'a>(
+        &'a self,
+        group_id: u64,
+        pending: BoxStream<'a, std::result::Result<PendingSegment<P, T>, E>>,
+    ) -> BoxStream<'a, std::result::Result<Option<T>, E>> {
+        segments::append(&self.objects, group_id, pending)
     }
 
     /// Records that cluster time stepped back to `time_ms` with the entry at `index`. Call this before appending that
@@ -187,6 +190,8 @@ impl Archive {
             }
             pruned.delete(&self.objects, &bases).await?;
             pruned.delete(&self.objects, &segments).await?;
+            let detached = segments::detached_through(&self.objects, group_id, kept).await?;
+            pruned.delete(&self.objects, &detached).await?;
         }
         pruned.sweep(&self.objects, &names::group(group_id), || self.used_chunks(group_id)).await?;
         Ok(pruned)

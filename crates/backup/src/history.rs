@@ -7,9 +7,9 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::error::{Error, Result};
-use crate::names;
 use crate::objects::{Listed, Objects, intact};
 use crate::records::{ArchivedBase, Base, GroupStatus, NodeStatus, Segment};
+use crate::{names, segments};
 
 pub(crate) type Statuses = BTreeMap<u64, GroupStatus>;
 
@@ -73,7 +73,7 @@ pub(crate) async fn rewound_to(objects: &Objects, group_id: u64, index: u64) -> 
 
 async fn read_segment(objects: Objects, group_id: u64, first_index: u64) -> Result<Segment> {
     let name = names::segment(group_id, first_index);
-    let segment: Segment = objects.read(&name).await?;
+    let segment = segments::read(&objects, group_id, &name).await?;
     if !segment.is_complete() || segment.previous.index + 1 != first_index {
         return Err(objects.corrupt(&name, "its entries do not match its indexes"));
     }

@@ -11,7 +11,8 @@
 //! archive/claim                           the cluster that writes the archive
 //! archive/status/NODE                     how far each group is archived
 //! archive/groups/GROUP/bases/INDEX        a base, written after its chunks
-//! archive/groups/GROUP/log/FIRST_INDEX    a segment
+//! archive/groups/GROUP/log/FIRST_INDEX    a segment, or a reference to a detached one
+//! archive/groups/GROUP/detached/          segments that were uploaded ahead of their turn
 //! archive/groups/GROUP/rewinds/INDEX      an entry with which cluster time steps back
 //! archive/groups/GROUP/{chunks,locks}/
 //! archive/groups/GROUP/deleted            starts the retention period of a deleted namespace
@@ -34,6 +35,7 @@ mod staging;
 mod lock;
 
 mod chunks;
+mod segments;
 
 mod backups;
 mod history;
@@ -63,4 +65,5 @@ pub use plan::{Plan, Target};
 pub use records::{Backup, Base, Chunk, Claim, GroupStatus, Position, Segment};
 pub use repository::Repository;
 pub use restore_progress::RestoreProgress;
+pub use segments::PendingSegment;
 pub use verify::Verified;

@@ -44,6 +44,15 @@ pub fn segment(group_id: u64, first_index: u64) -> String {
     format!("{}/{first_index:020}", log(group_id))
 }
 
+pub fn detached(group_id: u64) -> String {
+    format!("{}/detached", group(group_id))
+}
+
+/// Returns a name that sorts by `last_index`, which decides when the segment expires.
+pub fn detached_segment(group_id: u64, first_index: u64, last_index: u64) -> String {
+    format!("{}/{last_index:020}-{first_index:020}", detached(group_id))
+}
+
 pub fn rewinds(group_id: u64) -> String {
     format!("{}/rewinds", group(group_id))
 }

@@ -101,7 +101,7 @@ pub struct Segment {
     /// The time of the last entry that has one, or 0.
     #[prost(uint64, tag = "3")]
     pub time_ms: u64,
-    /// The encoded entries. There is at least one.
+    /// The encoded entries. There is at least one, except in the stored reference to a detached segment.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub entries: Vec<Bytes>,
 }

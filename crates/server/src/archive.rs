@@ -13,6 +13,7 @@ mod error;
 mod progress;
 mod context;
 mod base;
+mod segments;
 mod uploader;
 mod session;
 

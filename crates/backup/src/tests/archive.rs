@@ -1,3 +1,7 @@
+mod uploads;
+
+use futures::{StreamExt as _, stream};
+
 use super::*;
 
 const CLAIM: Claim = Claim { cluster_id: 7, token: 1 };
@@ -5,6 +9,22 @@ const CLAIM: Claim = Claim { cluster_id: 7, token: 1 };
 fn segment(first: u64, last: u64) -> Segment {
     let entries = (first..=last).map(|index| index.to_string().into()).collect();
     Segment { previous: at(first - 1), last: at(last), time_ms: last * 10, entries }
+}
+
+/// Appends segments to group 1, and returns the last index of each, or `None` if it was not appended.
+async fn append_all(archive: &Archive, segments: Vec<Segment>) -> Result<Vec<Option<u64>>> {
+    archive.append_all(1, stream::iter(segments).map(pending).boxed()).try_collect().await
+}
+
+fn pending(segment: Segment) -> Result<PendingSegment<(), u64>> {
+    Ok(PendingSegment { receipt: segment.last.index, permit: (), segment })
+}
+
+impl Archive {
+    /// Appends one segment, and returns its last index unless another writer was first.
+    pub(super) async fn append(&self, group_id: u64, segment: Segment) -> Result<Option<u64>> {
+        self.append_all(group_id, stream::iter([pending(segment)]).boxed()).next().await.unwrap()
+    }
 }
 
 async fn add_base(archive: &Archive, group_id: u64, index: u64, after_gap: bool) {
@@ -93,7 +113,7 @@ async fn the_progress_of_a_restore_has_a_total() {
 #[tokio::test]
 async fn racing_writers_cannot_fork_the_log() {
     let (repository, archive, _) = archived().await;
-    assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), at(7));
+    assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), None);
     let forked = |first| Segment { previous: Position { term: 2, ..at(first - 1) }, ..segment(first, 9) };
     assert!(matches!(archive.append(1, forked(6)).await, Err(Error::Diverged { .. })));
     archive.append(1, forked(8)).await.unwrap();

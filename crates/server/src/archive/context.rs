@@ -29,7 +29,7 @@ pub struct Context {
     pub progress: Progress,
     /// The archive, while this cluster is known to own it.
     pub claimed: watch::Sender<Option<Arc<Archive>>>,
-    pub upload_bytes: Semaphore,
+    pub upload_bytes: Arc<Semaphore>,
     pub first_bases: Semaphore,
     /// Separate from `first_bases`, so that a new namespace does not wait for the renewal of a large one.
     pub renewals: Semaphore,
@@ -45,7 +45,7 @@ impl Context {
             retention: Duration::from_millis(config.archive_retention_ms),
             progress,
             claimed: watch::Sender::new(None),
-            upload_bytes: Semaphore::new(UPLOAD_BYTES_MAX),
+            upload_bytes: Arc::new(Semaphore::new(UPLOAD_BYTES_MAX)),
             first_bases: Semaphore::new(FIRST_BASES_MAX),
             renewals: Semaphore::new(1),
         })

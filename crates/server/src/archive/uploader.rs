@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use dwell_backup::{Archive, Head, Position, Segment};
+use dwell_backup::{Archive, Head, Position};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::committed_log;
 use dwell_consensus::raft::codec::log_id_of;
 use dwell_machine::{Command, Identify};
+use futures::TryStreamExt as _;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -16,11 +16,8 @@ use super::base;
 use super::context::Context;
 use super::error::ArchiveError;
 use super::progress::Task;
+use super::segments::{self, REQUEST_BYTES_MIN, Receipt};
 
-/// The size limit of a segment, unless its only entry is larger.
-const SEGMENT_BYTES_MAX: usize = 8 << 20;
-/// The least that a request counts toward the node's upload limit. This bounds the number of concurrent requests.
-const REQUEST_BYTES_MIN: usize = 512 << 10;
 /// The time limit for a majority to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time for which a purge waits for the next upload to start.
@@ -205,7 +202,7 @@ impl Uploader {
     /// Uploads the log up to the applied index `through`. Returns the archived index, which is lower if this replica
     /// lacks the next entry, or `None` if the group has no base.
     async fn upload(&mut self, archive: &Archive, through: u64) -> Result<Option<u64>, ArchiveError> {
-        let (context, group_id) = (self.context.clone(), self.group.group_id);
+        let (context, group, group_id) = (self.context.clone(), self.group.clone(), self.group.group_id);
         loop {
             if self.head.is_none() {
                 self.load_head(archive).await?;
@@ -216,36 +213,21 @@ impl Uploader {
             if archived >= through {
                 return Ok(Some(archived));
             }
-            let mut permit = context.upload_bytes.acquire_many(SEGMENT_BYTES_MAX as u32).await;
-            let read = committed_log::read(&self.group, archived, through, SEGMENT_BYTES_MAX).await?;
-            let Some(read) = read else { return Ok(Some(archived)) };
-            let bytes: usize = read.entries.iter().map(Bytes::len).sum();
-            if let Ok(permit) = &mut permit {
-                drop(permit.split(SEGMENT_BYTES_MAX.saturating_sub(bytes.max(REQUEST_BYTES_MIN))));
+            let mut appended = archive.append_all(group_id, segments::read(&context, archive, &group, head, through));
+            while let Some(receipt) = appended.try_next().await? {
+                // If another replica wrote this segment first, it may have written more.
+                let Some(Receipt { head, time_ms }) = receipt else {
+                    self.head = None;
+                    break;
+                };
+                // Whatever was confirmed before an entry was proposed precedes it in the log.
+                context.progress.record(group_id, head.position.index, time_ms);
+                group.log().keep_from(head.position.index + 1)?;
+                self.head = Some(head);
             }
-            let leader = read.last.leader_id;
-            let last = Position { term: leader.term, node_id: leader.node_id, index: read.last.index };
-            let (time_ms, rewinds) = (read.time_ms(), read.rewinds(head.time_ms));
-            for &(index, at_ms) in &rewinds {
-                archive.mark_rewind(group_id, index, at_ms).await?;
+            if let Some(head) = self.head {
+                return Ok(Some(head.position.index));
             }
-            let segment =
-                Segment { previous: head.position, last, time_ms: time_ms.unwrap_or(0), entries: read.entries };
-            // If another replica wrote this segment first, it may have written more.
-            if archive.append(group_id, segment).await? != last {
-                self.head = None;
-                continue;
-            }
-            // Whatever was confirmed before an entry was proposed precedes it in the log.
-            context.progress.record(group_id, last.index, time_ms);
-            self.head = Some(Head {
-                position: last,
-                time_ms: time_ms.unwrap_or(head.time_ms),
-                is_rewound: head.is_rewound || !rewinds.is_empty(),
-                log_bytes: head.log_bytes + bytes as u64,
-                segments: head.segments + 1,
-                ..head
-            });
         }
     }
 
