@@ -102,15 +102,23 @@ impl Envelope {
             return Err(too_large());
         }
         let context = self.context(name);
-        let mut block = lz4_flex::block::compress_prepend_size(contents);
-        let mut salt = Vec::new();
+        let salt = if self.key.is_some() { random::<SALT_BYTES>()?.to_vec() } else { Vec::new() };
+        let size = (contents.len() as u32).to_le_bytes();
+        let header = [MAGIC, &[VERSION], &salt, &size].concat();
+        // Objects are large, so each step works in the buffer that is sent.
+        let mut stored = vec![0; header.len() + lz4_flex::block::get_maximum_output_size(contents.len())];
+        stored[..header.len()].copy_from_slice(&header);
+        let compressed = lz4_flex::block::compress_into(contents, &mut stored[header.len()..]);
+        stored.truncate(header.len() + compressed.map_err(|_| too_large())?);
         if let Some(key) = &self.key {
-            salt.extend(random::<SALT_BYTES>()?);
             let (cipher, nonce) = key.cipher(&salt);
-            cipher.seal_in_place_append_tag(nonce, Aad::from(&context), &mut block).map_err(|_| too_large())?;
+            let block = &mut stored[header.len() - size.len()..];
+            let tag = cipher.seal_in_place_separate_tag(nonce, Aad::from(&context), block).map_err(|_| too_large())?;
+            stored.extend_from_slice(tag.as_ref());
         }
-        let header = [MAGIC, &[VERSION], &salt].concat();
-        Ok([&header[..], &block, &checksum(&[&context, &header, &block])].concat())
+        let checksum = checksum(&[&context, &stored]);
+        stored.extend(checksum);
+        Ok(stored)
     }
 
     /// Checks and decodes the object `name`. `url` is used only in errors.

@@ -1,6 +1,7 @@
 //! The address of a repository, and the connection to its store.
 
 use std::fs::{DirBuilder, File};
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
@@ -166,9 +167,9 @@ impl Service {
         };
         // HTTP is used only if the configured endpoint starts with `http://`.
         Ok(match self {
-            Service::S3 => Box::new(
-                AmazonS3Builder::from_env().with_bucket_name(bucket).with_allow_http(true).with_retry(retry).build()?,
-            ),
+            Service::S3 => {
+                Box::new(s3_from_env().with_bucket_name(bucket).with_allow_http(true).with_retry(retry).build()?)
+            }
             Service::Google => {
                 Box::new(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).with_retry(retry).build()?)
             }
@@ -181,6 +182,24 @@ impl Service {
             ),
         })
     }
+}
+
+/// Configures S3. Signing a body costs a SHA-256 pass at both ends, so by default only exposed bodies are signed.
+fn s3_from_env() -> AmazonS3Builder {
+    let builder = AmazonS3Builder::from_env();
+    if std::env::var_os("AWS_UNSIGNED_PAYLOAD").is_some() {
+        return builder;
+    }
+    let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+    let endpoint = keys.iter().find_map(|key| builder.get_config_value(key));
+    builder.with_unsigned_payload(endpoint.as_deref().is_none_or(is_protected))
+}
+
+/// Returns whether requests to `endpoint` cannot be altered on a network.
+fn is_protected(endpoint: &str) -> bool {
+    let Ok(url) = Url::parse(endpoint) else { return false };
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    url.scheme() == "https" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -199,6 +218,12 @@ mod tests {
         {
             assert!(!text.parse::<Location>().unwrap_err().to_string().contains("secret"));
         }
+    }
+
+    #[test]
+    fn only_tls_or_loopback_protects_a_body() {
+        assert!(["https://store", "http://127.0.0.1:9000", "http://[::1]"].into_iter().all(is_protected));
+        assert!(!["http://store", "http://10.0.0.1", "store"].into_iter().any(is_protected));
     }
 
     #[test]
