@@ -1,3 +1,4 @@
+mod format;
 mod uploads;
 
 use futures::{StreamExt as _, stream};
