@@ -12,7 +12,7 @@ use prost::Message as _;
 use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
 use crate::error::{Error, Result};
 use crate::history::{self, History};
-use crate::objects::{Objects, optional};
+use crate::objects::{Objects, intact, optional};
 use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position};
 use crate::segments::{self, PendingSegment};
 use crate::{names, staging};
@@ -22,6 +22,9 @@ use crate::{names, staging};
 pub struct Head {
     /// The entry that the next segment must follow.
     pub position: Position,
+    /// The first index of the last segment, if that is corrupt and follows `position`. The log can then continue only
+    /// after a gap, from a base at this index or later.
+    pub corrupt_index: Option<u64>,
     /// The cluster time at `position`.
     pub time_ms: u64,
     /// Whether cluster time was set back after the newest base.
@@ -69,11 +72,19 @@ impl Archive {
     pub async fn head(&self, group_id: u64) -> Result<Option<Head>> {
         let history = History::list_end(&self.objects, group_id).await?;
         let Some((&base_index, listed)) = history.bases.last_key_value() else { return Ok(None) };
-        let base = history.base(base_index).await?.base;
-        let (mut end, mut time_ms) = match history.segments.last_key_value() {
-            Some((first_index, _)) => history.segment(*first_index).await.map(|it| (Some(it.last), it.time_ms))?,
-            None => (None, 0),
-        };
+        let newest = history.base(base_index).await?;
+        let base = &newest.base;
+        let (mut end, mut time_ms, mut corrupt_index) = (None, 0, None);
+        for &first_index in history.segments.keys().rev() {
+            match history.segment(first_index).await {
+                Ok(segment) => {
+                    (end, time_ms) = (Some(segment.last), segment.time_ms);
+                    break;
+                }
+                Err(Error::Corrupt { .. }) => corrupt_index = corrupt_index.or(Some(first_index)),
+                Err(error) => return Err(error),
+            }
+        }
         for (rank, &index) in history.bases.keys().enumerate() {
             if end.is_none_or(|end| end.index < index) {
                 let ahead = history.base(index).await?;
@@ -84,13 +95,14 @@ impl Archive {
             }
         }
         if time_ms == 0 {
-            time_ms = history.reach(&base, None, None).await?.recovery_point_ms;
+            time_ms = history.reach(&newest, None, None).await?.recovery_point_ms;
         }
         let position = end.unwrap_or(base.position);
         let segments = history.segments_between(base_index, position.index);
         let listed_bytes: u64 = segments.iter().map(|first_index| history.segments[first_index].size_bytes).sum();
         Ok(Some(Head {
             position,
+            corrupt_index: corrupt_index.filter(|index| *index > position.index),
             time_ms,
             is_rewound: history::rewound_to(&self.objects, group_id, base_index).await?.is_some(),
             base: base.position,
@@ -180,11 +192,11 @@ impl Archive {
         let mut pruned = Pruned::default();
         if let Some((&kept, _)) = history.bases.iter().rfind(|(_, base)| Some(base.written) <= cutoff) {
             // An unreadable base cannot replace the older ones.
-            history.base(kept).await?;
+            let after_gap = history.base(kept).await?.after_gap;
             let bases: Vec<_> = history.bases.range(..kept).map(|(_, base)| base.clone()).collect();
             let mut segments: Vec<_> = history.segments.range(..=kept).map(|(_, segment)| segment.clone()).collect();
             if let Some((first_index, _)) = history.segments.range(..=kept).next_back()
-                && history.segment(*first_index).await?.last.index > kept
+                && intact(history.segment(*first_index).await)?.map_or(!after_gap, |it| it.last.index > kept)
             {
                 segments.pop();
             }

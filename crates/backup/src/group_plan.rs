@@ -54,7 +54,7 @@ impl GroupPlan {
                 next = Some(archived);
                 continue;
             }
-            let reach = history.reach(&archived.base, next.as_ref(), status).await?;
+            let reach = history.reach(&archived, next.as_ref(), status).await?;
             match (until_ms, reach.damage) {
                 (Some(until_ms), _) if until_ms <= reach.recovery_point_ms => {}
                 (_, Some(damage)) => return Err(damage),

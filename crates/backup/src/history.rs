@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::error::{Error, Result};
 use crate::objects::{Listed, Objects, intact};
-use crate::records::{ArchivedBase, Base, GroupStatus, NodeStatus, Segment};
+use crate::records::{ArchivedBase, GroupStatus, NodeStatus, Segment};
 use crate::{names, segments};
 
 pub(crate) type Statuses = BTreeMap<u64, GroupStatus>;
@@ -146,8 +146,14 @@ impl History {
         self.segments.range(start..=last).map(|(first, _)| *first).collect()
     }
 
-    /// Returns how far the log leads from `base` towards the `next` base or, if there is none, the current `status`.
-    pub async fn reach(&self, base: &Base, next: Option<&ArchivedBase>, status: Option<GroupStatus>) -> Result<Reach> {
+    /// Returns how far the log leads from `start` towards the `next` base or, if there is none, the current `status`.
+    pub async fn reach(
+        &self,
+        start: &ArchivedBase,
+        next: Option<&ArchivedBase>,
+        status: Option<GroupStatus>,
+    ) -> Result<Reach> {
+        let base = &start.base;
         let limit = next.map_or(u64::MAX, |next| next.base.position.index);
         let mut reach = Reach { index: base.position.index, recovery_point_ms: base.time_ms, damage: None };
         for first_index in self.segments_between(base.position.index, limit).into_iter().rev() {
@@ -160,6 +166,8 @@ impl History {
                         break;
                     }
                 }
+                // The log restarts at this base, so it does not depend on the segment.
+                Err(Error::Corrupt { .. }) if start.after_gap && first_index <= base.position.index => break,
                 // Earlier times can still be restored.
                 Err(error @ Error::Corrupt { .. }) => reach.damage = Some(error),
                 Err(error) => return Err(error),
@@ -185,7 +193,7 @@ impl History {
         for index in self.bases.keys().rev() {
             let archived = self.base(*index).await?;
             let start = archived.base.time_ms;
-            let end = self.reach(&archived.base, next.as_ref(), status).await?.recovery_point_ms.max(start);
+            let end = self.reach(&archived, next.as_ref(), status).await?.recovery_point_ms.max(start);
             match ranges.last_mut() {
                 Some(later) if *later.start() == end => *later = start..=*later.end(),
                 _ => ranges.push(start..=end),

@@ -90,7 +90,7 @@ impl Verified {
         for index in history.bases.keys().rev() {
             let archived = history.base(*index).await?;
             self.count(archived.encoded_len());
-            if let Some(damage) = history.reach(&archived.base, next.as_ref(), status).await?.damage {
+            if let Some(damage) = history.reach(&archived, next.as_ref(), status).await?.damage {
                 return Err(damage);
             }
             used.extend(chunks::used_by(&names::group(group_id), &archived.base));

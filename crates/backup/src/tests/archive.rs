@@ -190,6 +190,27 @@ async fn a_gap_is_listed_and_cannot_be_restored() {
 }
 
 #[tokio::test]
+async fn a_corrupt_end_becomes_a_gap_and_is_kept_until_it_expires() {
+    let (repository, archive, store) = archived().await;
+    let name = names::segment(1, 6);
+    store.put(&name.as_str().into(), "damaged".into()).await.unwrap();
+    let end = archive.head(1).await.unwrap().unwrap();
+    assert_eq!((end.position, end.corrupt_index), (at(5), Some(6)));
+
+    add_base(&archive, 1, 8, true).await;
+    report(&archive, 8, 85).await;
+    let end = archive.head(1).await.unwrap().unwrap();
+    assert_eq!((end.position, end.corrupt_index), (at(8), None));
+    assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, [10..=50, 80..=85]);
+    assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "8 at 85");
+    assert_names(restore(&repository, Target::Time(60)).await, &name);
+    assert_names(repository.verify(None).await, &name);
+
+    archive.prune(1, Duration::ZERO).await.unwrap();
+    repository.verify(None).await.unwrap();
+}
+
+#[tokio::test]
 async fn pruning_keeps_a_base_and_the_log_after_it() {
     let (repository, archive, _) = archived().await;
     for (index, deleted, restored) in [(4, 3, "4 5 6 7 at 75"), (7, 4, "7 at 75")] {

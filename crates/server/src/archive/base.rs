@@ -73,6 +73,7 @@ mod tests {
         let base_written = SystemTime::now() - day;
         let head = Head {
             position: at(9),
+            corrupt_index: None,
             time_ms: 90,
             is_rewound: false,
             base: at(5),

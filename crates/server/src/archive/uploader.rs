@@ -33,6 +33,8 @@ pub struct Uploader {
     group: Group,
     /// The end of the archived log when this replica last saw it.
     head: Option<Head>,
+    /// The last intact index, if the archived log ends in a corrupt segment. There is no `head` then.
+    corrupt_after: Option<u64>,
     /// The archived index while it is behind this replica, and since when it has not changed.
     stall: Option<(Option<u64>, Instant)>,
     /// The task that uploads a new base, if any.
@@ -43,7 +45,15 @@ pub struct Uploader {
 
 impl Uploader {
     pub fn new(context: Arc<Context>, group: Group) -> Uploader {
-        Uploader { context, group, head: None, stall: None, renewal: JoinSet::new(), time_changes: None }
+        Uploader {
+            context,
+            group,
+            head: None,
+            corrupt_after: None,
+            stall: None,
+            renewal: JoinSet::new(),
+            time_changes: None,
+        }
     }
 
     /// Runs until the replica stops. Starts afresh whenever the leader or the archive changes.
@@ -133,13 +143,17 @@ impl Uploader {
     async fn stamp_log(&mut self) -> bool {
         let time_changes = Some(self.group.clock.settings());
         if self.time_changes != time_changes {
-            let proposing = self.group.proposer.propose(Command::Identify(Identify::default()));
-            if proposing.await.is_err() {
+            if !self.commit_entry().await {
                 return false;
             }
             self.time_changes = time_changes;
         }
         true
+    }
+
+    /// Proposes an entry without effect, and returns whether it was committed.
+    async fn commit_entry(&mut self) -> bool {
+        self.group.proposer.propose(Command::Identify(Identify::default())).await.is_ok()
     }
 
     /// Uploads a base from which the archived log starts, or continues after a gap that follows index `archived`.
@@ -150,6 +164,10 @@ impl Uploader {
         archived: Option<u64>,
     ) -> Result<(), ArchiveError> {
         self.renewal = JoinSet::new();
+        // With another entry, the new base follows the corrupt segment and any existing base.
+        if self.corrupt_after.is_some() && !self.commit_entry().await {
+            return Ok(());
+        }
         let context = self.context.clone();
         let _permit = context.first_bases.acquire().await;
         let (writer, base) = base::upload(archive, &self.group, namespace).await?;
@@ -158,7 +176,7 @@ impl Uploader {
             let through = base.position.index;
             archive.commit_base(writer, base, true).await?;
             context.progress.report(Task::Base(self.group.group_id), None);
-            if let Some(after) = archived {
+            if let Some(after) = archived.or(self.corrupt_after) {
                 context.progress.gaps.inc();
                 tracing::warn!(namespace, after, through, "the archive has a gap, and continues from a new base");
             }
@@ -232,20 +250,26 @@ impl Uploader {
     }
 
     /// Finds the end of the archived log, checks that it is part of this replica's history, and returns its index.
+    /// Returns `None` if the log cannot continue without a new base.
     async fn load_head(&mut self, archive: &Archive) -> Result<Option<u64>, ArchiveError> {
         let group_id = self.group.group_id;
         let _permit = self.context.upload_bytes.acquire_many(REQUEST_BYTES_MIN as u32).await;
         let head = archive.head(group_id).await?;
-        if let Some(Position { term, node_id, index }) = head.map(|head| head.position) {
+        if let Some(Head { position, corrupt_index, .. }) = head {
+            // Only the statuses tell where a corrupt segment ended.
+            let reported = self.context.progress.index(group_id).unwrap_or(0);
+            let index = corrupt_index.map_or(position.index, |index| index.max(reported));
             // A confirmed leader has every entry that was committed before.
             let is_lost = index > self.applied_index()
                 && confirm(&self.group).await.is_some_and(|(_, confirmed)| confirmed < index);
-            if is_lost || committed_log::contradicts(&self.group, log_id_of(term, node_id, index)).await? {
+            let last = log_id_of(position.term, position.node_id, position.index);
+            if is_lost || committed_log::contradicts(&self.group, last).await? {
                 return Err(ArchiveError::Diverged { group_id, index });
             }
         }
-        self.head = head;
-        Ok(head.map(|head| head.position.index))
+        self.corrupt_after = head.filter(|head| head.corrupt_index.is_some()).map(|head| head.position.index);
+        self.head = head.filter(|head| head.corrupt_index.is_none());
+        Ok(self.head.map(|head| head.position.index))
     }
 
     /// Notes that the archive is at index `archived`, and returns whether it has been there for `intervals`.
