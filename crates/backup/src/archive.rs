@@ -10,10 +10,11 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 
 use crate::chunks::{ChunkWriter, Pruned, Uses, used_by};
+use crate::envelope::random;
 use crate::error::{Error, Result};
 use crate::history::{self, History};
 use crate::objects::{Objects, intact, optional};
-use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position};
+use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position, StoredClaim};
 use crate::segments::{self, PendingSegment};
 use crate::{names, staging};
 
@@ -45,25 +46,33 @@ pub struct Head {
 #[derive(Debug, Clone)]
 pub struct Archive {
     objects: Objects,
-    claim: Claim,
+    claim: StoredClaim,
 }
 
 impl Archive {
     pub(crate) async fn claim(objects: &Objects, claim: Claim) -> Result<Archive> {
-        let archive = Archive { objects: objects.clone(), claim };
+        let Claim { cluster_id, token } = claim;
         // An archive that has lost its claim must not pass to another cluster.
-        if objects.list(names::STATUSES).await?.is_empty() && objects.written(names::CLAIM).await?.is_none() {
-            objects.create(names::CLAIM, claim).await?;
+        if history::is_vacant(objects).await? && history::statuses(objects).await?.is_empty() {
+            let archive_id = u64::from_be_bytes(random::<8>()?);
+            objects.create(names::CLAIM, StoredClaim { cluster_id, token, archive_id }).await?;
         }
-        archive.check_claim().await?;
-        objects.check_create_only(names::CLAIM, claim).await?;
-        Ok(archive)
+        let owner: StoredClaim = objects.read(names::CLAIM).await?;
+        if (owner.cluster_id, owner.token) != (cluster_id, token) {
+            return Err(Error::Claimed { location: objects.location.to_string(), cluster_id: owner.cluster_id });
+        }
+        objects.check_create_only(names::CLAIM, owner).await?;
+        Ok(Archive { objects: objects.clone(), claim: owner })
+    }
+
+    /// Returns the archive's ID, which changes if the location is emptied and claimed again.
+    pub fn id(&self) -> u64 {
+        self.claim.archive_id
     }
 
     async fn check_claim(&self) -> Result<()> {
-        let owner: Claim = self.objects.read(names::CLAIM).await?;
-        if owner != self.claim {
-            return Err(Error::Claimed { location: self.objects.location.to_string(), cluster_id: owner.cluster_id });
+        if self.objects.read::<StoredClaim>(names::CLAIM).await? != self.claim {
+            return Err(Error::Replaced { location: self.objects.location.to_string() });
         }
         Ok(())
     }
@@ -140,6 +149,7 @@ impl Archive {
 
     /// Starts the upload of a base. Waits while the group's chunks are being pruned.
     pub async fn begin_base(&self, group_id: u64) -> Result<ChunkWriter> {
+        self.check_claim().await?;
         ChunkWriter::begin(&self.objects, names::group(group_id), self.used_chunks(group_id)).await
     }
 
@@ -149,6 +159,8 @@ impl Archive {
         let (group_id, position) = (base.group_id, base.position);
         let status = if after_gap { self.statuses().await?.remove(&group_id) } else { None };
         let lock = writer.finish(&names::group(group_id), slice::from_ref(&base)).await?;
+        // A base would keep an emptied location from being claimed again.
+        self.check_claim().await?;
         let name = names::base(group_id, position.index);
         let before_gap = status.filter(|status| status.index < position.index);
         let stored = self.objects.create(&name, ArchivedBase { base, after_gap, before_gap }).await?;
@@ -172,7 +184,13 @@ impl Archive {
     }
 
     /// Returns the most advanced status that any node reports, by group ID.
+    ///
+    /// # Errors
+    /// Fails if the archive has been deleted or replaced since it was claimed.
     pub async fn statuses(&self) -> Result<BTreeMap<u64, GroupStatus>> {
+        self.check_claim().await?;
+        // A deletion that was still running when the archive was claimed leaves it unreadable.
+        self.objects.written(names::DESCRIPTOR).await?.ok_or_else(|| self.objects.missing(names::DESCRIPTOR))?;
         history::statuses(&self.objects).await
     }
 
@@ -240,6 +258,8 @@ impl Archive {
     /// Returns the start of the retention period. It uses the store's clock, so that neither a node's clock nor a
     /// change of cluster time can expire the archive.
     async fn cutoff(&self, retention: Duration) -> Result<Option<SystemTime>> {
+        // Nothing expires in an archive that has replaced this one.
+        self.check_claim().await?;
         let now = self.objects.list(names::STATUSES).await?.iter().map(|status| status.written).max();
         Ok(now.and_then(|now| now.checked_sub(retention)))
     }

@@ -95,6 +95,12 @@ pub enum Error {
         /// The ID of the cluster that owns the archive.
         cluster_id: u64,
     },
+    /// The archive was deleted, and another has been started in its place.
+    #[error("the archive at {location} has been replaced since it was opened")]
+    Replaced {
+        /// The repository's URL or path.
+        location: String,
+    },
     /// Two logs have different entries at the same index, for example after a forced recovery.
     #[error("{object} belongs to a different history of the log")]
     Diverged {

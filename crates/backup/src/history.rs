@@ -53,6 +53,20 @@ pub(crate) async fn namespaces(objects: &Objects) -> Result<Vec<Result<ArchivedN
     Ok(namespaces.try_filter_map(future::ok).collect().await)
 }
 
+/// Returns whether the archive has neither a claim nor a base. Anything else is useless on its own, and is what nodes
+/// write to an emptied location until they notice.
+pub(crate) async fn is_vacant(objects: &Objects) -> Result<bool> {
+    if objects.written(names::CLAIM).await?.is_some() {
+        return Ok(false);
+    }
+    for group_id in objects.numbered_folders(names::GROUPS).await? {
+        if !by_index(objects, &names::bases(group_id)).await?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Lists a folder of objects that are named after log indexes.
 pub(crate) async fn by_index(objects: &Objects, folder: &str) -> Result<BTreeMap<u64, Listed>> {
     objects.list(folder).await.map(indexed)

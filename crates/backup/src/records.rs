@@ -124,6 +124,18 @@ pub struct Claim {
     pub token: u64,
 }
 
+/// A [`Claim`] as it is stored. It also decodes as a `Claim`.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct StoredClaim {
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub token: u64,
+    /// A random number, which distinguishes the archives that one cluster has started at a location.
+    #[prost(uint64, tag = "3")]
+    pub archive_id: u64,
+}
+
 /// How far a group is archived.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct GroupStatus {

@@ -145,7 +145,7 @@ impl Repository {
         optional(self.objects.read(names::CLAIM).await)
     }
 
-    /// Opens the archive for writing. The first claim is permanent.
+    /// Opens the archive for writing. The first claim lasts until the archive is deleted.
     ///
     /// # Errors
     /// Returns [`Error::Claimed`] if the archive has a different claim.
@@ -159,7 +159,7 @@ async fn read_descriptor(objects: &Objects) -> Result<Option<Descriptor>> {
     if let Some(descriptor) = optional(objects.read(names::DESCRIPTOR).await)? {
         return Ok(Some(descriptor));
     }
-    if objects.list(names::BACKUPS).await?.is_empty() && objects.list(names::ARCHIVE).await?.is_empty() {
+    if objects.list(names::BACKUPS).await?.is_empty() && history::is_vacant(objects).await? {
         return Ok(None);
     }
     // The descriptor is either new or lost. A replacement would reuse chunks that it cannot read.

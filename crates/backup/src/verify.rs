@@ -8,7 +8,7 @@ use prost::Message as _;
 use crate::error::{Error, Result};
 use crate::group_plan::Cursor;
 use crate::history::{self, History};
-use crate::objects::Objects;
+use crate::objects::{Objects, intact};
 use crate::records::{Claim, GroupStatus};
 use crate::{backups, chunks, names};
 
@@ -107,7 +107,16 @@ impl Verified {
         };
         let position = oldest.base.position;
         let mut cursor = Cursor { objects: objects.clone(), group_id, position };
-        let mut segments = history::download(objects, group_id, history.segments_between(position.index, u64::MAX));
+        let mut first_indexes = history.segments_between(position.index, u64::MAX);
+        // A segment from before the start of the log may be left over from a deleted archive.
+        if let Some(first_index) = first_indexes.first().copied()
+            && oldest.after_gap
+            && first_index <= position.index
+            && intact(history.segment(first_index).await)?.is_none()
+        {
+            first_indexes.remove(0);
+        }
+        let mut segments = history::download(objects, group_id, first_indexes);
         while let Some(segment) = segments.try_next().await? {
             self.count(segment.encoded_len());
             if let Some((index, restart)) = restarts.range(..=segment.previous.index).next_back()

@@ -211,6 +211,46 @@ async fn a_corrupt_end_becomes_a_gap_and_is_kept_until_it_expires() {
 }
 
 #[tokio::test]
+async fn an_emptied_location_gets_a_new_archive_that_has_one_owner() {
+    for emptied in ["", names::ARCHIVE] {
+        let (repository, stale, store) = archived().await;
+        let objects = Objects::new(repository.location(), store);
+        let mut writer = stale.begin_base(1).await.unwrap();
+        let unfinished = base(&mut writer, 1, 7).await;
+        let listed = objects.list(emptied).await.unwrap();
+        objects.delete(listed.into_iter().map(|object| object.name).collect()).await.unwrap();
+        stale.append(1, segment(8, 9)).await.unwrap();
+        assert_names(stale.commit_base(writer, unfinished, false).await, names::CLAIM);
+
+        let repository = Repository::initialize(objects, Some(&Key::new(b"key"))).await.unwrap();
+        let archive = repository.claim(CLAIM).await.unwrap();
+        assert_ne!(archive.id(), stale.id());
+        assert_eq!(archive.id(), repository.claim(CLAIM).await.unwrap().id());
+        assert!(matches!(repository.claim(Claim { token: 2, ..CLAIM }).await, Err(Error::Claimed { .. })));
+        assert!(stale.statuses().await.is_err(), "every node must notice that its bases are gone");
+        assert!(stale.write_status(2, Vec::new()).await.is_err());
+        assert!(stale.prune(1, Duration::ZERO).await.is_err());
+
+        assert_eq!(archive.head(1).await.unwrap(), None);
+        add_base(&archive, 1, 10, true).await;
+        assert_eq!(head(&archive).await, 10);
+        assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "10 at 100");
+        repository.verify(None).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_location_that_still_has_a_base_is_not_taken_over() {
+    let (repository, archive, store) = archived().await;
+    let objects = Objects::new(repository.location(), store);
+    objects.delete(vec![names::DESCRIPTOR.into()]).await.unwrap();
+    assert_names(archive.statuses().await, names::DESCRIPTOR);
+    objects.delete(vec![names::CLAIM.into(), names::status(1)]).await.unwrap();
+    assert_names(repository.claim(Claim { token: 2, ..CLAIM }).await, names::CLAIM);
+    assert_names(Repository::initialize(objects, None).await, names::DESCRIPTOR);
+}
+
+#[tokio::test]
 async fn pruning_keeps_a_base_and_the_log_after_it() {
     let (repository, archive, _) = archived().await;
     for (index, deleted, restored) in [(4, 3, "4 5 6 7 at 75"), (7, 4, "7 at 75")] {

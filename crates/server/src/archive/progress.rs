@@ -76,7 +76,7 @@ impl State {
 
 impl Progress {
     pub fn register(clock: ClusterClock, registry: &Registry) -> prometheus::Result<Progress> {
-        let help = "Gaps in the archive that this node found, where log entries were purged before their upload.";
+        let help = "Gaps in the archive that this node found, where log entries were purged early or lost.";
         let progress = Progress {
             gaps: registry.counter("dwell_archive_gaps_total", help)?,
             uploaded_bytes: registry.counter("dwell_archive_uploaded_bytes_total", "Bytes sent to the archive.")?,

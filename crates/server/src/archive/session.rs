@@ -26,14 +26,14 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Claims the archive and keeps this node's status in it up to date, until the node stops.
 pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
     let Some(claim) = identify(cluster_view.system()).await else { return };
-    let mut written = 0;
+    let (mut written, mut archive_id) = (0, None);
     for round in 0_u64.. {
         if round.is_multiple_of(ROUNDS_PER_IDLE_READ) {
             context.progress.request_read();
         }
         let outcome = match context.archive() {
             Some(archive) => exchange(&context, &archive, &cluster_view, &mut written).await,
-            None => connect(&context, claim).await,
+            None => connect(&context, claim, &mut archive_id).await,
         };
         // Any error other than an outage can mean that the archive has been replaced.
         if !matches!(outcome, Ok(()) | Err(ArchiveError::Repository(dwell_backup::Error::Store { .. }))) {
@@ -67,12 +67,17 @@ async fn identify(system: &Group) -> Option<Claim> {
     }
 }
 
-async fn connect(context: &Context, claim: Claim) -> Result<(), ArchiveError> {
+/// Claims the archive, and reports a gap if it is not the one that this node last wrote to, which had `archive_id`.
+async fn connect(context: &Context, claim: Claim, archive_id: &mut Option<u64>) -> Result<(), ArchiveError> {
     let uploaded = context.progress.uploaded_bytes.clone();
     let repository = Repository::open_or_create(&context.location, context.key.as_ref()).await?;
     let repository = repository.with_progress(move |object: Transferred| uploaded.inc_by(object.sent_bytes));
     let archive = repository.claim(claim).await?;
     let statuses = archive.statuses().await?;
+    if archive_id.replace(archive.id()).is_some_and(|before| before != archive.id()) {
+        context.progress.gaps.inc();
+        tracing::warn!(location = %context.location, "the archive was deleted, and continues from new bases");
+    }
     context.progress.retain(|_| false);
     context.progress.merge(statuses.into_values(), None);
     context.claimed.send_replace(Some(Arc::new(archive)));

@@ -83,6 +83,8 @@ impl Uploader {
                 false => Box::pin(self.follow(&archive)).await.map(|()| true),
             };
             if outcome.is_err() {
+                // The read finds out whether the archive has been replaced.
+                self.context.progress.request_read();
                 (self.head, self.stall) = (None, None);
             }
             let is_unfinished = matches!(outcome, Ok(false));

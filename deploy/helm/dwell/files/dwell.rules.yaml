@@ -729,7 +729,7 @@ groups:
           severity: warning
         annotations:
           summary: Dwell's archive has a gap
-          description: Log entries were deleted before they were archived, so some moments cannot be restored.
+          description: Log entries are missing from the archive, so some moments cannot be restored.
           runbook_url: docs/operations/runbooks.md#dwellarchivegap
 
       - alert: DwellArchiveErrors
