@@ -14,7 +14,7 @@ use crate::envelope::random;
 use crate::error::{Error, Result};
 use crate::history::{self, History};
 use crate::objects::{Objects, intact, optional};
-use crate::records::{ArchivedBase, Base, Claim, GroupStatus, NodeStatus, Position, StoredClaim};
+use crate::records::{ArchivedBase, Base, Claim, DEFAULT_GROUP, GroupStatus, NodeStatus, Position, StoredClaim};
 use crate::segments::{self, PendingSegment};
 use crate::{names, staging};
 
@@ -172,6 +172,22 @@ impl Archive {
         }
         lock.release().await;
         Ok(())
+    }
+
+    /// Starts a group's log at `base`, which has no chunks and the time at which the namespace was created.
+    ///
+    /// Returns `false`, and writes nothing, if the namespace is older than the archive. Its log may then hold messages
+    /// that were deleted before archiving began.
+    pub async fn commit_creation(&self, base: Base) -> Result<bool> {
+        let oldest = history::by_index(&self.objects, &names::bases(DEFAULT_GROUP)).await?.pop_first();
+        let Some((_, oldest)) = oldest else { return Ok(false) };
+        let oldest = intact(self.objects.read::<ArchivedBase>(&oldest.name).await)?;
+        if oldest.is_none_or(|oldest| oldest.base.time_ms > base.time_ms) {
+            return Ok(false);
+        }
+        let writer = self.begin_base(base.group_id).await?;
+        self.commit_base(writer, base, true).await?;
+        Ok(true)
     }
 
     /// Replaces a node's report of how far groups are archived.

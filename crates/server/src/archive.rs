@@ -57,14 +57,14 @@ impl Archiver {
         system.spawn(session::expire(context.clone(), cluster_view.clone()));
         system.spawn(bound_backlog(system.clone(), groups, config.archive_backlog_bytes_max));
         let archiver = Archiver(Some(context));
-        archiver.follow(system, dwell_proto::DEFAULT_NAMESPACE);
+        archiver.follow(system, dwell_proto::DEFAULT_NAMESPACE, None);
         Ok(archiver)
     }
 
-    /// Archives a replica until it stops.
-    pub fn follow(&self, group: &Group, namespace: &str) {
+    /// Archives a replica until it stops. `created_ms` is the cluster time of its namespace's creation, if it began empty.
+    pub fn follow(&self, group: &Group, namespace: &str, created_ms: Option<u64>) {
         if let Some(context) = &self.0 {
-            group.spawn(Uploader::new(context.clone(), group.clone()).run(namespace.to_owned()));
+            group.spawn(Uploader::new(context.clone(), group.clone()).run(namespace.to_owned(), created_ms));
         }
     }
 

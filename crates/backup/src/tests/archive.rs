@@ -251,6 +251,18 @@ async fn a_location_that_still_has_a_base_is_not_taken_over() {
 }
 
 #[tokio::test]
+async fn a_namespace_is_covered_from_its_creation_unless_it_is_older_than_the_archive() {
+    let (repository, archive, _) = archived().await;
+    let created = |time_ms| Base { group_id: 2, position: at(1), time_ms, ..Base::default() };
+    assert!(!archive.commit_creation(created(9)).await.unwrap());
+    assert!(archive.commit_creation(created(12)).await.unwrap());
+    let plan = repository.plan(&Target::Time(15)).await.unwrap();
+    assert!(matches!(plan.group(2).await, Err(Error::NotCovered { .. })), "confirmed writes could be missing");
+    archive.append(2, segment(2, 3)).await.unwrap();
+    assert_eq!(plan.group(2).await.unwrap().unwrap().recovery_point_ms, 15);
+}
+
+#[tokio::test]
 async fn pruning_keeps_a_base_and_the_log_after_it() {
     let (repository, archive, _) = archived().await;
     for (index, deleted, restored) in [(4, 3, "4 5 6 7 at 75"), (7, 4, "7 at 75")] {

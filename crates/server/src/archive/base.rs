@@ -6,6 +6,7 @@ use std::time::Duration;
 use dwell_backup::{Archive, Base, ChunkWriter, Head, Position};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::backup::export;
+use dwell_consensus::maintenance::committed_log;
 
 use super::context::Context;
 use super::error::ArchiveError;
@@ -40,6 +41,24 @@ pub async fn upload(archive: &Archive, group: &Group, namespace: &str) -> Result
     let (group_id, time_ms) = (group.group_id, rows.time_ms);
     let position = Position { term: rows.term, node_id: rows.leader_id, index: rows.index };
     Ok((writer, Base { group_id, namespace: namespace.to_owned(), position, time_ms, chunks }))
+}
+
+/// Commits the empty state in which a namespace was created as its first base, so that every moment of it can be
+/// restored. Returns `false` if the replica lacks the start of the log, or if the namespace is older than the archive.
+pub async fn commit_creation(
+    archive: &Archive,
+    group: &Group,
+    namespace: &str,
+    time_ms: u64,
+) -> Result<bool, ArchiveError> {
+    // Entry 0 is the membership, and entry 1 opens the first term. An entry without a time has no commands.
+    let first = committed_log::read(group, 0, 1, 1).await?;
+    let Some(first) = first.filter(|first| first.time_ms().is_none()) else { return Ok(false) };
+    let leader = first.last.leader_id;
+    let position = Position { term: leader.term, node_id: leader.node_id, index: first.last.index };
+    let base =
+        Base { group_id: group.group_id, namespace: namespace.to_owned(), position, time_ms, chunks: Vec::new() };
+    Ok(archive.commit_creation(base).await?)
 }
 
 /// Adds a base to a group whose log is being archived meanwhile.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_backup::{Archive, Head, Position};
+use dwell_backup::{Archive, Head};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::committed_log;
 use dwell_consensus::raft::codec::log_id_of;
@@ -31,6 +31,8 @@ const GAP_INTERVALS: u32 = 2 * FOLLOWER_INTERVALS + 2;
 pub struct Uploader {
     context: Arc<Context>,
     group: Group,
+    /// The cluster time at which the namespace was created, if it was empty then.
+    created_ms: Option<u64>,
     /// The end of the archived log when this replica last saw it.
     head: Option<Head>,
     /// The last intact index, if the archived log ends in a corrupt segment. There is no `head` then.
@@ -48,6 +50,7 @@ impl Uploader {
         Uploader {
             context,
             group,
+            created_ms: None,
             head: None,
             corrupt_after: None,
             stall: None,
@@ -57,7 +60,8 @@ impl Uploader {
     }
 
     /// Runs until the replica stops. Starts afresh whenever the leader or the archive changes.
-    pub async fn run(mut self, namespace: String) {
+    pub async fn run(mut self, namespace: String, created_ms: Option<u64>) {
+        self.created_ms = created_ms;
         let (mut leadership, mut claimed) = (self.group.leadership.clone(), self.context.claimed.subscribe());
         loop {
             let leads = leadership.borrow_and_update().is_local;
@@ -172,6 +176,12 @@ impl Uploader {
         }
         let context = self.context.clone();
         let _permit = context.first_bases.acquire().await;
+        if archived.or(self.corrupt_after).is_none()
+            && let Some(created_ms) = self.created_ms
+            && base::commit_creation(archive, &self.group, namespace, created_ms).await?
+        {
+            return Ok(());
+        }
         let (writer, base) = base::upload(archive, &self.group, namespace).await?;
         // Another replica may have supplied the missing entries meanwhile.
         if self.load_head(archive).await? == archived {

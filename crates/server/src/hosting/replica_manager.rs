@@ -181,7 +181,7 @@ impl ReplicaManager {
             Resources { group: group.clone(), dispatcher, clock, published, namespace, access, ..system.clone() };
         group.spawn(SchedulePermissions::new(&resources).enforce(schedule_gate));
         group.spawn(storage_limits::replicate(resources.clone()));
-        system.archiver.follow(&group, &record.name);
+        system.archiver.follow(&group, &record.name, (record.origin == 0).then_some(record.created_at_ms));
         let served = resources.clone();
         let broker = Box::new(move || LocalBroker::new(&served));
         self.replicas.insert(Replica { resources, broker: LazyLock::new(broker), registry });

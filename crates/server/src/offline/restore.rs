@@ -387,6 +387,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_namespace_is_restored_to_the_moment_of_its_creation() {
+        let directory = tempfile::tempdir().unwrap();
+        plan_without_shop(directory.path(), 0).await;
+        let location: Location = directory.path().join("archive").to_str().unwrap().parse().unwrap();
+        let repository = Repository::open(&location, None).await.unwrap();
+        let plan = repository.plan(&Target::Time(CREATED_MS)).await.unwrap();
+        assert!(matches!(run(&plan, &[], false).await, Err(RestoreError::Namespace { .. })));
+
+        let archive = repository.claim(Claim { cluster_id: 7, token: 1 }).await.unwrap();
+        let (group_id, position) = (DEFAULT_GROUP + 1, Position { term: 1, node_id: 1, index: 1 });
+        let base = Base { group_id, namespace: "shop".into(), position, time_ms: CREATED_MS, chunks: Vec::new() };
+        assert!(archive.commit_creation(base).await.unwrap());
+        assert!(run(&plan, &[], false).await.unwrap().paused.contains_key("shop"));
+    }
+
+    #[tokio::test]
     async fn a_joining_node_cannot_be_restored() {
         let directory = tempfile::tempdir().unwrap();
         let plan = plan_without_shop(directory.path(), 0).await;

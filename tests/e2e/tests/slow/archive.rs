@@ -104,12 +104,14 @@ async fn an_idle_namespace_gets_a_new_base_and_recovery_point_when_time_is_set_b
     let archive = tempfile::tempdir().unwrap();
     let cluster = TestCluster::start_nodes(1, &settings(archive.path())).await.unwrap();
     let client = cluster.client();
+    ranges(archive.path()).await;
     let began_ms = now_ms();
     client.create_namespace("idle", NamespaceSettings::default().replicas(1)).await.unwrap();
     ranges(archive.path()).await;
     let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
     let plan = async || repository.plan_namespace(&Target::Latest, "idle").await;
-    until("the namespace is archived", async || plan().await.is_ok()).await;
+    until("the namespace is archived", async || plan().await.is_ok_and(|plan| plan.last_index > 1)).await;
+    assert!(plan().await.unwrap().base.chunks.is_empty(), "the archive starts at the namespace's creation");
     assert_ne!(plan().await.unwrap().base.time_ms, 0);
 
     let clock = leader_status(&client).await.clock.unwrap();
