@@ -155,8 +155,13 @@ impl Node {
         let archived = replicas.clone();
         let archiver = Archiver::start(&config, &cluster_view, move || archived.groups(), &registry)?;
         let traces = Traces::start(&config, &registry)?;
-        let restorer =
-            Restorer::start(cluster_view.clone(), storage.directories.clone(), &storage.resources, &registry)?;
+        let restorer = Restorer::start(
+            cluster_view.clone(),
+            storage.directories.clone(),
+            &storage.resources,
+            watermarks.clone(),
+            &registry,
+        )?;
         let resources = Resources {
             namespace: Namespace::default(),
             group,

@@ -149,6 +149,12 @@ impl Watermarks {
         Ok(InFlight { bytes, _call, _bytes })
     }
 
+    /// Waits for `bytes` of the memory for publishes, on behalf of a restore. A larger amount takes all of that memory.
+    pub async fn reserve_for_restore(&self, bytes: usize) -> Share<FairnessKey> {
+        let pool = &self.inner.in_flight_bytes;
+        pool.wait_for(FairnessKey::named("namespace restore"), bytes.min(pool.capacity())).await
+    }
+
     /// Returns the cached disk usage, which may be up to 30 seconds old.
     pub fn disk(&self) -> DiskSpace {
         self.inner.disk.space()
@@ -245,6 +251,8 @@ fn check_memory(resident_bytes: Option<u64>, limit: u64, before: Option<&Exhaust
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     #[test]
@@ -259,6 +267,18 @@ mod tests {
     #[test]
     fn zero_limits_and_unknown_usage_reject_nothing() {
         assert_eq!([check_memory(Some(u64::MAX), 0, None), check_memory(None, 1, None)], [None, None]);
+    }
+
+    #[tokio::test]
+    async fn a_restore_waits_for_the_memory_of_publishes_and_counts_toward_it() {
+        let limits = WatermarkLimits { in_flight_bytes: 100, ..WatermarkLimits::default() };
+        let watermarks = Watermarks::new(limits, &Registry::new()).unwrap();
+        let publish = watermarks.admit(FairnessKey::default(), 50).unwrap();
+        let mut reserving = Box::pin(watermarks.reserve_for_restore(1000));
+        assert!(reserving.as_mut().now_or_never().is_none());
+        drop(publish);
+        let _reserved = reserving.await;
+        assert!(watermarks.admit(FairnessKey::default(), 1).is_err());
     }
 
     #[test]

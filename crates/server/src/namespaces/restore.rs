@@ -10,6 +10,8 @@
 //! store is deleted only while no restore is running, and only after catching up with the leader's catalog. At that
 //! point, no command that refers to the store can be in flight.
 
+mod spool;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -31,6 +33,8 @@ use dwell_storage::state::{StateError, StateResources, StateStore};
 use prometheus::{IntCounterVec, Registry};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
+use self::spool::Spool;
+use crate::admission::watermarks::Watermarks;
 use crate::namespaces::cluster_view::ClusterView;
 
 /// The maximum amount by which a backup's timestamp may be ahead of this cluster's clock. The limit is needed because
@@ -98,6 +102,7 @@ struct Inner {
     cluster_view: ClusterView,
     directories: ReplicaDirectories,
     resources: StateResources,
+    watermarks: Watermarks,
     guard: Arc<Mutex<()>>,
     ended: Notify,
     outcomes: IntCounterVec,
@@ -118,7 +123,7 @@ pub struct PendingRestore {
     // Dropping the guard allows the files to be deleted, so they must be closed first. Fields are dropped in
     // declaration order, so `guard` must come last.
     replay: Box<Replay>,
-    prefix: Vec<u8>,
+    prefix: Spool,
     recovery_point_ms: u64,
     guard: RestoreGuard,
 }
@@ -156,6 +161,7 @@ impl Restorer {
         cluster_view: ClusterView,
         directories: ReplicaDirectories,
         resources: &StateResources,
+        watermarks: Watermarks,
         registry: &Registry,
     ) -> Result<Restorer, prometheus::Error> {
         let help = "Namespace restores on this node, by outcome: `completed` or `failed`. A restore with an unknown \
@@ -165,7 +171,8 @@ impl Restorer {
         // data.
         let resources = resources.reporting_to(CorruptionSignal::default());
         let (guard, ended) = Default::default();
-        let restorer = Restorer(Arc::new(Inner { cluster_view, directories, resources, guard, ended, outcomes }));
+        let restorer =
+            Restorer(Arc::new(Inner { cluster_view, directories, resources, watermarks, guard, ended, outcomes }));
         let sweeping = restorer.clone();
         restorer.0.cluster_view.system().spawn(async move {
             loop {
@@ -188,9 +195,11 @@ impl Restorer {
             RestoreGuard { origin: rand::random::<u64>().max(1), is_completed: false, restorer: self.clone(), _guard };
         on_disk(move || {
             let Inner { directories, resources, .. } = &*guard.restorer.0;
-            let state = StateStore::open(&directories.restored_path(guard.origin), resources)?;
+            let path = directories.restored_path(guard.origin);
+            let state = StateStore::open(&path, resources)?;
+            let prefix = Spool::create(&path)?;
             let replay = Box::new(Replay::new(state, LogCursor::new(point.base_index, point.until_ms)));
-            Ok(PendingRestore { replay, prefix: Vec::new(), recovery_point_ms: point.recovery_point_ms, guard })
+            Ok(PendingRestore { replay, prefix, recovery_point_ms: point.recovery_point_ms, guard })
         })
         .await
     }
@@ -219,18 +228,24 @@ impl Restorer {
 }
 
 impl PendingRestore {
-    /// Processes the data of one request.
+    /// Processes the data of one request. Waits for memory if it completes a chunk or an entry.
     pub async fn write(mut self, piece: Piece, data: Bytes) -> Result<PendingRestore, NamespaceRestoreError> {
+        let size_bytes = self.prefix.size_bytes() + data.len();
+        if size_bytes > ITEM_BYTES_MAX {
+            return Err(NamespaceRestoreError::TooLarge);
+        }
+        let watermarks = self.guard.restorer.0.watermarks.clone();
+        let memory = match piece {
+            Piece::Prefix => None,
+            Piece::Chunk | Piece::Entry => Some(watermarks.reserve_for_restore(size_bytes).await),
+        };
         on_disk(move || {
-            if self.prefix.len() + data.len() > ITEM_BYTES_MAX {
-                return Err(NamespaceRestoreError::TooLarge);
-            }
-            self.prefix.extend_from_slice(&data);
             match piece {
-                Piece::Prefix => {}
-                Piece::Chunk => self.replay.import(&Bytes::from(std::mem::take(&mut self.prefix)))?,
-                Piece::Entry => self.replay.apply(Bytes::from(std::mem::take(&mut self.prefix)))?,
+                Piece::Prefix => self.prefix.push(&data)?,
+                Piece::Chunk => self.replay.import(&self.prefix.complete(data)?)?,
+                Piece::Entry => self.replay.apply(self.prefix.complete(data)?)?,
             }
+            drop(memory);
             Ok(self)
         })
         .await
@@ -241,7 +256,7 @@ impl PendingRestore {
         on_disk(move || {
             let guard = self.guard;
             let (mut state, index) = self.replay.finish();
-            if !self.prefix.is_empty() {
+            if self.prefix.size_bytes() > 0 {
                 return Err(NamespaceRestoreError::OutOfOrder);
             }
             let Inner { cluster_view, directories, .. } = &*guard.restorer.0;

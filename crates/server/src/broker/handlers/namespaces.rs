@@ -95,7 +95,7 @@ impl NamespacesHandler {
                 Some(Part::End(_)) => break,
                 Some(Part::Begin(_)) | None => return Err(out_of_order()),
             };
-            // The limits on in-flight publishes do not apply, or any burst of publishes would abort the whole upload.
+            // Unlike a publish, the write waits for memory, or any burst of publishes would abort the whole upload.
             self.admission.check_watermarks()?;
             restoration = restoration.write(piece, data).await?;
         }
