@@ -9,9 +9,7 @@ name: dwell
 
 x-node: &node
   image: dwell:0.2.0
-  build:
-    context: ..
-    dockerfile: deploy/container/Containerfile
+  pull_policy: never
   restart: unless-stopped
   # This must exceed the node's shutdown_timeout_ms.
   stop_grace_period: 30s
@@ -37,6 +35,10 @@ x-node: &node
 services:
   dwell-1:
     <<: *node
+    # Only one service builds the image, because concurrent builds of the same tag can fail.
+    build:
+      context: ..
+      dockerfile: deploy/container/Containerfile
     command:
       - server
       - --node-id=1

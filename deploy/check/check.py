@@ -471,6 +471,8 @@ def check_repository(documents_of_case, findings):
 def check_compose(findings):
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     findings.expect(len(services) == 3, f"compose.yaml has {len(services)} nodes, expected 3")
+    builders = [name for name, service in services.items() if "build" in service]
+    findings.expect(len(builders) == 1, f"compose.yaml: exactly one service must build the image, found {builders}")
     members = [[word for word in service["command"] if word.startswith("--member=")] for service in services.values()]
     findings.expect(all(others == members[0] for others in members), "compose.yaml: the member lists differ")
     for number, (name, service) in enumerate(services.items(), start=1):
