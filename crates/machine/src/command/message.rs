@@ -225,6 +225,7 @@ impl Content {
     }
 
     /// Returns the combined size of the headers (names, values and types) and the raw properties, in bytes.
+    #[inline]
     pub fn headers_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
         let types = self.header_types.keys().map(|name| name.len() + 1);

@@ -1,6 +1,6 @@
 //! The encoding of stored records: a version byte followed by a protobuf message.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 
 /// The version of the value encoding, stored in the first byte of every value.
@@ -13,8 +13,8 @@ pub(crate) fn encoded_len(record: &impl Message) -> usize {
 
 /// Encodes a record for storage, including the version byte.
 pub(crate) fn encode(record: &impl Message) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(encoded_len(record));
-    buffer.put_u8(RECORD_VERSION);
+    let mut buffer = Vec::with_capacity(encoded_len(record));
+    buffer.push(RECORD_VERSION);
     record.encode_raw(&mut buffer);
-    buffer.freeze()
+    buffer.into()
 }

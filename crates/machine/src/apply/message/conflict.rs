@@ -303,6 +303,9 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
     let queue = &step.queues[queue_id];
     let hash = key::hash(identity.message_id);
     let mut candidates = step.ids.oldest(step.store, queue, hash)?;
+    if candidates.is_empty() {
+        return Ok(Conflicts::default());
+    }
     // A lease has only one successor, so that message must be found even if it is beyond the limit.
     let leases = candidates.iter().filter_map(|(sequence, _)| queue.leases.get(*sequence));
     let successors = leases.filter(|lease| lease.successor != 0).map(|lease| (lease.successor, Bytes::new().into()));

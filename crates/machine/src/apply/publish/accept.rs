@@ -52,7 +52,7 @@ pub fn all(
                     && !message.from_x_delay
                     && !step.queues[queue_id].settings().dead_letters_rejected() =>
             {
-                if !admit(step, queue_id, &message, limits)? {
+                if step.queues[queue_id].settings().has_limit() && !admit(step, queue_id, &message, limits)? {
                     reject(step, queue_id)
                 } else if message.on_conflict.is_none() {
                     PublishResult::Stored {

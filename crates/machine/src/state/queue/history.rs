@@ -205,10 +205,14 @@ impl History {
 fn page_len(events: &[HistoryEvent], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fitting = events.iter().take_while(|event| {
-        bytes += EVENT_BYTES + event.failure_bytes() + event.user.len() + event.message_id.len();
+        bytes += estimated_bytes(event);
         bytes <= bytes_max
     });
     fitting.count().max(1)
+}
+
+fn estimated_bytes(event: &HistoryEvent) -> usize {
+    EVENT_BYTES + event.failure_bytes() + event.user.len() + event.message_id.len()
 }
 
 fn fingerprint(value: u64) -> [u8; 4] {
@@ -222,7 +226,7 @@ fn stored_bytes(page: &HistoryPageRecord) -> u64 {
 
 fn encode_page(events: &[HistoryEvent], clock: &Clock) -> HistoryPageRecord {
     let mut fingerprints = Vec::with_capacity(2 * events.len());
-    let (mut encoded, mut previous) = (Vec::with_capacity(EVENT_BYTES * events.len()), 0);
+    let (mut encoded, mut previous) = (Vec::with_capacity(events.iter().map(estimated_bytes).sum()), 0);
     for event in events {
         if std::mem::replace(&mut previous, event.sequence) != event.sequence {
             fingerprints.extend([event.sequence, event.message_id_hash].map(fingerprint));
