@@ -52,14 +52,21 @@ pub struct Archive {
 impl Archive {
     pub(crate) async fn claim(objects: &Objects, claim: Claim) -> Result<Archive> {
         let Claim { cluster_id, token } = claim;
+        let claimed_by = |cluster_id| Error::Claimed { location: objects.location.to_string(), cluster_id };
         // An archive that has lost its claim must not pass to another cluster.
         if history::is_vacant(objects).await? && history::statuses(objects).await?.is_empty() {
+            // The writer of a deleted archive appends segments until it notices. They are valid for as long as the
+            // repository keeps its ID, so they could be restored as the log of any other cluster that archived here.
+            let first = objects.create(&names::owner(&objects.envelope.repository_id), claim).await?;
+            if first != claim {
+                return Err(claimed_by(first.cluster_id));
+            }
             let archive_id = u64::from_be_bytes(random::<8>()?);
             objects.create(names::CLAIM, StoredClaim { cluster_id, token, archive_id }).await?;
         }
         let owner: StoredClaim = objects.read(names::CLAIM).await?;
         if (owner.cluster_id, owner.token) != (cluster_id, token) {
-            return Err(Error::Claimed { location: objects.location.to_string(), cluster_id: owner.cluster_id });
+            return Err(claimed_by(owner.cluster_id));
         }
         objects.check_create_only(names::CLAIM, owner).await?;
         Ok(Archive { objects: objects.clone(), claim: owner })

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! repository                              the repository's ID, and whether it is encrypted
+//! repository-owner-ID                     the only cluster that may start an archive
 //! backups/manifests/ID                    a backup, written after its chunks
 //! backups/{chunks,locks}/
 //! archive/claim                           the cluster that writes the archive

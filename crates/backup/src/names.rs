@@ -8,6 +8,11 @@ pub const CLAIM: &str = "archive/claim";
 pub const STATUSES: &str = "archive/status";
 pub const GROUPS: &str = "archive/groups";
 
+/// Returns a name that includes the repository's ID, so that a leftover does not bind the location's next repository.
+pub fn owner(repository_id: &[u8]) -> String {
+    format!("{DESCRIPTOR}-owner-{}", hex(repository_id))
+}
+
 pub fn manifest(id: &str) -> String {
     format!("{MANIFESTS}/{id}")
 }

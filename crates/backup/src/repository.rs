@@ -140,12 +140,15 @@ impl Repository {
         Ok(plan::plan(&self.objects, target, Some(name)).await?.root)
     }
 
-    /// Returns the cluster that has claimed the archive, if any.
+    /// Returns the cluster that has claimed the archive, if any, even if that archive has been deleted.
     pub async fn claimant(&self) -> Result<Option<Claim>> {
-        optional(self.objects.read(names::CLAIM).await)
+        match optional(self.objects.read::<Claim>(names::CLAIM).await)? {
+            None => optional(self.objects.read(&names::owner(&self.objects.envelope.repository_id)).await),
+            claim => Ok(claim),
+        }
     }
 
-    /// Opens the archive for writing. The first claim lasts until the archive is deleted.
+    /// Opens the archive for writing. The first claim lasts until the whole repository is deleted.
     ///
     /// # Errors
     /// Returns [`Error::Claimed`] if the archive has a different claim.

@@ -240,6 +240,22 @@ async fn an_emptied_location_gets_a_new_archive_that_has_one_owner() {
 }
 
 #[tokio::test]
+async fn a_stray_segment_is_never_restored_as_the_log_of_another_cluster() {
+    let (repository, stale, store) = archived().await;
+    let (objects, other) = (Objects::new(repository.location(), store), Claim { token: 2, ..CLAIM });
+    let listed = objects.list(names::ARCHIVE).await.unwrap();
+    objects.delete(listed.into_iter().map(|object| object.name).collect()).await.unwrap();
+    assert!(matches!(repository.claim(other).await, Err(Error::Claimed { .. })));
+    assert_eq!(repository.claimant().await.unwrap(), Some(CLAIM));
+
+    objects.delete(vec![names::DESCRIPTOR.into()]).await.unwrap();
+    let repository = Repository::initialize(objects, Some(&Key::new(b"key"))).await.unwrap();
+    add_base(&repository.claim(other).await.unwrap(), 1, 7, true).await;
+    stale.append(1, segment(8, 9)).await.unwrap();
+    assert_names(restore(&repository, Target::Latest).await, &names::segment(1, 8));
+}
+
+#[tokio::test]
 async fn a_location_that_still_has_a_base_is_not_taken_over() {
     let (repository, archive, store) = archived().await;
     let objects = Objects::new(repository.location(), store);
