@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::group_plan::Cursor;
 use crate::history::{self, History};
 use crate::objects::{Objects, intact};
-use crate::records::{Claim, GroupStatus};
+use crate::records::{ArchivedBase, Claim, GroupStatus};
 use crate::{backups, chunks, names};
 
 /// The backups and objects that passed verification.
@@ -67,31 +67,42 @@ impl Verified {
         let mut groups = BTreeSet::from_iter(objects.numbered_folders(names::GROUPS).await?);
         groups.extend(statuses.keys());
         let counted = self.objects;
+        // Damage in a gap has no remedy, so it is reported last. Otherwise it would hide any other until it expires.
+        let mut in_gap: Option<Error> = None;
         for group_id in groups {
             while objects.written(&names::expired(group_id)).await?.is_none() {
                 let history = History::list(objects, group_id).await?;
-                let Err(error) = self.check_group(&history, statuses.get(&group_id).copied()).await else { break };
+                let outcome = self.check_group(&history, statuses.get(&group_id).copied()).await;
+                if matches!(outcome, Ok(None)) {
+                    break;
+                }
                 // Start again if the cluster has applied retention meanwhile, which deletes the oldest base.
                 let bases = history::by_index(objects, &names::bases(group_id)).await?;
                 if bases.keys().next() == history.bases.keys().next() {
-                    return Err(error);
+                    in_gap = in_gap.or(outcome?);
+                    break;
                 }
             }
         }
         if self.objects > counted {
             objects.read::<Claim>(names::CLAIM).await?;
         }
-        Ok(())
+        in_gap.map_or(Ok(()), Err)
     }
 
-    async fn check_group(&mut self, history: &History, status: Option<GroupStatus>) -> Result<()> {
+    /// Checks a group. Returns damage that lies in a gap, and fails with any other.
+    async fn check_group(&mut self, history: &History, status: Option<GroupStatus>) -> Result<Option<Error>> {
         let (objects, group_id) = (&history.objects, history.group_id);
-        let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None);
+        let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None::<ArchivedBase>);
+        let (mut damaged_gaps, mut in_gap) = (Vec::new(), None);
         for index in history.bases.keys().rev() {
             let archived = history.base(*index).await?;
             self.count(archived.encoded_len());
-            if let Some(damage) = history.reach(&archived, next.as_ref(), status).await?.damage {
-                return Err(damage);
+            let reach = history.reach(&archived, next.as_ref(), status).await?;
+            if let Some(damage) = reach.damage {
+                let Some(restart) = next.as_ref().filter(|next| next.after_gap) else { return Err(damage) };
+                damaged_gaps.push(reach.index + 1..=restart.base.position.index);
+                in_gap = Some(damage);
             }
             used.extend(chunks::used_by(&names::group(group_id), &archived.base));
             if archived.after_gap {
@@ -103,11 +114,12 @@ impl Verified {
             if !history.segments.is_empty() || status.is_some_and(|it| it.index > 0) {
                 return Err(objects.missing(&names::bases(group_id)));
             }
-            return Ok(());
+            return Ok(None);
         };
         let position = oldest.base.position;
         let mut cursor = Cursor { objects: objects.clone(), group_id, position };
         let mut first_indexes = history.segments_between(position.index, u64::MAX);
+        first_indexes.retain(|index| !damaged_gaps.iter().any(|gap| gap.contains(index)));
         // A segment from before the start of the log may be left over from a deleted archive.
         if let Some(first_index) = first_indexes.first().copied()
             && oldest.after_gap
@@ -126,6 +138,7 @@ impl Verified {
             }
             cursor.advance(segment)?;
         }
-        self.check_chunks(objects, used).await
+        self.check_chunks(objects, used).await?;
+        Ok(in_gap)
     }
 }

@@ -211,6 +211,18 @@ async fn a_corrupt_end_becomes_a_gap_and_is_kept_until_it_expires() {
 }
 
 #[tokio::test]
+async fn damage_in_a_gap_does_not_hide_later_damage() {
+    let (repository, archive, store) = archived().await;
+    archive.append(1, segment(8, 9)).await.unwrap();
+    store.put(&names::segment(1, 8).into(), "corrupt".into()).await.unwrap();
+    add_base(&archive, 1, 10, true).await;
+    append_all(&archive, vec![segment(11, 11), segment(12, 12)]).await.unwrap();
+    assert_names(repository.verify(None).await, &names::segment(1, 8));
+    store.delete(&names::segment(1, 11).into()).await.unwrap();
+    assert_names(repository.verify(None).await, &names::segment(1, 11));
+}
+
+#[tokio::test]
 async fn an_emptied_location_gets_a_new_archive_that_has_one_owner() {
     for emptied in ["", names::ARCHIVE] {
         let (repository, stale, store) = archived().await;
