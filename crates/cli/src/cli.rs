@@ -6,8 +6,8 @@ use futures::future::LocalBoxFuture;
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
     amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange,
-    finished, get, import, man, mutate, namespace, permission, pod, policy, publish, queue, receive, schedule, search,
-    server, session, test_server, time_zones, timeline, user, version,
+    finished, get, import, man, mutate, namespace, outbox, permission, pod, policy, publish, queue, receive, schedule,
+    search, server, session, test_server, time_zones, timeline, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -138,6 +138,10 @@ pub enum Command {
     Import(import::ImportCommand),
     /// Create, manage and restore backups
     Backup(backup::BackupArguments),
+    /// Publish, reschedule and recall from PostgreSQL transactions
+    ///
+    /// Applies each committed row of the outbox table once. Additional relays for the same table stand by.
+    Outbox(outbox::OutboxArguments),
     /// Measure throughput and latency
     ///
     /// Fails if a confirmed message is lost or delivered early. Prints progress to standard error every second.
@@ -155,8 +159,10 @@ pub enum Command {
 /// Runs the command. `command_line` builds the command tree with its complete help text.
 pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> anyhow::Result<()> {
     let (global, without_namespace) = (&arguments.global, &arguments.global.without_namespace());
-    if !matches!(arguments.command, Command::Server(_) | Command::Pod(_)) {
-        logging::start(LogFormat::Text, "warn");
+    match &arguments.command {
+        Command::Server(_) | Command::Pod(_) => {}
+        Command::Outbox(arguments) => logging::start(arguments.log_format, "warn,dwell_outbox=info"),
+        _ => logging::start(LogFormat::Text, "warn"),
     }
     // Box each command's future separately, because a single future that contains all commands takes much longer to
     // compile.
@@ -199,6 +205,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Session(command) => Box::pin(session::run(global, command)),
         Command::Import(arguments) => Box::pin(import::run(global, arguments)),
         Command::Backup(arguments) => Box::pin(backup::run(global, arguments)),
+        Command::Outbox(arguments) => Box::pin(outbox::run(global, arguments)),
         Command::Bench(arguments) => Box::pin(bench::run(global, arguments)),
     };
     running.await

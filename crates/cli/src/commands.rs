@@ -20,6 +20,7 @@ pub mod import;
 pub mod man;
 pub mod mutate;
 pub mod namespace;
+pub mod outbox;
 pub mod permission;
 pub mod pod;
 pub mod policy;

@@ -1,0 +1,5 @@
+//! Relays the rows of a PostgreSQL table to Dwell, exactly once.
+
+mod metrics;
+
+pub use metrics::Metrics;
