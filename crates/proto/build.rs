@@ -42,6 +42,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("operations.rs"), operations_macro(&descriptors))?;
     let mut types = tonic_prost_build::Config::new();
     types.enable_type_names();
+    types.skip_debug([".dwell.v1.PushSettings"]);
     tonic_prost_build::configure()
         .codec_path("crate::request::RequestCodec")
         .bytes(".")

@@ -2,5 +2,6 @@
 #![allow(clippy::doc_lazy_continuation, reason = "tonic drops one space of indentation from service comments")]
 
 mod failure;
+mod push_settings;
 
 tonic::include_proto!("dwell.v1");

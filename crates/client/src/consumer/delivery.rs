@@ -205,7 +205,17 @@ impl Delivery {
     ///
     /// Returns the same errors as [`Delivery::ack`].
     pub async fn retry(&self, error: impl Into<FailureReport>) -> Result<(), Error> {
-        self.settle(Settlement::Retry { report: Arc::new(error.into()) }).await
+        self.retry_after(Duration::ZERO, error).await
+    }
+
+    /// Reports a failed attempt like [`Delivery::retry`], but waits for `delay_min` (at most ten years) if that is
+    /// longer than the backoff.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Delivery::ack`].
+    pub async fn retry_after(&self, delay_min: Duration, error: impl Into<FailureReport>) -> Result<(), Error> {
+        self.settle(Settlement::Retry { delay_min_ms: milliseconds(delay_min), report: Arc::new(error.into()) }).await
     }
 
     /// Nacks the message with an error, which appears in its [history](crate::Client::history). If this was the last

@@ -21,6 +21,7 @@ pub(crate) enum Settlement {
     },
     /// Like `Nack` without a delay, but the default backoff applies if the queue has none.
     Retry {
+        delay_min_ms: i64,
         report: Arc<FailureReport>,
     },
     /// Like `Nack`, but the handler may still be running, and left `count` deliveries unsettled.
@@ -47,7 +48,7 @@ impl Settlement {
         let mut nack = v1::SettleNack { request_id, leases, ..Default::default() };
         match *self {
             Settlement::Nack { delay_ms, .. } => nack.delay_ms = delay_ms,
-            Settlement::Retry { .. } => nack.default_backoff = true,
+            Settlement::Retry { delay_min_ms, .. } => (nack.default_backoff, nack.delay_min_ms) = (true, delay_min_ms),
             Settlement::Abandon { delay_ms, count } => (nack.delay_ms, nack.abandoned) = (delay_ms, count),
             Settlement::Requeue { delay_ms } => (nack.delay_ms, nack.skip_attempt_count) = (delay_ms, true),
             Settlement::Reject { .. } => nack.reject = true,
@@ -65,7 +66,7 @@ impl Settlement {
     fn report(&self) -> Option<&FailureReport> {
         match self {
             Settlement::Nack { report, .. } | Settlement::Reject { report } => report.as_deref(),
-            Settlement::Retry { report } => Some(report),
+            Settlement::Retry { report, .. } => Some(report),
             _ => None,
         }
     }
@@ -154,6 +155,7 @@ impl UnarySettler {
             skip_attempt_count: nack.skip_attempt_count,
             abandoned: nack.abandoned,
             default_backoff: nack.default_backoff,
+            delay_min_ms: nack.delay_min_ms,
             stack_trace: nack.stack_trace,
             worker: nack.worker,
         };

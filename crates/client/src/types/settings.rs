@@ -146,6 +146,17 @@ impl QueueSettings {
         self.set("history", |values| values.history = Some(history))
     }
 
+    /// Makes the cluster post each ready message to a URL. Replaces all push settings, except that an empty `secret`
+    /// keeps the queue's. Requires read permission on the queue.
+    pub fn push(self, push: v1::PushSettings) -> QueueSettings {
+        self.set("push", |values| values.push = Some(push))
+    }
+
+    /// Stops pushing, and deletes the signing secrets. This is the default.
+    pub fn without_push(self) -> QueueSettings {
+        self.set("push", |values| values.push = None)
+    }
+
     /// Makes the queue follow RabbitMQ's semantics, like a queue that was declared over AMQP. This setting cannot be
     /// updated.
     pub fn amqp(self, amqp: v1::AmqpSettings) -> QueueSettings {
