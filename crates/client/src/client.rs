@@ -13,6 +13,7 @@ pub(crate) mod queue_health;
 pub(crate) mod schedules;
 pub(crate) mod erasure;
 pub(crate) mod scrub;
+pub(crate) mod sequenced;
 pub(crate) mod time;
 pub(crate) mod transaction;
 pub(crate) mod users;
@@ -259,12 +260,28 @@ impl Client {
         Ok(self.read(message).await?.counts.unwrap_or_default())
     }
 
-    /// Returns the server's state for a producer, including the next expected sequence number.
+    /// Returns the server's state for a producer, including the next expected sequence number and its position.
     ///
     /// This is useful when reusing a [`PublisherOptions::producer_id`].
     pub async fn producer(&self, producer_id: impl Into<String>) -> Result<v1::GetProducerResponse, Error> {
         let message = v1::GetProducerRequest { producer_id: producer_id.into() };
         self.read(message).await
+    }
+
+    /// Returns the user's durable producers, or those of all users for an administrator.
+    pub async fn list_producers(&self) -> Result<Vec<v1::DurableProducer>, Error> {
+        Ok(self.read(v1::ListProducersRequest {}).await?.producers)
+    }
+
+    /// Deletes a durable producer with its position and outcomes. Only an administrator can name its `user`.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if there is no such durable producer.
+    /// - [`Error::Unknown`] if a response was lost and the producer no longer existed when the call was retried.
+    pub async fn delete_producer(&self, producer_id: impl Into<String>, user: Option<&str>) -> Result<(), Error> {
+        let message = v1::DeleteProducerRequest { producer_id: producer_id.into(), user: user.map(str::to_owned) };
+        self.core.call(Policy::WRITE, message).await.deleted().map(drop)
     }
 
     /// Creates a publisher with its own stream.

@@ -38,6 +38,7 @@
 //!
 //! - A [`Publisher`] is idempotent: a request that is resent after a failover is stored only once.
 //! - A [`Transaction`] acknowledges and publishes atomically, and is applied only once.
+//! - [`Client::send_sequenced`] and a [`Pipeline`] apply a request only once even if the application restarts.
 //! - A [`Consumer`] reconnects without a time limit, and keeps its leases across reconnects.
 //!
 //! [`Error::Timeout`] and [`Error::Unknown`] mean that the operation may or may not have taken effect.
@@ -76,6 +77,7 @@ pub use client::inventory::{
 };
 pub use client::namespaces::{NamespaceSettings, RestorePart};
 pub use client::schedules::ScheduleDefinition;
+pub use client::sequenced::{Pipeline, SequencedOutcome, SequencedRequest};
 pub use client::transaction::Transaction;
 pub use config::login::{Login, Token};
 pub use config::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
@@ -109,6 +111,7 @@ pub use dwell_proto::v1::{
 };
 pub use dwell_proto::v1::{ConsumerState, QueueConsumer, QueueHealth, QueueRates, QueueSample, QueueStatus, WaitCause};
 pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
+pub use dwell_proto::v1::{DurableProducer, ProducerSequence};
 pub use dwell_proto::v1::{
     ErrorGroup, GetJobHistoryResponse as JobHistory, HistoryGap, JobStage, LastFailure,
     ListErrorGroupsResponse as ErrorGroups,

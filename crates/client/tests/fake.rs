@@ -264,6 +264,20 @@ impl Messages for Service {
         self.respond(v1::GetQueueCountsResponse::default())
     }
 
+    async fn list_producers(
+        &self,
+        _: Request<v1::ListProducersRequest>,
+    ) -> Result<Response<v1::ListProducersResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn delete_producer(
+        &self,
+        _: Request<v1::DeleteProducerRequest>,
+    ) -> Result<Response<v1::DeleteProducerResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn get_producer(
         &self,
         _: Request<v1::GetProducerRequest>,

@@ -80,3 +80,6 @@ pub mod metadata {
 
 /// The built-in namespace, used by calls that do not specify one.
 pub const DEFAULT_NAMESPACE: &str = "default";
+
+/// The key in [`v1::Failure::metadata`] that marks a failed call of a durable producer that used up its sequence number.
+pub const SEQUENCE_USED: &str = "sequence_used";

@@ -45,6 +45,8 @@ pub(crate) struct Core {
 pub(crate) struct Policy {
     /// Whether to retry on `RESOURCE_EXHAUSTED`, treating it as backpressure rather than a permanent failure.
     pub(crate) wait_when_exhausted: bool,
+    /// Whether to retry while the node is overloaded, even without `wait_when_exhausted`.
+    pub(crate) wait_when_overloaded: bool,
     /// Whether to retry on `ABORTED`, which the server returns while another cluster change is in progress.
     pub(crate) wait_when_aborted: bool,
     /// Whether the call is read-only. A read has no side effects, so a lost response is not reported as an unknown
@@ -64,6 +66,7 @@ impl Policy {
     /// The policy for writes that are safe to retry.
     pub(crate) const WRITE: Policy = Policy {
         wait_when_exhausted: true,
+        wait_when_overloaded: false,
         wait_when_aborted: false,
         only_reads: false,
         only_once: false,
@@ -79,6 +82,8 @@ impl Policy {
     /// The retry policy for declarations. `RESOURCE_EXHAUSTED` is not retried, because it means that a fixed limit was
     /// reached.
     pub(crate) const DECLARE: Policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
+    /// The policy for requests that the caller numbers. The caller decides how long to wait for a full queue or a quota.
+    pub(crate) const SEQUENCED: Policy = Policy { wait_when_overloaded: true, ..Policy::DECLARE };
     /// The retry policy for changes to users and namespaces.
     ///
     /// The leader waits for the other nodes to confirm such a change, so this policy allows extra time.
@@ -185,7 +190,9 @@ impl Core {
             Some(Err(status)) => {
                 let exhausted = policy.wait_when_exhausted && status.code() == Code::ResourceExhausted;
                 let aborted = policy.wait_when_aborted && status.code() == Code::Aborted;
-                if is_transient(&status) || exhausted || aborted {
+                let overloaded =
+                    policy.wait_when_overloaded && v1::Failure::from(&status).reason() == v1::ErrorReason::Overloaded;
+                if is_transient(&status) || exhausted || overloaded || aborted {
                     self.failed(&connection, &status);
                     let error = AttemptError::of_call(address, &status);
                     if error.is_tls {

@@ -171,7 +171,12 @@ impl Window {
         let close_on_error = entry.request.shared_exchange().is_some();
         let publish = v1::PublishRequest {
             messages: entry.request.messages.clone(),
-            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, close_on_error }),
+            producer: Some(v1::ProducerSequence {
+                producer_id,
+                sequence: entry.number,
+                close_on_error,
+                ..Default::default()
+            }),
         };
         let follows_refusal = !self.collected.is_empty();
         v1::PublishStreamRequest { request_id: entry.request_id, publish: Some(publish), follows_refusal }

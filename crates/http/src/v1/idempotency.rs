@@ -57,7 +57,7 @@ impl IdempotencyKey {
         let lookup = v1::GetProducerRequest { producer_id: producer_id.clone() };
         let next = caller.read(lookup).await?.next_sequence;
         let attempt =
-            |sequence| Some(v1::ProducerSequence { producer_id: producer_id.clone(), sequence, close_on_error: false });
+            |sequence| Some(v1::ProducerSequence { producer_id: producer_id.clone(), sequence, ..Default::default() });
         if next > 1 {
             let replay = build.clone();
             match caller.write_idempotent(replay(attempt(next - 1))).await {

@@ -121,7 +121,7 @@ impl Client {
             match result {
                 Ok(response) => {
                     self.producers.release(producer, Instant::now());
-                    return Ok(mutation(response));
+                    return Ok(response.into());
                 }
                 Err(error) if rejects_sequence(&error) && repeated => {
                     return Err(Error::Unknown(format!("the response was lost and the retry was rejected: {error}")));
@@ -187,10 +187,12 @@ fn rejects_sequence(error: &Error) -> bool {
     matches!(error.reason(), Some(SequenceGap | SequenceTooOld | SequenceReused | ProducerEnded))
 }
 
-fn mutation(response: v1::MutationResponse) -> Mutation {
-    let result =
-        |it: v1::MutationResult| MutationResult { outcome: it.outcome(), handle: it.handle.unwrap_or_default() };
-    Mutation { mutated: response.mutated.into_iter().map(result).collect(), has_more: response.has_more }
+impl From<v1::MutationResponse> for Mutation {
+    fn from(response: v1::MutationResponse) -> Mutation {
+        let result =
+            |it: v1::MutationResult| MutationResult { outcome: it.outcome(), handle: it.handle.unwrap_or_default() };
+        Mutation { mutated: response.mutated.into_iter().map(result).collect(), has_more: response.has_more }
+    }
 }
 
 /// A bulk recall, reschedule, expiry or redrive that is in progress.
@@ -249,7 +251,7 @@ mod tests {
 
     fn summary(outcomes: &[MutationOutcome]) -> MutationOutcome {
         let mutated = outcomes.iter().map(|&outcome| v1::MutationResult { handle: None, outcome: outcome.into() });
-        mutation(v1::MutationResponse { mutated: mutated.collect(), ..Default::default() }).outcome()
+        Mutation::from(v1::MutationResponse { mutated: mutated.collect(), ..Default::default() }).outcome()
     }
 
     #[test]

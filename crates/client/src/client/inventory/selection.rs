@@ -65,7 +65,7 @@ impl Target {
         self
     }
 
-    pub(super) fn into_proto(self, scope: &Scope) -> Result<v1::Target, Error> {
+    pub(crate) fn into_proto(self, scope: &Scope) -> Result<v1::Target, Error> {
         scope.check_handle(&self.namespace)?;
         Ok(self.target)
     }
@@ -218,7 +218,7 @@ impl NewTime {
         NewTime(Visible::DueAtMs(at_ms))
     }
 
-    pub(super) fn into_proto(self) -> v1::NewTime {
+    pub(crate) fn into_proto(self) -> v1::NewTime {
         v1::NewTime { visible: Some(self.0) }
     }
 }
