@@ -1,18 +1,20 @@
 //! `dwell queue`: manages queues.
 
+mod configure;
 mod failed;
 mod health;
 mod history;
 mod limits;
+mod push;
 mod render;
 mod scalars;
 mod settings;
 
-use anyhow::{Context as _, bail};
 use clap::Subcommand;
-use dwell_client::{Client, DeclaredQueueSettings, Error, QueueCounts, QueueSettings};
+use dwell_client::{Client, Error, QueueCounts, QueueSettings};
 use serde_json::json;
 
+use self::push::PushAction;
 use self::settings::SettingsArguments;
 use super::mutate;
 use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments};
@@ -42,6 +44,8 @@ pub enum QueueCommand {
         queue: String,
         #[command(flatten)]
         settings: Box<SettingsArguments>,
+        #[command(flatten)]
+        push: PushAction,
     },
     /// List queues with their message counts and status
     #[command(visible_alias = "ls")]
@@ -113,35 +117,10 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
     let client = global.client()?;
     match command {
         QueueCommand::Declare { queue, version, settings } => {
-            let settings = settings.settings(&DeclaredQueueSettings::default())?;
-            let declared = client.declare_queue(&queue, settings.version(version)).await?;
-            let state = if declared.created {
-                "created"
-            } else if declared.updated {
-                "updated"
-            } else if declared.superseded {
-                "unchanged, because it has a higher version"
-            } else {
-                "already exists with the same settings"
-            };
-            let value = json!({
-                "queue": queue,
-                "created": declared.created,
-                "updated": declared.updated,
-                "superseded": declared.superseded,
-            });
-            output::print_declared(global.output, &format!("queue {queue}: {state}"), value, &declared.warnings)
+            configure::declare(&client, global.output, &queue, version, &settings).await
         }
-        QueueCommand::Update { queue, settings } => {
-            let current =
-                if settings.is_partial() { declared_settings(&client, &queue).await? } else { Default::default() };
-            let settings = settings.settings(&current)?;
-            if settings.is_empty() {
-                bail!("no settings specified; see `dwell queue update --help`");
-            }
-            let warnings = client.update_queue(&queue, settings).await?;
-            let value = json!({ "queue": queue, "updated": true });
-            output::print_declared(global.output, &format!("queue {queue}: updated"), value, &warnings)
+        QueueCommand::Update { queue, settings, push } => {
+            configure::update(&client, global.output, &queue, &settings, &push).await
         }
         QueueCommand::List { prefix, unhealthy, read } => {
             let mut queues = read.client(global)?.list_queues(prefix).await?;
@@ -194,15 +173,4 @@ async fn set_paused(global: &GlobalArguments, queue: &str, paused: bool) -> anyh
     let warnings = global.client()?.update_queue(queue, QueueSettings::default().paused(paused)).await?;
     let text = format!("queue {queue}: {}", if paused { "paused" } else { "resumed" });
     output::print_declared(global.output, &text, json!({ "queue": queue, "paused": paused }), &warnings)
-}
-
-/// Returns the queue's own settings, without those that come from policies.
-async fn declared_settings(client: &Client, name: &str) -> anyhow::Result<DeclaredQueueSettings> {
-    let queue = match client.describe_queue(name).await {
-        Err(error @ Error::PermissionDenied(_)) => {
-            return Err(error).context("cannot read the current settings; pass all flags of each setting to change");
-        }
-        queue => queue?,
-    };
-    Ok(queue.own_settings.or(queue.settings).unwrap_or_default())
 }

@@ -17,7 +17,7 @@ pub fn is_unhealthy(queue: &Queue) -> bool {
 /// Formats a status with its cause, such as `late: no consumers`.
 pub fn status_text(health: &QueueHealth) -> String {
     match (health.status(), health.cause()) {
-        (QueueStatus::Waiting, WaitCause::SlowHandlers) => "waiting".to_owned(),
+        (QueueStatus::Waiting, WaitCause::SlowHandlers | WaitCause::SlowEndpoint) => "waiting".to_owned(),
         (status @ (QueueStatus::Late | QueueStatus::Waiting), cause) => {
             format!("{}: {}", value_name(status), value_name(cause).replace('_', " "))
         }

@@ -19,6 +19,7 @@ impl Listed<10> for Queue {
 
     fn row(&self) -> [String; 10] {
         let counts = self.counts.unwrap_or_default();
+        let pushes = self.settings.as_ref().is_some_and(|settings| settings.push.is_some());
         [
             self.name.clone(),
             counts.scheduled.to_string(),
@@ -27,7 +28,7 @@ impl Listed<10> for Queue {
             counts.failed.to_string(),
             counts.retained.to_string(),
             counts.bytes.to_string(),
-            self.consumers.to_string(),
+            if pushes { format!("{} (push)", self.consumers) } else { self.consumers.to_string() },
             self.health.as_ref().map(status_text).unwrap_or_default(),
             self.warnings.join("; "),
         ]
@@ -134,6 +135,10 @@ fn shown_settings(queue: &Queue) -> Value {
     } else {
         let discards = settings.failed.map_or(settings.amqp.is_some(), |failed| failed.discard);
         shown["failed"]["discard"] = json!(if discards { "yes" } else { "no" });
+    }
+    if settings.push.is_some() {
+        shown["push"]["signed"] = json!(if queue.push_signed { "yes" } else { "no" });
+        shown["push"]["owner"] = json!((!queue.push_owner.is_empty()).then_some(&queue.push_owner));
     }
     // Enum values are shown as the flags take them.
     for name in ["overflow", "dead_letter_strategy"] {

@@ -8,6 +8,7 @@ use dwell_client::{Backoff, DeclaredQueueSettings, QueueSettings};
 use super::failed::FailedArguments;
 use super::history::HistoryArguments;
 use super::limits::LimitArguments;
+use super::push::PushArguments;
 use super::scalars::ScalarArguments;
 use crate::arguments::SetIfSome as _;
 use crate::time::parse_duration;
@@ -46,6 +47,8 @@ pub struct SettingsArguments {
     limits: LimitArguments,
     #[command(flatten)]
     history: HistoryArguments,
+    #[command(flatten)]
+    pub push: PushArguments,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -71,7 +74,7 @@ impl SettingsArguments {
             || has_backoff && (self.backoff_cap.is_none() || self.backoff_jitter_percent.is_none())
     }
 
-    /// Returns the settings specified on the command line. Omitted parts of compound settings are taken from `current`.
+    /// Returns the specified settings other than `push`. Omitted parts of compound settings are taken from `current`.
     pub fn settings(&self, current: &DeclaredQueueSettings) -> anyhow::Result<QueueSettings> {
         let settings = self
             .scalars

@@ -1,0 +1,105 @@
+//! `dwell queue declare` and `dwell queue update`.
+
+use anyhow::{Context as _, bail};
+use dwell_client::{Client, DeclaredQueueSettings, Error};
+use serde_json::{Value, json};
+
+use super::push::PushAction;
+use super::settings::SettingsArguments;
+use crate::output::{self, OutputFormat};
+
+pub async fn declare(
+    client: &Client,
+    format: OutputFormat,
+    queue: &str,
+    version: u32,
+    arguments: &SettingsArguments,
+) -> anyhow::Result<()> {
+    let settings = arguments.settings(&DeclaredQueueSettings::default())?.version(version);
+    let already_pushes = arguments.push.needs_current(&PushAction::default()) && pushes(client, queue).await?;
+    let (settings, mut secret) = arguments.push.declare(settings, already_pushes)?;
+    let has_secret = settings.values().push.as_ref().is_some_and(|push| !push.secret.is_empty());
+    let result = client.declare_queue(queue, settings).await;
+    let mut declared = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
+    if has_secret && !declared.created && !declared.updated {
+        secret = None;
+        let warning = "an existing queue keeps its push secret; to change it, use `dwell queue update`";
+        declared.warnings.push(warning.to_owned());
+    }
+    let state = if declared.created {
+        "created"
+    } else if declared.updated {
+        "updated"
+    } else if declared.superseded {
+        "unchanged, because it has a higher version"
+    } else {
+        "already exists with the same settings"
+    };
+    let value = json!({
+        "queue": queue,
+        "created": declared.created,
+        "updated": declared.updated,
+        "superseded": declared.superseded,
+    });
+    print(format, format!("queue {queue}: {state}"), value, secret, &declared.warnings)
+}
+
+pub async fn update(
+    client: &Client,
+    format: OutputFormat,
+    queue: &str,
+    arguments: &SettingsArguments,
+    action: &PushAction,
+) -> anyhow::Result<()> {
+    let is_partial = arguments.is_partial() || arguments.push.needs_current(action);
+    let current = if is_partial { declared_settings(client, queue).await? } else { Default::default() };
+    let (settings, secret) = arguments.push.update(arguments.settings(&current)?, action, current.push)?;
+    if settings.is_empty() {
+        bail!("no settings specified; see `dwell queue update --help`");
+    }
+    let result = client.update_queue(queue, settings).await;
+    let warnings = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
+    print(format, format!("queue {queue}: updated"), json!({ "queue": queue, "updated": true }), secret, &warnings)
+}
+
+fn print(
+    format: OutputFormat,
+    mut text: String,
+    mut value: Value,
+    secret: Option<String>,
+    warnings: &[String],
+) -> anyhow::Result<()> {
+    if let Some(secret) = secret {
+        text = format!("{text}\nsigning secret (shown only once): {secret}");
+        value["push_secret"] = json!(secret);
+    }
+    output::print_declared(format, &text, value, warnings)
+}
+
+/// Prints a generated secret that the queue may have stored despite `error`, because nobody could recover it.
+fn print_unconfirmed(format: OutputFormat, error: &Error, secret: Option<&str>) {
+    if let Some(secret) = secret.filter(|_| error.is_outcome_unknown()) {
+        let text = format!("signing secret, if the change was applied: {secret}");
+        // `error` is the more important one to report.
+        output::print(format, text, json!({ "push_secret": secret })).ok();
+    }
+}
+
+/// Returns whether the queue exists and has a push URL.
+async fn pushes(client: &Client, name: &str) -> Result<bool, Error> {
+    match client.describe_queue(name).await {
+        Err(Error::NotFound(_)) => Ok(false),
+        queue => Ok(queue?.settings.is_some_and(|settings| settings.push.is_some())),
+    }
+}
+
+/// Returns the queue's own settings, without those that come from policies.
+async fn declared_settings(client: &Client, name: &str) -> anyhow::Result<DeclaredQueueSettings> {
+    let queue = match client.describe_queue(name).await {
+        Err(error @ Error::PermissionDenied(_)) => {
+            return Err(error).context("cannot read the current settings; pass all flags of each setting to change");
+        }
+        queue => queue?,
+    };
+    Ok(queue.own_settings.or(queue.settings).unwrap_or_default())
+}
