@@ -16,6 +16,7 @@ mod queues;
 mod exchanges;
 mod deliver;
 mod consume;
+mod mutations;
 mod publish;
 mod dispatch;
 mod event_loop;

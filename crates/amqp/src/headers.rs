@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dwell_client::HeaderType;
 
 use crate::codec::{Entry, Value};
+use crate::error::Failure;
 
 /// The maximum size, including the name, of an array-valued or table-valued AMQP header that is copied to a Dwell
 /// header. Larger values are not useful for routing, and copying them would store the data twice.
@@ -84,6 +85,11 @@ pub fn rabbitmq_reason(value: &str) -> &str {
 /// messages are stored with Dwell's reason names.
 pub fn stored_reason(value: &str) -> &str {
     REASONS.into_iter().find(|(_, theirs)| *theirs == value).map_or(value, |(ours, _)| ours)
+}
+
+/// Returns the error for an invalid header of a published message.
+pub fn invalid_header(name: &str, problem: &str) -> Failure {
+    Failure::precondition(format!("invalid header '{name}': {problem}"))
 }
 
 #[cfg(test)]

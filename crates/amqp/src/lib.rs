@@ -10,6 +10,7 @@
 //! - `auth`: logins and virtual hosts.
 //! - [`connection`]: the protocol state machine, without I/O.
 //! - `headers`, `arguments`, `message`: conversion of header values, `x-` arguments and message content.
+//! - `mutation`: recall and reschedule requests.
 //! - `io`: the socket and outgoing buffers.
 //! - `channel`: one task per channel, which executes methods against the broker.
 //! - `session`: one task per connection.
@@ -23,6 +24,7 @@ pub mod connection;
 mod headers;
 mod arguments;
 mod message;
+mod mutation;
 mod io;
 mod channel;
 mod session;

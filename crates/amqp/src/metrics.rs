@@ -24,6 +24,7 @@ pub struct Metrics {
     pub transaction_bytes: IntGauge,
     /// The memory reserved for tracking unacknowledged deliveries.
     pub unacked_bytes: IntGauge,
+    mutations: IntCounterVec,
     closed: IntCounterVec,
     dropped: IntCounterVec,
 }
@@ -98,9 +99,21 @@ impl Metrics {
                 "dwell_amqp_transaction_bytes",
                 "Bytes of memory reserved on this node for the messages of open AMQP transactions.",
             )?,
+            mutations: registry.counter_by(
+                "dwell_amqp_mutations_total",
+                "Recall and reschedule requests that AMQP clients sent to this node. `outcome` is the body of the \
+                 reply, such as `done`, `leased`, `error` or `interrupted`.",
+                "outcome",
+                &["done", "leased", "error", "interrupted"],
+            )?,
             closed,
             dropped,
         })
+    }
+
+    /// Counts a recall or reschedule request.
+    pub fn mutated(&self, outcome: &str) {
+        self.mutations.with_label_values(&[outcome]).inc();
     }
 
     /// Counts a dropped connection.

@@ -8,6 +8,7 @@ mod dead_letters;
 mod delays;
 mod jobs;
 mod limits;
+mod mutations;
 mod permissions;
 mod topology;
 mod vhosts;

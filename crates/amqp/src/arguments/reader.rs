@@ -14,6 +14,11 @@ pub const ZERO_TTL: Duration = Duration::from_millis(100);
 /// The prefix of Dwell's own arguments.
 const EXTENSION_PREFIX: &str = "x-dwell-";
 
+/// Returns whether `name` starts with `x-dwell-`, or a variant with uppercase or underscores.
+pub fn is_extension(name: &str) -> bool {
+    name.to_ascii_lowercase().replace('_', "-").starts_with(EXTENSION_PREFIX)
+}
+
 /// Returns the string argument `name`, or `None` if it is missing or has another type.
 pub fn text_argument(arguments: &Table, name: &str) -> Option<String> {
     value_to_text(arguments.get(name))
@@ -77,7 +82,7 @@ impl Arguments<'_> {
     pub fn check_extensions(&self, known: &[&str]) -> Result<(), Failure> {
         for entry in self.table.entries() {
             let name = String::from_utf8_lossy(&entry.name);
-            if name.to_ascii_lowercase().replace('_', "-").starts_with(EXTENSION_PREFIX) && !known.contains(&&*name) {
+            if is_extension(&name) && !known.contains(&&*name) {
                 return Err(self.invalid(&name, "unknown argument; see \"Job extensions\" in Dwell's AMQP reference"));
             }
         }

@@ -11,6 +11,7 @@ use crate::arguments::queue::QueueFlags;
 use crate::codec::{Method, Reply};
 use crate::connection::Command;
 use crate::error::{Code, Failure};
+use crate::mutation::Operation;
 
 impl Channel {
     pub(super) async fn execute(&mut self, command: Command) -> Result<(), CloseReason> {
@@ -18,7 +19,9 @@ impl Channel {
         if !matches!(command.method, Method::Reject { requeue: true, .. } | Method::Cancel { .. }) {
             self.report_final_rejects();
         }
-        if command.method.is_barrier() {
+        let is_mutation =
+            matches!(&command.method, Method::Publish { exchange, .. } if Operation::of_exchange(exchange).is_some());
+        if is_mutation || command.method.is_barrier() {
             Box::pin(self.wait_for_pending()).await?;
         } else if matches!(command.method, Method::Qos { .. } | Method::Flow { .. } | Method::RequestAccess) {
             // Clients take any reply as proof that their earlier publishes did not close the channel.

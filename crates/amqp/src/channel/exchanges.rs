@@ -9,11 +9,16 @@ use crate::arguments::equivalence::{self, exchange_signature};
 use crate::arguments::exchange::{ExchangeFlags, alternate_exchange, exchange_kind, exchange_settings, predeclared};
 use crate::codec::Table;
 use crate::error::{Code, Failure};
+use crate::mutation::Operation;
 
 impl Channel {
     pub(super) async fn declare_exchange_passive(&mut self, exchange: String) -> Result<(), Failure> {
         let exchange = strip_newlines(exchange);
         reject_default_exchange(&exchange)?;
+        // Some clients, such as aio-pika, look up an exchange before they publish to it.
+        if Operation::of_exchange(&exchange).is_some() {
+            return Ok(());
+        }
         self.require_exchange(&exchange).await
     }
 

@@ -6,13 +6,14 @@ use futures::FutureExt as _;
 use super::confirms::PublishInfo;
 use super::queues::DIRECT_REPLY_TO;
 use super::state::{Channel, CloseReason};
-use super::transaction::{Transaction, commit_atomically, split_atomic_acks};
+use super::transaction::{PendingMutation, Transaction, commit_atomically, mutation_not_alone, split_atomic_acks};
 use crate::codec::{MethodId, Reply};
 use crate::connection::Content;
 use crate::error::{Code, Failure};
 use crate::message::celery_delay;
 use crate::message::delay::Delay;
 use crate::message::inbound;
+use crate::mutation::Operation;
 
 /// The method ID of `basic.publish`. It identifies the failed method when a publish error is reported asynchronously.
 const PUBLISH: MethodId = MethodId { class: 60, method: 40 };
@@ -31,6 +32,10 @@ impl Channel {
             // Copy the body to release its reservation in the memory pool for incoming messages. Otherwise, a later
             // publish could block waiting for that memory, and the gateway would never read the client's `tx.commit`.
             content.body = content.body.to_vec().into();
+        }
+        if let Some(operation) = Operation::of_exchange(&exchange) {
+            let properties = self.resolve_reply_to(content)?.properties;
+            return Box::pin(self.submit_mutation(PendingMutation { operation, queue: routing_key, properties })).await;
         }
         let (additional_keys, content) = inbound::additional_keys(self.resolve_reply_to(content)?)?;
         let (mandatory, bytes) = (mandatory.then(|| Box::new(content.clone())), content.body.len());
@@ -164,8 +169,14 @@ impl Channel {
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), Failure> {
+        if self.transaction.as_ref().is_some_and(Transaction::is_mixed) {
+            return Err(mutation_not_alone());
+        }
         let Some(transaction) = self.transaction.replace(Transaction::default()) else { return Err(no_transaction()) };
-        let Transaction { publications, settled, reservations: _reservations, .. } = transaction;
+        let Transaction { publications, settled, mutation, reservations: _reservations, .. } = transaction;
+        if let Some(mutation) = mutation {
+            return Box::pin(self.run_mutation(*mutation)).await;
+        }
         let (publications, stray): (Vec<_>, Vec<_>) =
             publications.into_iter().partition(|(info, _)| info.has_valid_destination);
         let (published, messages): (Vec<_>, Vec<_>) = publications.into_iter().unzip();

@@ -10,9 +10,11 @@ use super::confirms::PublishInfo;
 use super::settlements::Settlement;
 use super::unacked::UnackedDelivery;
 use crate::auth::account::Account;
+use crate::codec::Properties;
 use crate::connection::Content;
 use crate::error::Failure;
 use crate::metrics::GaugeGuard;
+use crate::mutation::Operation;
 
 const MESSAGES_MAX: usize = 1000;
 const BODY_BYTES_MAX: usize = 30 << 20;
@@ -38,6 +40,14 @@ pub(super) struct Reservation {
     _metric: GaugeGuard,
 }
 
+/// A recall or reschedule request, as the client published it.
+#[derive(Debug)]
+pub(super) struct PendingMutation {
+    pub operation: Operation,
+    pub queue: String,
+    pub properties: Properties,
+}
+
 /// The operations to execute when the client commits.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
@@ -45,6 +55,7 @@ pub(super) struct Transaction {
     pub settled: Vec<(UnackedDelivery, Settlement)>,
     /// The number of entries in `settled`, excluding `basic.get` deliveries.
     pub consumer_deliveries: usize,
+    pub mutation: Option<Box<PendingMutation>>,
     pub reservations: Vec<Reservation>,
     body_bytes: usize,
 }
@@ -61,6 +72,11 @@ impl Transaction {
     pub fn settle(&mut self, deliveries: Vec<UnackedDelivery>, settlement: Settlement) {
         self.consumer_deliveries += deliveries.iter().filter(|held| held.consumer.is_some()).count();
         self.settled.extend(deliveries.into_iter().map(|held| (held, settlement)));
+    }
+
+    /// Returns whether the transaction combines a recall or reschedule with other operations.
+    pub fn is_mixed(&self) -> bool {
+        self.mutation.is_some() && (!self.publications.is_empty() || !self.settled.is_empty())
     }
 
     /// Reserves memory for one more message, or fails if none is available. This method does not wait, because only a
@@ -88,6 +104,14 @@ impl Transaction {
         self.reservations.push(Reservation { _share, _metric: metric });
         Ok(())
     }
+}
+
+/// Returns the error for a transaction that the cluster could not commit atomically.
+pub(super) fn mutation_not_alone() -> Failure {
+    Failure::precondition(
+        "a recall or reschedule must be the only operation in its transaction; commit it separately, or send it on \
+         another channel",
+    )
 }
 
 /// Separates the acks that fit into one atomic request from the remaining acks, nacks and rejects. The latter are

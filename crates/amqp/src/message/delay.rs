@@ -14,7 +14,7 @@ pub const X_DELAY: &str = "x-delay";
 pub const DELAYS: [&str; 2] = ["x-dwell-delay", "x-opt-delivery-delay"];
 /// The headers for a due time that applies on any exchange: Dwell's and RabbitMQ 4.4's. The value is an AMQP timestamp,
 /// or milliseconds since the Unix epoch.
-const DUE_TIMES: [&str; 2] = ["x-dwell-due-at", "x-opt-delivery-time"];
+pub const DUE_TIMES: [&str; 2] = ["x-dwell-due-at", "x-opt-delivery-time"];
 
 /// The delay that a message's headers request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use super::delay::{Delay, not_a_number, number};
 use crate::arguments::reader::DURATION_MS_MAX;
 use crate::codec::{Properties, TableWriter, Value};
 use crate::error::Failure;
+use crate::headers::invalid_header;
 
 const GROUP: &str = "x-dwell-group";
 const ON_CONFLICT: &str = "x-dwell-on-conflict";
@@ -78,7 +79,10 @@ fn group(value: &Value) -> Result<String, Failure> {
         value => text(GROUP, value)?.to_owned(),
     };
     if group.len() > GROUP_BYTES_MAX {
-        return Err(invalid(GROUP, &format!("must be at most {GROUP_BYTES_MAX} bytes long (got {})", group.len())));
+        return Err(invalid_header(
+            GROUP,
+            &format!("must be at most {GROUP_BYTES_MAX} bytes long (got {})", group.len()),
+        ));
     }
     Ok(group)
 }
@@ -87,10 +91,10 @@ fn action(value: &Value, properties: &Properties) -> Result<ConflictAction, Fail
     let text = text(ON_CONFLICT, value)?;
     let Some((_, action)) = ACTIONS.into_iter().find(|(name, _)| *name == text) else {
         let valid = ACTIONS.map(|(name, _)| name).join(", ");
-        return Err(invalid(ON_CONFLICT, &format!("must be one of {valid} (got '{text}')")));
+        return Err(invalid_header(ON_CONFLICT, &format!("must be one of {valid} (got '{text}')")));
     };
     if properties.message_id.as_deref().is_none_or(|id| id.is_empty() || std::str::from_utf8(id).is_err()) {
-        return Err(invalid(ON_CONFLICT, "requires a message_id property in UTF-8"));
+        return Err(invalid_header(ON_CONFLICT, "requires a message_id property in UTF-8"));
     }
     Ok(action)
 }
@@ -98,15 +102,15 @@ fn action(value: &Value, properties: &Properties) -> Result<ConflictAction, Fail
 fn max_wait(value: &Value, action: Option<ConflictAction>, delay: Option<Delay>) -> Result<Duration, Failure> {
     let wait_ms = number(value).ok_or_else(|| not_a_number(MAX_WAIT, value))?;
     if !(1..=DURATION_MS_MAX).contains(&wait_ms) {
-        return Err(invalid(MAX_WAIT, &format!("must be between 1 and {DURATION_MS_MAX} ms (got {wait_ms})")));
+        return Err(invalid_header(MAX_WAIT, &format!("must be between 1 and {DURATION_MS_MAX} ms (got {wait_ms})")));
     }
     if !matches!(action, Some(ConflictAction::Replace | ConflictAction::ReplaceDueTime)) {
-        return Err(invalid(MAX_WAIT, &format!("requires '{ON_CONFLICT}' to be replace or replace-due-time")));
+        return Err(invalid_header(MAX_WAIT, &format!("requires '{ON_CONFLICT}' to be replace or replace-due-time")));
     }
     match delay {
-        Some(Delay::Until(_)) => Err(invalid(MAX_WAIT, "cannot be combined with a due time; use a delay")),
+        Some(Delay::Until(_)) => Err(invalid_header(MAX_WAIT, "cannot be combined with a due time; use a delay")),
         Some(Delay::After(delay_ms) | Delay::AtDelayedExchange(delay_ms)) if wait_ms < delay_ms => {
-            Err(invalid(MAX_WAIT, &format!("must be at least the delay of {delay_ms} ms (got {wait_ms})")))
+            Err(invalid_header(MAX_WAIT, &format!("must be at least the delay of {delay_ms} ms (got {wait_ms})")))
         }
         _ => Ok(Duration::from_millis(wait_ms.cast_unsigned())),
     }
@@ -114,13 +118,11 @@ fn max_wait(value: &Value, action: Option<ConflictAction>, delay: Option<Delay>)
 
 fn text<'a>(name: &str, value: &'a Value) -> Result<&'a str, Failure> {
     match value {
-        Value::Text(text) | Value::Bytes(text) => std::str::from_utf8(text).map_err(|_| invalid(name, "must be UTF-8")),
-        other => Err(invalid(name, &format!("must be a string (got {})", other.type_name()))),
+        Value::Text(text) | Value::Bytes(text) => {
+            std::str::from_utf8(text).map_err(|_| invalid_header(name, "must be UTF-8"))
+        }
+        other => Err(invalid_header(name, &format!("must be a string (got {})", other.type_name()))),
     }
-}
-
-fn invalid(name: &str, problem: &str) -> Failure {
-    Failure::precondition(format!("invalid header '{name}': {problem}"))
 }
 
 #[cfg(test)]

@@ -7,19 +7,19 @@ use lapin::options::{BasicNackOptions, BasicRecoverOptions, BasicRejectOptions};
 use super::*;
 
 /// A delay that never elapses during a test.
-const HOUR: AMQPValue = AMQPValue::LongLongInt(3_600_000);
+pub const HOUR: AMQPValue = AMQPValue::LongLongInt(3_600_000);
 
-async fn start() -> (TestCluster, Connection, Channel) {
+pub async fn start() -> (TestCluster, Connection, Channel) {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (connection, channel) = channel_of(&cluster.nodes()[0]).await;
     (cluster, connection, channel)
 }
 
-fn job(id: &str, headers: &[(&str, AMQPValue)]) -> BasicProperties {
+pub fn job(id: &str, headers: &[(&str, AMQPValue)]) -> BasicProperties {
     BasicProperties::default().with_message_id(id.into()).with_headers(table(headers))
 }
 
-async fn next(consumer: &mut lapin::Consumer) -> Delivery {
+pub async fn next(consumer: &mut lapin::Consumer) -> Delivery {
     tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap()
 }
 

@@ -10,6 +10,7 @@ use lapin::options::{BasicConsumeOptions, ExchangeDeclareOptions, QueueDeclareOp
 use lapin::types::AMQPValue;
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 
+use super::mutations::{RECALL, Requester, id};
 use super::{bind, consume, declare, publish, publish_to, ready, table, take, text};
 
 const PASSWORD: &str = "a-shared-password";
@@ -295,4 +296,26 @@ async fn a_denied_dead_letter_is_retained_until_permission_is_granted() {
         assert!(send().await);
         until("a removed user's dead letter is retained", async || counts("wait").await.retained == 1).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recall_needs_only_the_recall_permission_and_respects_exclusive_queues() {
+    let fixture = Fixture::start("default").await;
+    let app = fixture.user("app", [".*"; 3]).await;
+    declare(&app.channel, "work", &[]).await;
+    let exclusive = QueueDeclareOptions { exclusive: true, ..Default::default() };
+    app.channel.queue_declare("private".into(), exclusive, table(&[])).await.unwrap();
+    assert!(publish(&app.channel, "work", "", BasicProperties::default().with_message_id("a".into())).await);
+    let mut denied = Requester::new(&app.channel).await;
+    assert_eq!(denied.ask(RECALL, "work", &[id("a")]).await, "error 403");
+    let without_reply = async {
+        let properties = BasicProperties::default().with_headers(table(&[id("a")]));
+        app.channel.basic_publish(RECALL.into(), "work".into(), Default::default(), b"", properties).await?.await
+    };
+    assert!(without_reply.await.is_err());
+
+    let support = fixture.user_with("support", Permission { recall: Some(".*".into()), ..Permission::default() }).await;
+    let mut allowed = Requester::new(&support.channel).await;
+    assert_eq!(allowed.ask(RECALL, "private", &[id("a")]).await, "error 405");
+    assert_eq!(allowed.ask(RECALL, "work", &[id("a")]).await, "done 1");
 }
