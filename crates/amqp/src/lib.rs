@@ -33,7 +33,7 @@ mod listener;
 use std::sync::Arc;
 
 use dwell_pools::DeliveryMemory;
-use dwell_transport::Incoming;
+use dwell_transport::{Incoming, LogThrottle};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use prometheus::Registry;
@@ -139,6 +139,7 @@ impl Gateway {
             bodies: BodyPool::new(limits.body_bytes),
             consumer_budget: ConsumerBudget::new(unacked_bytes_max, metrics.unacked_bytes.clone()),
             transaction_memory: TransactionMemory::new(limits.transaction_bytes, metrics.transaction_bytes.clone()),
+            version_warnings: LogThrottle::default(),
             metrics,
             stopping,
         };

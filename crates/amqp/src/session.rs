@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dwell_client::{DEFAULT_NAMESPACE, Error};
 use dwell_pools::DeliveryMemory;
-use dwell_transport::{CertificateName, Connection as Socket, ConnectionLabels};
+use dwell_transport::{CertificateName, Connection as Socket, ConnectionLabels, LogThrottle};
 use futures::FutureExt as _;
 use futures::future::join;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -75,6 +75,8 @@ pub struct Shared {
     pub transaction_memory: TransactionMemory,
     /// The limits that all consumers share.
     pub consumer_budget: ConsumerBudget,
+    /// The throttle for warnings about AMQP 1.0 clients.
+    pub version_warnings: LogThrottle,
     /// The gateway's metrics.
     pub metrics: Metrics,
     /// The token that is cancelled when shutdown begins.
@@ -147,7 +149,7 @@ struct OpenVhost {
 pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
     let (from, labels) = (socket.remote().address, socket.remote().labels.clone());
     let certificate = socket.remote().certificate.clone().filter(|_| shared.accepts_certificates);
-    let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket));
+    let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket, &shared.version_warnings));
     match shared.stopping.run_until_cancelled(greeting).await {
         Some(Ok(true)) => {}
         Some(Ok(false)) => return shared.metrics.dropped(Dropped::Greeting),

@@ -11,6 +11,7 @@ mod limits;
 mod mutations;
 mod permissions;
 mod topology;
+mod unsupported;
 mod vhosts;
 
 use std::collections::BTreeMap;

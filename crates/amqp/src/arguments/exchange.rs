@@ -80,6 +80,9 @@ pub fn exchange_kind(kind: &str, arguments: &Table) -> Result<ExchangeKind, Fail
             }
             Some(delayed) => exchange_kind(delayed, &Table::default()),
         },
+        "x-jms-topic" => Err(Failure::precondition(
+            "unknown exchange type 'x-jms-topic': JMS topic selectors are not supported; filter in the consumer",
+        )),
         _ => Err(Failure::precondition(format!("unknown exchange type '{kind}'"))),
     }
 }

@@ -61,6 +61,17 @@ pub fn check_quorum(queue: &str, flags: QueueFlags, arguments: &Table) -> Result
     }
 }
 
+/// Rejects the argument of RabbitMQ's deduplication plugin, because ignoring it would silently deliver duplicates.
+pub fn check_deduplication(queue: &str, arguments: &Table) -> Result<(), Failure> {
+    const NAME: &str = "x-message-deduplication";
+    let arguments = Arguments { subject: format!("queue '{queue}'"), table: arguments };
+    let problem = "not supported; publish with a message_id and the header 'x-dwell-on-conflict: keep' instead";
+    match arguments.table.get(NAME) {
+        None | Some(Value::Bool(false)) => Ok(()),
+        Some(_) => Err(arguments.invalid(NAME, problem)),
+    }
+}
+
 /// Converts a queue declaration to queue settings.
 ///
 /// # Errors

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::exclusive_queues;
 use super::state::Channel;
 use crate::arguments::equivalence::{self, queue_signature};
-use crate::arguments::queue::{QueueFlags, check_quorum, queue_settings};
+use crate::arguments::queue::{QueueFlags, check_deduplication, check_quorum, queue_settings};
 use crate::arguments::reader::text_argument;
 use crate::codec::{Reply, Table};
 use crate::error::{Code, Failure, locked};
@@ -50,6 +50,7 @@ impl Channel {
         }
         let queue = strip_newlines(queue);
         check_quorum(&queue, flags, arguments)?;
+        check_deduplication(&queue, arguments)?;
         if queue.starts_with(RESERVED_PREFIX) && self.context.client().find_queue(&queue).await?.is_none() {
             let reason = format!("queue name '{queue}' contains reserved prefix 'amq.*'");
             return Err(Failure::access_refused(reason));

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dwell_transport::Connection as Socket;
+use dwell_transport::{Connection as Socket, LogThrottle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -26,13 +26,23 @@ const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
 /// Reads the protocol header and returns true if the client speaks AMQP 0-9-1. Otherwise, replies with the supported
 /// protocol header and returns false.
-pub async fn read_protocol_header(socket: &mut Socket) -> bool {
+pub async fn read_protocol_header(socket: &mut Socket, version_warnings: &LogThrottle) -> bool {
     let mut greeting = [0; PROTOCOL_HEADER.len()];
     if socket.read_exact(&mut greeting).await.is_err() {
         return false;
     }
     // Also accept the AMQP 0-9 protocol header, because that version is compatible.
     let is_known = greeting == PROTOCOL_HEADER || greeting == *b"AMQP\x01\x01\x00\x09";
+    // The fifth byte selects plain AMQP, TLS or SASL.
+    if matches!(greeting, [b'A', b'M', b'Q', b'P', _, 1, 0, 0])
+        && let Some(times) = version_warnings.should_log()
+    {
+        tracing::warn!(
+            from = socket.remote().address.map(tracing::field::display),
+            times,
+            "refused a client that asked for AMQP 1.0; use an AMQP 0-9-1 client, such as spring-boot-starter-rabbitmq"
+        );
+    }
     if !is_known {
         let _ = socket.write_all(&PROTOCOL_HEADER).await;
         let _ = socket.shutdown().await;
