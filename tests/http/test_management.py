@@ -81,6 +81,15 @@ def test_keda_selects_queues_by_regex(management, vhost, pattern, expected):
     assert (page["page_count"], page["filtered_count"], page["total_count"]) == (bool(expected), len(expected), 4)
 
 
+def test_the_startup_checks_of_nservicebus_pass(management, channel):
+    assert management.get("/overview").items() >= {"rabbitmq_version": "3.13.0", "disable_stats": False}.items()
+    assert {"name": "stream_queue", "state": "enabled"} in management.get("/feature-flags")
+    name, arguments = unique("endpoint"), {"x-queue-type": "quorum"}
+    channel.queue_declare(name, durable=True, auto_delete=False, arguments=arguments)
+    found = management.get(f"/queues/%2F/{name}")
+    assert (found["arguments"], found["effective_policy_definition"]) == (arguments, {})
+
+
 def test_a_plain_name_is_a_substring_and_requires_a_page(management, vhost):
     for name in [".", "B/é"]:
         assert names(management.get(f"/queues/{vhost}", page=1, name=name)["items"]) == ["a.b/é"]

@@ -26,6 +26,7 @@ pub fn routes(app: &AppState) -> Router<AppState> {
         .route("/api/queues/{vhost}", get(queues::list_in_vhost))
         .route("/api/queues/{vhost}/{name}", get(queues::get))
         .route("/api/overview", get(overview::get))
+        .route("/api/feature-flags", get(overview::feature_flags))
         .route("/api/vhosts", get(overview::list_vhosts))
         .route("/api/vhosts/{vhost}", get(overview::get_vhost))
         .route("/api/whoami", get(overview::whoami))

@@ -8,7 +8,7 @@ use super::equivalence::{RETRY_TYPE, is_exclusive, queue_terms, signature_value,
 use super::extensions;
 use super::queue::EXCLUSIVE_IDLE_TTL;
 
-/// The flags and arguments of a queue, without its policies. It serializes as in RabbitMQ's management API.
+/// The flags and arguments of a queue, and the effect of its policies. It serializes as in RabbitMQ's management API.
 #[derive(Debug, Clone, Serialize)]
 pub struct QueueDeclaration {
     r#type: &'static str,
@@ -16,6 +16,7 @@ pub struct QueueDeclaration {
     auto_delete: bool,
     exclusive: bool,
     arguments: Map<String, Value>,
+    effective_policy_definition: Map<String, Value>,
 }
 
 impl From<&Queue> for QueueDeclaration {
@@ -24,6 +25,7 @@ impl From<&Queue> for QueueDeclaration {
         let settings = queue.own_settings.as_ref().or(queue.settings.as_ref()).unwrap_or(&defaults);
         let r#type = type_name(settings);
         let mut arguments = arguments(queue, settings);
+        let effective_policy_definition = set_by_policies(queue, &arguments);
         arguments.insert("x-queue-type".to_owned(), r#type.into());
         QueueDeclaration {
             r#type,
@@ -31,8 +33,16 @@ impl From<&Queue> for QueueDeclaration {
             auto_delete: settings.auto_delete,
             exclusive: is_exclusive(queue),
             arguments,
+            effective_policy_definition,
         }
     }
+}
+
+/// Returns the effective settings that differ from the queue's `own` arguments, under their policy keys.
+fn set_by_policies(queue: &Queue, own: &Map<String, Value>) -> Map<String, Value> {
+    let (Some(effective), Some(_)) = (&queue.settings, &queue.own_settings) else { return Map::new() };
+    let changed = arguments(queue, effective).into_iter().filter(|(name, value)| own.get(name) != Some(value));
+    changed.map(|(name, value)| (name.trim_start_matches("x-").to_owned(), value)).collect()
 }
 
 fn arguments(queue: &Queue, settings: &DeclaredQueueSettings) -> Map<String, Value> {
@@ -53,4 +63,17 @@ fn arguments(queue: &Queue, settings: &DeclaredQueueSettings) -> Map<String, Val
         Some((name.to_owned(), value))
     });
     typed.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_policy_definition_has_only_what_policies_changed() {
+        let own = DeclaredQueueSettings { message_ttl_ms: 5000, ..Default::default() };
+        let settings = Some(DeclaredQueueSettings { attempts_max: 4, ..own.clone() });
+        let declaration = QueueDeclaration::from(&Queue { settings, own_settings: Some(own), ..Queue::default() });
+        assert_eq!(Value::Object(declaration.effective_policy_definition), serde_json::json!({ "delivery-limit": 3 }));
+    }
 }

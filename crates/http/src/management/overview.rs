@@ -13,6 +13,9 @@ use crate::caller::Caller;
 use crate::extract::{Json, Path};
 use crate::problem::Result;
 
+/// The version of RabbitMQ whose responses and queue semantics Dwell follows.
+const RABBITMQ_VERSION: &str = "3.13.0";
+
 #[derive(Default, Serialize)]
 struct ObjectTotals {
     queues: u64,
@@ -32,11 +35,19 @@ pub async fn get(caller: Caller) -> Result<Json<Value>> {
     Ok(Json(json!({
         "product_name": "Dwell",
         "product_version": status.version,
+        "rabbitmq_version": RABBITMQ_VERSION,
+        "disable_stats": false,
         "cluster_name": status.cluster_id,
         "node": status.node_id.to_string(),
         "queue_totals": counts,
         "object_totals": objects,
     })))
+}
+
+/// Lists the flags that clients check. Although Dwell has no streams, `stream_queue` is enabled: in RabbitMQ, it also
+/// stands for at-least-once dead-lettering, and NServiceBus does not start without it.
+pub async fn feature_flags() -> Json<Value> {
+    Json(json!([{ "name": "quorum_queue", "state": "enabled" }, { "name": "stream_queue", "state": "enabled" }]))
 }
 
 pub async fn list_vhosts(caller: Caller) -> Result<Json<Vec<Vhost>>> {
