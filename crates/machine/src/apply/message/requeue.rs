@@ -18,8 +18,8 @@ pub(crate) enum Requeue {
     Uncounted(u64),
     /// Requeue after the queue's backoff delay, or immediately if no backoff is configured.
     AfterBackoff,
-    /// Requeue after the default backoff delay.
-    AfterDefaultBackoff,
+    /// Requeue after the queue's backoff or else the default backoff, but at least this delay, in milliseconds.
+    AfterBackoffOfAtLeast(u64),
     /// Requeue immediately, behind all ready messages.
     ToBack,
     /// The consumer crashed. The message is requeued after the queue's backoff delay.
@@ -58,8 +58,10 @@ pub fn requeue(
     ticket.debounced_since_ms = 0;
     let delay_ms = match (mode, &queue.settings().backoff) {
         (Requeue::After(delay_ms) | Requeue::Uncounted(delay_ms), _) => delay_ms,
+        (Requeue::AfterBackoffOfAtLeast(delay_ms), backoff) => {
+            delay_ms.max(backoff.as_ref().unwrap_or(&Backoff::FALLBACK).wait_ms(now_ms, sequence, lease.ticket.attempt()))
+        }
         (_, Some(backoff)) => backoff.wait_ms(now_ms, sequence, lease.ticket.attempt()),
-        (Requeue::AfterDefaultBackoff, None) => Backoff::FALLBACK.wait_ms(now_ms, sequence, lease.ticket.attempt()),
         (_, None) => 0,
     };
     let due_ms = now_ms.saturating_add(delay_ms);
