@@ -58,9 +58,8 @@ pub fn requeue(
     ticket.debounced_since_ms = 0;
     let delay_ms = match (mode, &queue.settings().backoff) {
         (Requeue::After(delay_ms) | Requeue::Uncounted(delay_ms), _) => delay_ms,
-        (Requeue::AfterBackoffOfAtLeast(delay_ms), backoff) => {
-            delay_ms.max(backoff.as_ref().unwrap_or(&Backoff::FALLBACK).wait_ms(now_ms, sequence, lease.ticket.attempt()))
-        }
+        (Requeue::AfterBackoffOfAtLeast(delay_ms), backoff) => delay_ms
+            .max(backoff.as_ref().unwrap_or(&Backoff::FALLBACK).wait_ms(now_ms, sequence, lease.ticket.attempt())),
         (_, Some(backoff)) => backoff.wait_ms(now_ms, sequence, lease.ticket.attempt()),
         (_, None) => 0,
     };

@@ -1,0 +1,188 @@
+//! HTTP/1.1 connections to allowed addresses.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Request;
+use http_body_util::Full;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+use crate::allow_list::AllowList;
+use crate::config::Config;
+use crate::destination::Destination;
+use crate::error::{Error, Failure};
+use crate::response;
+
+/// The time after which the host's next address is tried, if it has another.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which new connections share the result of a DNS lookup.
+const LOOKUP_TTL: Duration = Duration::from_secs(5);
+/// The time allowed for a response's body. The status has already decided the outcome.
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The size of a connection's buffers, which also limits a response's headers.
+const BUFFER_BYTES_MAX: usize = 64 * 1024;
+
+/// The addresses and certificate authorities that a node trusts.
+#[derive(Debug)]
+pub struct Trust {
+    pub allow_list: AllowList,
+    tls: Arc<ClientConfig>,
+}
+
+impl Trust {
+    pub fn load(config: &Config) -> Result<Trust, Error> {
+        let mut roots = RootCertStore::empty();
+        if let Some(file) = &config.ca_file {
+            roots = read_authorities(file).map_err(|error| Error::CaFile(file.clone(), error.to_string()))?;
+        }
+        if !config.allow.is_empty() {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        let tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Trust { allow_list: AllowList::parse(&config.allow)?, tls: Arc::new(tls) })
+    }
+}
+
+fn read_authorities(file: &Path) -> Result<RootCertStore, Box<dyn std::error::Error>> {
+    let mut roots = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(&std::fs::read(file)?) {
+        roots.add(certificate?)?;
+    }
+    if roots.is_empty() { Err("it contains no PEM certificate".into()) } else { Ok(roots) }
+}
+
+/// An open connection. Dropping it closes the socket, even if the endpoint has stopped reading.
+pub struct Connection {
+    sender: http1::SendRequest<Full<Bytes>>,
+    driver: AbortHandle,
+}
+
+impl Connection {
+    async fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection, Failure> {
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(BUFFER_BYTES_MAX);
+        let (sender, driver) = builder.handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await?;
+        Ok(Connection { sender, driver: tokio::spawn(driver).abort_handle() })
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+struct Lookup {
+    addresses: Vec<SocketAddr>,
+    expires_at: Instant,
+}
+
+/// An HTTP client for one destination.
+pub struct HttpClient {
+    pub destination: Destination,
+    trust: Arc<Trust>,
+    timeout: Duration,
+    lookup: Arc<Mutex<Lookup>>,
+}
+
+impl HttpClient {
+    pub fn new(destination: Destination, trust: Arc<Trust>, timeout: Duration) -> HttpClient {
+        let lookup = Arc::new(Mutex::new(Lookup { addresses: Vec::new(), expires_at: Instant::now() }));
+        HttpClient { destination, trust, timeout, lookup }
+    }
+
+    /// Sends a request once, on the connection in `kept` or a new one. Leaves the connection there if it is reusable.
+    pub async fn send(&self, kept: &mut Option<Connection>, request: Request<Bytes>) -> Result<(), Failure> {
+        let previous = kept.take();
+        let exchange = async {
+            let mut connection = self.reuse_or_connect(previous).await?;
+            let response = connection.sender.send_request(request.map(Full::new)).await?;
+            Ok::<_, Failure>((connection, response))
+        };
+        let (connection, response) =
+            timeout(self.timeout, exchange).await.map_err(|_| Failure::Timeout(self.timeout))??;
+        let (head, body) = response.into_parts();
+        let mut excerpt = Vec::new();
+        if timeout(BODY_TIMEOUT, response::drain(body, &mut excerpt)).await == Ok(true) {
+            *kept = Some(connection);
+        }
+        response::check(&head, &excerpt)
+    }
+
+    async fn reuse_or_connect(&self, previous: Option<Connection>) -> Result<Connection, Failure> {
+        if let Some(mut connection) = previous
+            && connection.sender.ready().await.is_ok()
+        {
+            return Ok(connection);
+        }
+        // The state of a TLS handshake is large, and most requests do not need it.
+        Box::pin(self.connect()).await
+    }
+
+    async fn connect(&self) -> Result<Connection, Failure> {
+        let stream = self.dial().await?;
+        stream.set_nodelay(true)?;
+        if !self.destination.is_tls {
+            return Connection::over(stream).await;
+        }
+        let name = ServerName::try_from(self.destination.host.clone()).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(self.trust.tls.clone()).connect(name, stream).await?;
+        Connection::over(stream).await
+    }
+
+    /// Opens a socket to an address that has passed the allow list. The name is not resolved again in between.
+    async fn dial(&self) -> Result<TcpStream, Failure> {
+        let (host, allow_list) = (&self.destination.host, &self.trust.allow_list);
+        let mut addresses = if allow_list.could_allow(host) { self.resolve().await? } else { Vec::new() };
+        addresses.retain(|address| allow_list.allows(host, address.ip()));
+        let last = addresses.pop().ok_or_else(|| Failure::NotAllowed(host.clone()))?;
+        for address in addresses {
+            if let Ok(Ok(stream)) = timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await {
+                return Ok(stream);
+            }
+        }
+        Ok(TcpStream::connect(last).await?)
+    }
+
+    async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        let (host, port) = (self.destination.host.clone(), self.destination.port);
+        if let Ok(address) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(address, port)]);
+        }
+        let mut lookup = self.lookup.clone().lock_owned().await;
+        if Instant::now() < lookup.expires_at {
+            return Ok(lookup.addresses.clone());
+        }
+        // A lookup cannot be cancelled, so a dead name server could fill the runtime's blocking pool. This thread holds
+        // the lock instead, which limits each queue to one lookup however many requests time out.
+        let (answer, answered) = oneshot::channel();
+        std::thread::Builder::new().name("push-dns".to_owned()).spawn(move || {
+            let result: io::Result<Vec<SocketAddr>> = (host, port).to_socket_addrs().map(Iterator::collect);
+            if let Ok(addresses) = &result {
+                *lookup = Lookup { addresses: addresses.clone(), expires_at: Instant::now() + LOOKUP_TTL };
+            }
+            let _ = answer.send(result);
+        })?;
+        answered.await.map_err(io::Error::other)?
+    }
+}
+
+#[cfg(test)]
+mod tests;

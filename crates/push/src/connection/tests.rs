@@ -1,0 +1,102 @@
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+
+use super::*;
+
+const OK: &str = "HTTP/1.1 204 No Content\r\n\r\n";
+
+fn client(url: &str, allow: &str, ca_file: Option<&Path>) -> HttpClient {
+    let config = Config { allow: vec![allow.to_owned()], ca_file: ca_file.map(Path::to_path_buf), ..Config::default() };
+    HttpClient::new(Destination::parse(url).unwrap(), Arc::new(Trust::load(&config).unwrap()), Duration::from_secs(60))
+}
+
+async fn send(client: &HttpClient) -> Result<(), Failure> {
+    client.send(&mut None, Request::default()).await
+}
+
+/// Answers requests that have no body, until the client disconnects.
+async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, response: &str) {
+    let mut lines = BufReader::new(stream).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        if line.is_empty() {
+            let _ = lines.get_mut().write_all(response.as_bytes()).await;
+        }
+    }
+}
+
+/// Returns a client of a server that accepts a number of connections, one after another.
+async fn serve(connections: usize, response: &str) -> HttpClient {
+    let (listener, response) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), response.to_owned());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        for _ in 0..connections {
+            let (stream, _) = listener.accept().await.unwrap();
+            answer(stream, &response).await;
+        }
+    });
+    client(&url, "127.0.0.1", None)
+}
+
+#[tokio::test]
+async fn the_allow_list_applies_to_literals_and_resolved_addresses() {
+    let port = serve(1, OK).await.destination.port;
+    for (host, allow) in [("localhost", "localhost"), ("127.0.0.1", "public"), ("[::ffff:127.0.0.1]", "::/0")] {
+        let result = send(&client(&format!("http://{host}:{port}"), allow, None)).await;
+        assert!(matches!(result, Err(Failure::NotAllowed(_))), "{host}: {result:?}");
+    }
+    send(&client(&format!("http://localhost:{port}"), "127.0.0.0/8", None)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_connection_is_reused_unless_it_is_closed_or_its_body_stalls() {
+    let closing = "HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
+    let stalling = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n";
+    for (connections, response) in [(1, OK), (2, closing), (2, stalling)] {
+        let (client, mut kept) = (serve(connections, response).await, None);
+        for _ in 0..2 {
+            client.send(&mut kept, Request::default()).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_redirect_fails_with_the_start_of_its_body() {
+    let response = format!("HTTP/1.1 307 Moved\r\nlocation: /b\r\n\r\na\n{}", "b".repeat(100_000));
+    let failure = send(&serve(1, &response).await).await.unwrap_err();
+    assert_eq!(failure.to_string(), format!("HTTP 307: a {}", "b".repeat(510)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_endpoint_times_out() {
+    assert!(matches!(send(&serve(1, "").await).await, Err(Failure::Timeout(_))));
+}
+
+#[tokio::test]
+async fn https_needs_a_trusted_certificate_for_the_host() {
+    let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    assert!(read_authorities(file.path()).is_err());
+    std::fs::write(file.path(), identity.cert.pem()).unwrap();
+    let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
+    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![identity.cert.der().clone()], key);
+    let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(stream) = acceptor.accept(stream).await {
+                answer(stream, OK).await;
+            }
+        }
+    });
+    let trusted = Some(file.path());
+    for (host, ca_file, succeeds) in
+        [("localhost", None, false), ("127.0.0.1", trusted, false), ("localhost", trusted, true)]
+    {
+        let result = send(&client(&format!("https://{host}:{port}"), "127.0.0.1", ca_file)).await;
+        assert_eq!(result.is_ok(), succeeds, "{host}: {result:?}");
+    }
+}
