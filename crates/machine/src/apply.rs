@@ -64,6 +64,7 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
     match command {
         Command::Publish(command) => publish::publish(step, command),
         Command::Transact(command) => publish::transact(step, command),
+        Command::DeleteProducer(command) => publish::idempotence::delete_producer(step, &command.producer_id),
         Command::Attach(command) => session::attach(step, &command),
         Command::Detach(command) => session::detach(step, &command),
         Command::DetachAll(_) => Ok(session::detach_all(step)),

@@ -55,6 +55,10 @@ pub const LEASES_MAX: usize = 1_000_000;
 /// Number of replies stored per producer, so that a retried request can receive its original reply. This also limits
 /// the number of requests that a producer can have in flight.
 pub const PRODUCER_WINDOW: u64 = 256;
+/// Maximum number of durable producers per namespace. Each uses up to 1 KiB of memory.
+pub const DURABLE_PRODUCERS_MAX: usize = 1000;
+/// Maximum size of a durable producer's position, in bytes.
+pub const POSITION_BYTES_MAX: usize = 256;
 /// Maximum number of due timers to process in one timer tick. Any remaining timers wait for the next tick, so that
 /// other commands can run in between.
 pub const RELEASE_STEP_MAX: usize = 1000;

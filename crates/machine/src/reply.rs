@@ -411,6 +411,12 @@ pub enum Refusal {
          number, or use a unique producer ID"
     )]
     SequenceReused { producer_id: String, sequence: u64 },
+    #[error("producer `{producer_id}` is not at `previous_position`; query its position and continue from there")]
+    PositionMismatch { producer_id: String },
+    #[error("durable producer `{producer_id}` does not exist")]
+    ProducerNotFound { producer_id: String },
+    #[error("the namespace has reached its limit of {limit} durable producers; delete those that are no longer in use")]
+    TooManyProducers { limit: usize },
     #[error("queue `{queue}` already has a consumer; exclusive consumers require sole access to the queue")]
     QueueInExclusiveUse { queue: String },
     #[error("queue `{queue}` is exclusively owned by another client")]
@@ -486,6 +492,20 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// Returns `true` if a producer's command with this refusal has used up its sequence number.
+    pub fn uses_sequence(&self) -> bool {
+        !matches!(
+            self,
+            Refusal::SequenceGap { .. }
+                | Refusal::SequenceTooOld { .. }
+                | Refusal::SequenceReused { .. }
+                | Refusal::ProducerEnded { .. }
+                | Refusal::PositionMismatch { .. }
+                | Refusal::TooManyProducers { .. }
+                | Refusal::UserQuotaExceeded { .. }
+        )
+    }
+
     /// Returns `true` if the command was refused for exceeding a routing or fan-out limit. Such a refusal is expensive,
     /// because the work up to the limit has already been done.
     pub fn exceeds_cost_limit(&self) -> bool {

@@ -143,7 +143,7 @@ impl State {
             due: DueIndex::load(store, queues.unordered().filter(|it| it.counts().scheduled > 0))?,
             ids: IdIndex::default(),
             recall_patterns: RecallPatterns::default(),
-            producers: Producers::default(),
+            producers: Producers::load(store, &mut quotas)?,
             quotas,
             leases,
             queues,

@@ -5,6 +5,7 @@ mod consumers;
 mod dead_letters;
 mod eviction;
 mod fixture;
+mod producers;
 mod routing;
 mod sizes;
 mod storage;

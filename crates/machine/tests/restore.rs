@@ -234,3 +234,21 @@ fn a_producer_skips_its_lost_sequence_numbers_once_after_a_restore() {
         assert!(is_gap(node.publish(by("late", next))));
     }
 }
+
+#[test]
+fn a_durable_producer_returns_to_its_restored_position_and_cannot_skip() {
+    let by = |id: &str, sequence, position: &'static str| {
+        Some(ProducerSequence { producer_id: id.into(), sequence, position: position.into(), ..Default::default() })
+    };
+    let mut old = Node::lead(MemoryStore::default(), START_MS);
+    let (first, _) = old.publish(by("known", 1, "a")).unwrap();
+    for as_namespace in [false, true] {
+        let mut node = Node::restore(&old.store, START_MS + 1, as_namespace);
+        for skipping in [by("known", 3, "c"), by("known", 3, ""), by("unknown", 3, "c")] {
+            assert!(matches!(node.publish(skipping), Err(Refusal::SequenceGap { .. })));
+        }
+        assert_eq!(node.machine.producer(&node.store, "known").unwrap().unwrap().position, "a");
+        assert_eq!(node.publish(by("known", 1, "a")), Ok((first, true)));
+        assert!(matches!(node.publish(by("known", 2, "b")), Ok((_, false))));
+    }
+}

@@ -42,12 +42,18 @@ impl Command {
             _ => return self,
         };
         if let Some(producer) = self.producer_mut() {
+            // Equal messages from different positions in a source are different requests.
+            let digest = match &producer.position[..] {
+                [] => digest,
+                position => hash_encoded(6, &[&digest.to_be_bytes()[..], position].concat()),
+            };
             (producer.digest, producer.digest_rule) = (digest, DIGEST_RULE);
         }
         self
     }
 
-    pub(super) fn producer_mut(&mut self) -> Option<&mut ProducerSequence> {
+    /// Returns the command's producer sequence number, if it has one.
+    pub fn producer_mut(&mut self) -> Option<&mut ProducerSequence> {
         match self {
             Command::Publish(publish) => publish.producer.as_mut(),
             Command::Transact(transact) => transact.publish.producer.as_mut(),

@@ -4,7 +4,7 @@ use super::cluster::{AdvanceIds, Identify};
 use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
 use super::exchange::{Binding, DeclareExchange, DeleteExchange, Unbind};
-use super::message::{Publish, Transact};
+use super::message::{DeleteProducer, Publish, Transact};
 use super::mutation::{Mutate, MutateById, MutateMatching, RedriveMatching};
 use super::namespace::{
     CreateNamespace, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace, ResumeNamespace, SettleNamespace,
@@ -114,6 +114,8 @@ pub enum Command {
     SetWriteGrants(SetWriteGrants),
     #[prost(message, tag = "64")]
     Demand(Demand),
+    #[prost(message, tag = "65")]
+    DeleteProducer(DeleteProducer),
     #[prost(message, tag = "70")]
     SetStorageLimits(StorageLimits),
     /// Asks every node to erase deleted data from its files.

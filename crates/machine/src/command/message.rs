@@ -281,6 +281,20 @@ pub struct ProducerSequence {
     /// never skips sequence numbers after a restore, because the gap may be a command that the client will resend.
     #[prost(bool, tag = "6")]
     pub is_pipelined: bool,
+    /// The position to store unless the command is rejected. If it is not empty, the producer becomes durable.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub position: Bytes,
+    /// The position that the producer must have, or empty for any. Requires `position`.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub previous_position: Bytes,
+}
+
+/// A command that deletes a durable producer with its position and stored replies.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct DeleteProducer {
+    /// The producer's ID, [scoped to its user](crate::scoped_to_user).
+    #[prost(string, tag = "1")]
+    pub producer_id: String,
 }
 
 /// A command that acknowledges leases and publishes messages atomically. It has no effect if a lease is no longer held

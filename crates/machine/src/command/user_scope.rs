@@ -46,12 +46,12 @@ impl Command {
 /// The separator between the user name and the producer ID. This character is not allowed in either string.
 const USER_SEPARATOR: char = '\n';
 
-/// Returns a producer ID that is scoped to a user.
+/// Returns a producer ID that is scoped to a user. An empty name is the anonymous user, whose IDs have no prefix.
 pub fn scoped_to_user(user: &str, producer_id: &str) -> String {
-    format!("{user}{USER_SEPARATOR}{producer_id}")
+    if user.is_empty() { producer_id.to_owned() } else { format!("{user}{USER_SEPARATOR}{producer_id}") }
 }
 
-/// Strips the user prefix from a producer ID, leaving the ID that the client sent.
-pub(crate) fn unscoped_producer_id(producer_id: &str) -> &str {
-    producer_id.rsplit_once(USER_SEPARATOR).map_or(producer_id, |(_, unscoped)| unscoped)
+/// Splits a scoped producer ID into the user name and the ID that the client sent.
+pub fn split_producer_id(producer_id: &str) -> (&str, &str) {
+    producer_id.rsplit_once(USER_SEPARATOR).unwrap_or(("", producer_id))
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use bytes::Bytes;
+
 use super::core::Machine;
-use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition, unscoped_producer_id};
+use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition};
 use crate::record::{AppliedPolicies, Counts, FiringRecord, Totals};
 use crate::state::{Clock, Exchange, HOLDING_QUEUE_MARKER, Queue, Schedule, State};
 use crate::store::{Store, StoreRead, StoreResult};
@@ -173,7 +175,7 @@ impl ScheduleView {
 }
 
 /// A read-only view of a producer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerView {
     /// The sequence number of the producer's last command.
     pub last_sequence: u64,
@@ -184,6 +186,8 @@ pub struct ProducerView {
     /// Whether the producer has been closed. New commands from a closed producer are rejected. See
     /// [`ProducerSequence::close_on_error`](crate::ProducerSequence::close_on_error).
     pub has_ended: bool,
+    /// The last position that was stored, or empty if there is none.
+    pub position: Bytes,
 }
 
 impl Machine {
@@ -333,14 +337,19 @@ impl Machine {
     /// Returns a producer's state, or `None` if the producer is unknown or has expired. An unknown or expired producer
     /// must start at sequence number 1.
     pub fn producer(&self, store: &impl StoreRead, producer_id: &str) -> StoreResult<Option<ProducerView>> {
-        let get = |id| self.state.producers.get(store, id);
-        let row = get(producer_id)?.map_or_else(|| get(unscoped_producer_id(producer_id)), |row| Ok(Some(row)))?;
+        let row = self.state.producers.get(store, producer_id)?;
         Ok(row.map(|row| ProducerView {
             last_sequence: row.last_sequence,
             oldest_sequence: row.oldest_retained(),
             last_seen_ms: self.state.clock.to_cluster_time(row.last_seen_ms),
             has_ended: row.has_ended,
+            position: self.state.producers.positions.get(producer_id).cloned().unwrap_or_default(),
         }))
+    }
+
+    /// Returns the sorted, [scoped](crate::scoped_to_user) IDs of the durable producers.
+    pub fn durable_producer_ids(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.state.producers.positions.ids()
     }
 }
 

@@ -79,7 +79,7 @@ pub(crate) struct ProducerRecord {
     /// The time of the producer's last command, according to the monotonic elapsed-time clock.
     #[prost(uint64, tag = "2")]
     pub last_seen_ms: u64,
-    /// The number that identifies the producer's idle timer. The producer's first command after a restore replaces it.
+    /// A number that tells whether the producer predates a restore. Its first command after a restore replaces it.
     #[prost(uint64, tag = "3")]
     pub number: u64,
     /// Whether the producer was closed because one of its commands was refused. All later commands from a closed
@@ -96,6 +96,16 @@ impl ProducerRecord {
     pub fn oldest_retained(&self) -> u64 {
         self.last_sequence.saturating_sub(PRODUCER_WINDOW).max(self.skipped_through) + 1
     }
+}
+
+/// A row of [`crate::Table::Positions`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct PositionRecord {
+    #[prost(string, tag = "1")]
+    pub producer_id: String,
+    /// The position, or empty if none was stored. It is a copy, because a slice would keep its log entry in memory.
+    #[prost(bytes = "vec", tag = "2")]
+    pub position: Vec<u8>,
 }
 
 /// A row of [`crate::Table::Outcomes`] that stores the reply to a producer's command.

@@ -2,18 +2,21 @@
 //! commands.
 
 mod outcome;
+mod positions;
 
 use std::collections::BTreeMap;
 
 use super::clock::Clock;
 use super::meta::Meta;
 use super::timers::Timers;
-use crate::command::{ProducerSequence, unscoped_producer_id};
+use super::user_quotas::UserQuotas;
+use crate::command::{ProducerSequence, split_producer_id};
 use crate::limits::{PRODUCER_IDLE_MS, PRODUCER_WINDOW};
 use crate::record::{ForgetRecord, OutcomeRecord, ProducerRecord, encode};
 use crate::reply::{Refusal, Reply};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, key};
 use outcome::{to_record, to_reply};
+use positions::Positions;
 
 /// Maintains [`Table::Producers`] and [`Table::Outcomes`].
 #[derive(Debug, Default)]
@@ -22,6 +25,7 @@ pub(crate) struct Producers {
     dirty: BTreeMap<String, ProducerRecord>,
     /// Whether idle producers are exempt from expiry, as on a test server.
     pub keeps_idle: bool,
+    pub positions: Positions,
 }
 
 /// The result of checking a command's sequence number.
@@ -36,6 +40,10 @@ pub(crate) enum Sequenced {
 }
 
 impl Producers {
+    pub fn load(store: &impl StoreRead, quotas: &mut UserQuotas) -> StoreResult<Producers> {
+        Ok(Producers { positions: Positions::load(store, quotas)?, ..Producers::default() })
+    }
+
     pub fn get(&self, store: &impl StoreRead, id: &str) -> StoreResult<Option<ProducerRecord>> {
         self.dirty.get(id).map_or_else(|| store.get_record(Table::Producers, id.as_bytes()), |row| Ok(Some(*row)))
     }
@@ -51,18 +59,18 @@ impl Producers {
         is_other_kind: fn(&Reply) -> bool,
     ) -> StoreResult<Sequenced> {
         let row = self.get(store, &producer.producer_id)?;
-        let unscoped = || unscoped_producer_id(&producer.producer_id);
-        // The producer's record may have been stored under an ID with no user prefix. Fall back to that ID, so that the
-        // producer can continue from its last sequence number.
-        let known = if row.is_some() { row } else { self.get(store, unscoped())? }.unwrap_or_default();
+        let unscoped = || split_producer_id(&producer.producer_id).1;
+        // A durable producer must notice that a restore lost its requests, so that it can send them again.
+        let is_durable = || !producer.position.is_empty() || self.positions.get(&producer.producer_id).is_some();
+        let known = row.unwrap_or_default();
         let (last, got) = (known.last_sequence, producer.sequence);
         let refusal = if got <= last {
             return replay(store, producer, known.oldest_retained(), is_other_kind).map(Sequenced::Answered);
-        } else if row.is_some_and(|row| row.has_ended) {
+        } else if known.has_ended {
             Refusal::ProducerEnded { producer_id: unscoped().to_owned(), last }
         } else if got == last + 1 {
             return Ok(Sequenced::Next(row));
-        } else if !producer.is_pipelined && meta.is_producer_rewound(known.number, clock) {
+        } else if !producer.is_pipelined && !is_durable() && meta.is_producer_rewound(known.number, clock) {
             return Ok(Sequenced::Resumed(row));
         } else {
             Refusal::SequenceGap { producer_id: unscoped().to_owned(), expected: last + 1, got }
@@ -83,6 +91,18 @@ impl Producers {
         self.dirty.insert(producer_id, ProducerRecord { last_sequence: sequence, has_ended, ..row });
     }
 
+    /// Deletes a durable producer. Returns `false` if there is none with this ID.
+    pub fn delete(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: &str) -> StoreResult<bool> {
+        let Some(row) = self.get(store, id)? else { return Ok(false) };
+        if !self.positions.remove(store, quotas, id) {
+            return Ok(false);
+        }
+        self.dirty.remove(id);
+        store.delete_if_present(Table::Producers, id.as_bytes())?;
+        Producers::delete_replies(store, id, &row);
+        Ok(true)
+    }
+
     /// Deletes a producer's stored replies and returns their number.
     pub fn delete_replies(store: &mut impl Store, id: &str, row: &ProducerRecord) -> usize {
         let sequences = row.oldest_retained()..=row.last_sequence;
@@ -99,13 +119,22 @@ impl Producers {
 
     /// Handles a producer's idle timer. Removes the producer if it is idle, and restarts the timer otherwise. Returns
     /// the number of stored replies that were deleted.
-    pub fn expire(&self, store: &mut impl Store, timers: &mut Timers, clock: &Clock, id: &str) -> StoreResult<usize> {
-        if self.keeps_idle {
+    ///
+    /// The timer keeps its `number`, so that one left by a deleted producer cannot collide with that of its successor.
+    pub fn expire(
+        &self,
+        store: &mut impl Store,
+        timers: &mut Timers,
+        clock: &Clock,
+        id: &str,
+        number: u64,
+    ) -> StoreResult<usize> {
+        if self.keeps_idle || self.positions.get(id).is_some() {
             return Ok(0);
         }
         let Some(row) = self.get(store, id)? else { return Ok(0) };
         if row.last_seen_ms.saturating_add(PRODUCER_IDLE_MS) > clock.elapsed_ms() {
-            Producers::arm_idle_timer(store, timers, id, row.number, row.last_seen_ms);
+            Producers::arm_idle_timer(store, timers, id, number, row.last_seen_ms);
             return Ok(0);
         }
         store.delete(Table::Producers, id.as_bytes());
@@ -126,9 +155,9 @@ fn replay(
     oldest: u64,
     is_other_kind: fn(&Reply) -> bool,
 ) -> StoreResult<Reply> {
-    let (producer_id, sequence) = (unscoped_producer_id(&producer.producer_id).to_owned(), producer.sequence);
-    let find = |id: &str| store.get_record::<OutcomeRecord>(Table::Outcomes, &key::outcome(id, sequence));
-    let Some(row) = find(&producer.producer_id)?.map_or_else(|| find(&producer_id), |row| Ok(Some(row)))? else {
+    let (producer_id, sequence) = (split_producer_id(&producer.producer_id).1.to_owned(), producer.sequence);
+    let row_key = key::outcome(&producer.producer_id, sequence);
+    let Some(row) = store.get_record::<OutcomeRecord>(Table::Outcomes, &row_key)? else {
         return Ok(Reply::Refused(Refusal::SequenceTooOld { producer_id, oldest, got: sequence }));
     };
     let is_comparable = row.digest != 0 && producer.digest != 0 && row.digest_rule == producer.digest_rule;

@@ -1,7 +1,8 @@
 //! Per-user quota accounting, so that no user can exhaust a namespace's limits.
 //!
 //! Queues, exchanges and schedules count against the user who declared them. Bindings count against the owner of their
-//! exchange. Consumers and their credit count against the user who attached them.
+//! exchange. Consumers and their credit count against the user who attached them, and durable producers against
+//! the user who sends their requests.
 //!
 //! An allocation is rejected if the user's total usage would exceed the capacity that is currently free. A single user
 //! can therefore take at most about half of the total, so some capacity is always left for others. Nodes apply the same
@@ -11,7 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::limits::{
-    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, EXCHANGES_MAX, LEASES_MAX, QUEUES_MAX, SCHEDULES_MAX,
+    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX, QUEUES_MAX,
+    SCHEDULES_MAX,
 };
 use crate::reply::Refusal;
 
@@ -29,9 +31,10 @@ pub(crate) enum Resource {
     Leases,
     /// The memory that bindings and schedules use beyond their fixed overhead.
     DefinitionBytes,
+    DurableProducers,
 }
 
-const RESOURCES: usize = 7;
+const RESOURCES: usize = 8;
 
 impl Resource {
     fn limit(self) -> usize {
@@ -43,6 +46,7 @@ impl Resource {
             Resource::Consumers => CONSUMERS_MAX,
             Resource::Leases => LEASES_MAX,
             Resource::DefinitionBytes => DEFINITION_BYTES_MAX,
+            Resource::DurableProducers => DURABLE_PRODUCERS_MAX,
         }
     }
 
@@ -56,6 +60,7 @@ impl Resource {
             Resource::Consumers => "consumers",
             Resource::Leases => "leases (including unused consumer credit)",
             Resource::DefinitionBytes => "bytes of bindings and schedules",
+            Resource::DurableProducers => "durable producers",
         }
     }
 
@@ -70,6 +75,7 @@ impl Resource {
             Resource::Consumers => Refusal::TooManyConsumers { limit },
             Resource::Leases => Refusal::TooManyLeases { limit },
             Resource::DefinitionBytes => Refusal::DefinitionsTooLarge { limit },
+            Resource::DurableProducers => Refusal::TooManyProducers { limit },
         }
     }
 }

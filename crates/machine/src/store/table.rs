@@ -96,11 +96,13 @@ pub enum Table {
     ConsoleSessions = 41,
     /// The latest failed attempt of each message that is being retried, keyed by queue and sequence number.
     LastFailures = 42,
+    /// The position of each durable producer, keyed by producer ID.
+    Positions = 43,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 42] = [
+    pub const ALL: [Table; 43] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -143,10 +145,11 @@ impl Table {
         Table::Garbage,
         Table::ConsoleSessions,
         Table::LastFailures,
+        Table::Positions,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 43;
+    pub const TAGS_END: usize = 44;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

@@ -163,3 +163,24 @@ fn an_ended_producer_matches_the_recorded_files() {
     let store = golden::rows("ended_producer");
     assert!(Machine::open(&store).unwrap().producer(&store, "p").unwrap().unwrap().has_ended);
 }
+
+#[test]
+fn a_durable_producer_matches_the_recorded_files() {
+    let store_position = |id: &str, sequence, previous: &'static str, position: &'static str| {
+        let (producer_id, position, previous_position) = (id.into(), position.into(), previous.into());
+        let producer = ProducerSequence { producer_id, sequence, position, previous_position, ..Default::default() };
+        let publish = Publish { messages: Vec::new(), producer: Some(producer) };
+        Command::Transact(Transact { acks: Vec::new(), publish }).with_digest()
+    };
+    let commands = vec![
+        store_position("kept", 1, "", "a"),
+        store_position("kept", 2, "a", "b"),
+        store_position("deleted", 1, "", "a"),
+        Command::DeleteProducer(DeleteProducer { producer_id: "deleted".into() }),
+    ];
+    check_log("durable_producer", vec![(START_MS, commands)]);
+    let store = golden::rows("durable_producer");
+    let machine = Machine::open(&store).unwrap();
+    assert_eq!(machine.producer(&store, "kept").unwrap().unwrap().position, "b");
+    assert_eq!(machine.producer(&store, "deleted").unwrap(), None);
+}

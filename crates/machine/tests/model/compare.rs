@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Ack, Applied, Command, DeleteExchange, DeleteQueue, DeleteSchedule, DetachAll, Effect, Filter, Lease, Machine,
-    MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, Recall, Receive, RedriveMatching, Release,
-    Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
+    Ack, Applied, Command, DeleteExchange, DeleteProducer, DeleteQueue, DeleteSchedule, DetachAll, Effect, Filter,
+    Lease, Machine, MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, Recall, Receive,
+    RedriveMatching, Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
 use crate::model::reference::{Outcome, Place, Reference};
 use crate::model::store::StrictStore;
-use crate::model::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step, modeled_defaults};
+use crate::model::workload::{
+    Client, Clock, DURABLE_PRODUCER, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step, modeled_defaults,
+};
 
 pub type Checked = Result<(), TestCaseError>;
 
@@ -229,6 +231,7 @@ impl Pair {
         let mut commands: Vec<Command> = queues.map(Command::DeleteQueue).into();
         let exchanges = EXCHANGES.map(|exchange| DeleteExchange { exchange: exchange.into(), if_unused: false });
         commands.extend(exchanges.map(Command::DeleteExchange));
+        commands.push(Command::DeleteProducer(DeleteProducer { producer_id: DURABLE_PRODUCER.into() }));
         self.entry(commands)?;
         self.settle(Clock::Forward(FORGOTTEN_AFTER_MS))?;
         let left: Vec<_> = self

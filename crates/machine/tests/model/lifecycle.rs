@@ -238,7 +238,7 @@ impl Reference {
                 }
                 Timer::Dedupe => self.dedupe.retain(|_, (_, until_ms)| *until_ms != Some(at_ms)),
                 Timer::Producer => {
-                    self.producers.retain(|_, producer| producer.last_seen_ms + PRODUCER_IDLE_MS != at_ms);
+                    self.producers.retain(|_, it| it.is_durable || it.last_seen_ms + PRODUCER_IDLE_MS != at_ms);
                 }
                 Timer::Schedule { id } => self.release_schedule(id),
                 Timer::Idle { queue } => self.release_idle(queue),
@@ -285,7 +285,7 @@ impl Reference {
             }
         }
         timers.extend(self.dedupe.values().filter_map(|(_, until_ms)| Some(((*until_ms)?, Timer::Dedupe))));
-        for producer in self.producers.values() {
+        for producer in self.producers.values().filter(|producer| !producer.is_durable) {
             timers.push((producer.last_seen_ms + PRODUCER_IDLE_MS, Timer::Producer));
         }
         for schedule in self.schedules.values().filter(|schedule| !schedule.paused && schedule.firings_left() > 0) {

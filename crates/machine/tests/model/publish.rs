@@ -62,7 +62,7 @@ impl Reference {
         is_mutation: bool,
         act: impl FnOnce(&mut Self) -> Result<Reply, Refusal>,
     ) -> Result<Reply, Refusal> {
-        let Some(ProducerSequence { producer_id, sequence: got, digest, .. }) = producer.cloned() else {
+        let Some(ProducerSequence { producer_id, sequence: got, digest, position, .. }) = producer.cloned() else {
             return act(self);
         };
         let none = Vec::new();
@@ -99,6 +99,10 @@ impl Reference {
         let producer = self.producers.entry(producer_id).or_default();
         producer.outcomes.push((digest, outcome.clone()));
         producer.last_seen_ms = now_ms;
+        producer.is_durable |= !position.is_empty();
+        if !position.is_empty() && !matches!(outcome, Reply::Refused(_)) {
+            producer.position = position;
+        }
         Ok(outcome)
     }
 

@@ -151,6 +151,8 @@ impl Consumer {
 pub struct Producer {
     /// The digest and outcome of every request that the producer has sent.
     pub outcomes: Vec<(u64, Reply)>,
+    pub is_durable: bool,
+    pub position: bytes::Bytes,
     pub last_seen_ms: u64,
 }
 
@@ -330,6 +332,13 @@ impl Reference {
             | Command::DrainNode(_) => panic!("catalog commands are tested by a separate model"),
             Command::SetPolicy(_) | Command::DeletePolicy(_) | Command::SetDefaultQueueType(_) => {
                 panic!("policy commands are tested separately")
+            }
+            Command::DeleteProducer(command) => {
+                let producer_id = command.producer_id.clone();
+                self.producers
+                    .remove(&producer_id)
+                    .map(|_| Reply::Done)
+                    .ok_or(Refusal::ProducerNotFound { producer_id })
             }
             Command::SetWriteGrants(grants) => {
                 self.write_grants.extend(grants.patterns.clone());

@@ -1,15 +1,15 @@
 //! Runs a workload without the reference model, and checks that replicas agree and that no rows are leaked.
 
 use dwell_machine::{
-    Command, Counts, DeleteExchange, DeleteQueue, DeleteSchedule, Machine, MemoryStore, QueueView, Release,
-    SetClusterTime, Table,
+    Command, Counts, DeleteExchange, DeleteProducer, DeleteQueue, DeleteSchedule, Machine, MemoryStore, QueueView,
+    Release, SetClusterTime, Table,
 };
 use dwell_test_support::machine::run_all_queries;
 use proptest::prelude::*;
 
 use crate::model::compare::{Checked, FORGOTTEN_AFTER_MS, TICKS_MAX, fault};
 use crate::model::store::StrictStore;
-use crate::model::workload::{Client, EXCHANGES, SCHEDULES, START_MS, Step};
+use crate::model::workload::{Client, DURABLE_PRODUCER, EXCHANGES, SCHEDULES, START_MS, Step};
 
 /// The additional checks of one test.
 pub trait Invariants {
@@ -99,6 +99,7 @@ impl<I: Invariants> Replicas<I> {
         let exchanges = EXCHANGES.map(|exchange| DeleteExchange { exchange: exchange.into(), if_unused: false });
         let mut commands = Vec::from(schedules.map(Command::DeleteSchedule));
         commands.extend(exchanges.map(Command::DeleteExchange));
+        commands.push(Command::DeleteProducer(DeleteProducer { producer_id: DURABLE_PRODUCER.into() }));
         for queue in self.machine.queues("", None, 100) {
             commands.push(Command::DeleteQueue(DeleteQueue { queue: queue.name, ..DeleteQueue::default() }));
         }

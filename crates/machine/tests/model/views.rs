@@ -383,6 +383,12 @@ impl Pair {
         prop_assert_eq!(rows(Table::Users), reference.users.len(), "rows of users");
         prop_assert_eq!(self.machine.users(None, 100), reference.users.values().cloned().collect::<Vec<_>>(), "users");
         prop_assert_eq!(rows(Table::Producers), reference.producers.len(), "rows of producers");
+        let durable = reference.producers.values().filter(|producer| producer.is_durable).count();
+        prop_assert_eq!(rows(Table::Positions), durable, "rows of positions");
+        for (id, producer) in &reference.producers {
+            let position = self.machine.producer(&self.store, id).map_err(fault)?.map(|it| it.position);
+            prop_assert_eq!(position.as_ref(), Some(&producer.position), "position of {}", id);
+        }
         // A deleted queue's deduplication IDs may remain in the store until they expire.
         prop_assert!(rows(Table::Dedupe) >= reference.dedupe.len(), "rows of deduplication IDs");
         let noted = |endings: &Vec<(u64, String, MutationOutcome)>| endings.len().div_ceil(ENDINGS_PER_ROW as usize);

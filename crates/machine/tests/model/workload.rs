@@ -32,7 +32,9 @@ const CONSUMERS: [&str; 3] = ["ann", "bob", "cy"];
 const ON_DEMAND_CONSUMER: usize = 2;
 /// The user who declares every queue except the first, which is declared anonymously.
 const DECLARER: &str = "dora";
-const PRODUCERS: [&str; 2] = ["press", "quill"];
+const PRODUCERS: [&str; 2] = ["press", DURABLE_PRODUCER];
+/// The producer whose requests have a position.
+pub const DURABLE_PRODUCER: &str = "quill";
 /// The initial clock value, large enough that setting time back never underflows.
 pub const START_MS: u64 = 100 * DAY_MS + 10_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;

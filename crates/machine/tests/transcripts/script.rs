@@ -341,11 +341,14 @@ fn routing_override(words: &mut Words) -> Option<Box<RoutingOverride>> {
     (!additional_keys.is_empty() || !queue.is_empty()).then(|| Box::new(RoutingOverride { additional_keys, queue }))
 }
 
-/// Parses `producer=ID/SEQUENCE`.
+/// Parses `producer=ID/SEQUENCE [position=TEXT] [previous=TEXT]`.
 pub fn producer(words: &mut Words) -> Result<Option<ProducerSequence>, String> {
     let producer = words.pairs.remove("producer").map(|producer| {
         let (id, sequence) = producer.split_once('/').ok_or("`producer` must be ID/SEQUENCE")?;
-        Ok::<_, String>(ProducerSequence { producer_id: id.into(), sequence: number(sequence)?, ..Default::default() })
+        let [position, previous_position] =
+            ["position", "previous"].map(|key| Bytes::from(words.text(key).unwrap_or_default()));
+        let (producer_id, sequence) = (id.into(), number(sequence)?);
+        Ok::<_, String>(ProducerSequence { producer_id, sequence, position, previous_position, ..Default::default() })
     });
     producer.transpose()
 }

@@ -49,6 +49,7 @@ impl Family {
             | Table::Queues
             | Table::Consumers
             | Table::Producers
+            | Table::Positions
             | Table::Leases
             | Table::Places
             | Table::LastFailures

@@ -3,9 +3,9 @@
 use super::accept;
 use crate::apply::error::{ApplyError, ApplyResult};
 use crate::apply::step::Step;
-use crate::command::ProducerSequence;
+use crate::command::{ProducerSequence, split_producer_id};
 use crate::record::ProducerRecord;
-use crate::reply::{PublishResult, Reply};
+use crate::reply::{PublishResult, Refusal, Reply};
 use crate::state::{Counter, Producers, Queues, Sequenced};
 use crate::store::{Store, StoreRead};
 
@@ -31,18 +31,28 @@ pub fn once<'a, S: Store>(
             }
             Sequenced::Answered(reply) => return refresh_duplicates(step.store, step.queues, reply),
         };
+    step.producers.positions.check(step.quotas, &producer)?;
     let reply = handler(step).or_else(ApplyError::into_reply)?;
+    step.producers.positions.record(step.store, step.quotas, &producer, matches!(reply, Reply::Refused(_)));
     let last_seen_ms = step.clock.elapsed_ms();
     let number = match before {
         Some(row) if !step.meta.is_producer_rewound(row.number, step.clock) => row.number,
         _ => step.meta.next(Counter::Producer),
     };
-    if before.is_none() {
+    if before.is_none() && producer.position.is_empty() {
         Producers::arm_idle_timer(step.store, step.timers, &producer.producer_id, number, last_seen_ms);
     }
     let row = ProducerRecord { last_seen_ms, number, skipped_through, ..ProducerRecord::default() };
     step.producers.record(step.store, producer, row, &reply);
     Ok(reply)
+}
+
+/// Deletes a durable producer.
+pub fn delete_producer(step: &mut Step<'_, impl Store>, id: &str) -> ApplyResult {
+    if !step.producers.delete(step.store, step.quotas, id)? {
+        return Err(Refusal::ProducerNotFound { producer_id: split_producer_id(id).1.to_owned() }.into());
+    }
+    Ok(Reply::Done)
 }
 
 /// Refreshes a stored reply before it is resent. Each result that reports a duplicate is updated with the current state
@@ -64,11 +74,10 @@ mod tests {
 
     use super::*;
     use crate::command::{Command, DeclareQueue, Publish, PublishMessage, QueueSettings, scoped_to_user};
-    use crate::reply::Refusal;
     use crate::{Machine, MemoryStore};
 
     #[test]
-    fn producer_sequences_are_scoped_to_users_and_continue_unscoped_ones() {
+    fn producer_sequences_are_scoped_to_users() {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
         let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
@@ -88,12 +97,9 @@ mod tests {
             Reply::Published { results, duplicate, .. } => (results.clone(), *duplicate),
             other => panic!("{other:?}"),
         };
-        let (first, _) = stored(&run(publish(1)));
-        assert_eq!(
-            stored(&run(publish(1).scoped_to_user("ada"))),
-            (first, true),
-            "a retry must be recognized even if the first attempt was not scoped to a user"
-        );
+        for user in ["", "ada", "eve"] {
+            assert!(!stored(&run(publish(1).scoped_to_user(user))).1, "{user}");
+        }
         let (second, _) = stored(&run(publish(2).scoped_to_user("ada")));
         assert_eq!(stored(&run(publish(2).scoped_to_user("ada"))), (second.clone(), true));
         let (others, is_repeated) = stored(&run(publish(2).scoped_to_user("eve")));

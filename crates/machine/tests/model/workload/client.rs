@@ -11,8 +11,8 @@ use dwell_machine::{
 
 use super::message::{definition, filter, flood_message, mutation, publish_message};
 use super::{
-    CONSUMERS, DECLARER, EXCHANGES, LeasePick, LeasePicks, MessagePick, NewMessage, ON_DEMAND_CONSUMER, Op, PRODUCERS,
-    QUEUES, SCHEDULES, SequencePick,
+    CONSUMERS, DECLARER, DURABLE_PRODUCER, EXCHANGES, LeasePick, LeasePicks, MessagePick, NewMessage,
+    ON_DEMAND_CONSUMER, Op, PRODUCERS, QUEUES, SCHEDULES, SequencePick,
 };
 
 /// A simulated client that builds commands based on earlier replies.
@@ -337,7 +337,8 @@ impl Client {
         };
         // If a retry is generated before the producer has sent anything, treat it as the producer's first request.
         *last = (*last).max(if matches!(pick, SequencePick::Gap) { 0 } else { sequence });
-        ProducerSequence { producer_id: producer_id.into(), sequence, ..Default::default() }
+        let position = if producer_id == DURABLE_PRODUCER { sequence.to_string() } else { String::new() };
+        ProducerSequence { producer_id: producer_id.into(), sequence, position: position.into(), ..Default::default() }
     }
 
     fn session(&self, consumer: usize, stale: bool) -> (u64, u64) {
