@@ -14,6 +14,7 @@ pub mod operations;
 pub mod namespace_deleter;
 pub mod output;
 pub mod page;
+pub mod producer_order;
 pub mod quotas;
 pub mod redeclaration;
 pub mod replicas;

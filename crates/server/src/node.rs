@@ -44,6 +44,7 @@ use crate::archive::Archiver;
 use crate::auth::{Access, AccessMetrics, TokenSettings, Tokens};
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::namespace_deleter::NamespaceDeleter;
+use crate::broker::producer_order::ProducerOrder;
 use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
 use crate::broker::schedule_permissions::SchedulePermissions;
@@ -185,6 +186,7 @@ impl Node {
             restorer,
             eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &storage.resources, &registry)?,
             queue_monitor: QueueMonitor::default(),
+            producer_order: ProducerOrder::default(),
             backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };

@@ -1,6 +1,7 @@
 //! Requests that the caller numbers, so that they take effect once even if the caller restarts.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use dwell_proto::v1::{self, ErrorReason, ProducerSequence};
 use futures::FutureExt as _;
@@ -13,6 +14,9 @@ use crate::connection::retry::Policy;
 use crate::types::error::Error;
 use crate::types::message::PublishMessage;
 use crate::types::published::PublishOutcome;
+
+/// The interval at which a request is resent while its predecessor is still being retried.
+const GAP_RETRY: Duration = Duration::from_millis(100);
 
 /// A request for [`Client::send_sequenced`] or a [`Pipeline`].
 #[derive(Debug, Clone, PartialEq)]
@@ -145,14 +149,19 @@ impl Pipeline {
     /// Panics if called outside a Tokio runtime.
     pub fn push(&mut self, producer: ProducerSequence, request: SequencedRequest) {
         let (report_used, used) = oneshot::channel();
-        let (client, previous_used) = (self.client.clone(), self.last_used.replace(used));
+        let (client, mut previous_used) = (self.client.clone(), self.last_used.replace(used));
         let send = async move {
             let mut result = client.send_numbered(&producer, &request).await;
             // The server holds an early request only briefly, so it can overtake one that is being retried.
-            if result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap))
-                && let Some(previous_used) = previous_used
-                && previous_used.await == Ok(true)
-            {
+            while result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap)) {
+                let Some(mut previous) = previous_used.take() else { break };
+                let reported = tokio::time::timeout(GAP_RETRY, &mut previous).await;
+                match reported {
+                    Ok(Ok(true)) => {}
+                    Ok(_) => break,
+                    // Waiting for each predecessor in turn would leave only one request in flight.
+                    Err(_) => previous_used = Some(previous),
+                }
                 result = client.send_numbered(&producer, &request).await;
             }
             // The next request listens only if it has met a gap.

@@ -26,7 +26,7 @@ impl Class {
     /// Returns the class of the operation with this gRPC path.
     pub fn of(path: &str) -> Class {
         match path.rsplit_once('/').unwrap_or_default() {
-            ("/dwell.v1.Messages", _) => Class::Traffic,
+            ("/dwell.v1.Messages", method) if !matches!(method, "ListProducers" | "DeleteProducer") => Class::Traffic,
             (_, "Recall" | "Reschedule" | "ExpireNow") => Class::Targeted,
             (_, method) if READ_VERBS.iter().any(|verb| method.starts_with(verb)) => Class::Read,
             _ => Class::Change,

@@ -69,6 +69,14 @@ impl CallContext {
     }
 }
 
+/// Returns the name of the calling user, which is empty without authentication.
+pub fn user_of(principal: &Principal) -> &str {
+    match principal {
+        Principal::User(user) => user,
+        _ => "",
+    }
+}
+
 /// Tags a command with the calling user. IDs in the command are then scoped to that user, and the command counts
 /// against that user's quotas.
 pub fn scoped_to(principal: &Principal, command: Command) -> Command {

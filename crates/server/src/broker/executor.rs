@@ -5,18 +5,20 @@ use std::time::Duration;
 use dwell_consensus::group::{Consistency, Group, ReadError};
 use dwell_consensus::proposer::{Batching, FairnessKey, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
-use dwell_machine::{Command, Inspector, Machine, Problem, Refusal, Reply};
+use dwell_machine::{Command, Inspector, Machine, Problem, ProducerView, Refusal, Reply};
 use dwell_pools::Share;
+use dwell_proto::SEQUENCE_USED;
 use dwell_proto::v1::ErrorReason;
 use dwell_storage::state::StateStore;
 
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::fairness_key;
 use crate::broker::error::RequestError;
+use crate::broker::producer_order::ProducerOrder;
 use crate::broker::resources::Resources;
 use crate::namespaces::completeness::{self, Incomplete};
 use crate::namespaces::replica_health::ReplicaHealth;
-use crate::status::unavailable;
+use crate::status::{failure_of, unavailable};
 
 /// The maximum time to wait for a command to be applied.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,6 +29,7 @@ pub struct Executor {
     group: Group,
     in_flight: PerUserLimits,
     replica_health: ReplicaHealth,
+    producer_order: ProducerOrder,
 }
 
 impl Executor {
@@ -35,6 +38,7 @@ impl Executor {
             group: resources.group.clone(),
             in_flight: resources.in_flight.clone(),
             replica_health: resources.replica_health.clone(),
+            producer_order: resources.producer_order.clone(),
         }
     }
 
@@ -88,11 +92,45 @@ impl Executor {
     }
 
     /// Commits a command. Fails on a timeout or a loss of leadership, as described in [`Self::in_tenure`].
-    pub async fn commit(&self, command: Command) -> Result<Reply, RequestError> {
+    pub async fn commit(&self, mut command: Command) -> Result<Reply, RequestError> {
+        if let Some(producer) = command.producer_mut().filter(|it| !it.position.is_empty()) {
+            let (id, sequence) = (producer.producer_id.clone(), producer.sequence);
+            // Box this future, so that it does not enlarge that of every other command.
+            return Box::pin(self.commit_in_order(command, id, sequence)).await;
+        }
         self.in_tenure(async {
             self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await.wait().await
         })
         .await
+    }
+
+    /// Commits a durable producer's command after its predecessor. A refusal that uses up the sequence number is
+    /// returned as an error that says so.
+    async fn commit_in_order(&self, command: Command, id: String, sequence: u64) -> Result<Reply, RequestError> {
+        let call = self.producer_order.enter(&id, sequence);
+        if call.proposed() == 0 {
+            call.advance(self.producer(Consistency::Stale, id.clone()).await?.map_or(0, |it| it.last_sequence));
+        }
+        let proposal = async {
+            let is_next = call.wait().await;
+            let pending = self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
+            if is_next {
+                call.advance(sequence);
+            }
+            pending.wait().await
+        };
+        let reply = self.in_tenure(proposal).await?;
+        if matches!(&reply, Reply::Refused(refusal) if !refusal.uses_sequence()) {
+            return Ok(reply);
+        }
+        // The predecessor may have been proposed by another leader, or on a stream.
+        call.advance(sequence);
+        accepted(reply).map_err(|error| RequestError::Status(failure_of(error).with(SEQUENCE_USED, "true").into()))
+    }
+
+    /// Returns the state of the producer with this scoped ID, if it is known.
+    pub async fn producer(&self, consistency: Consistency, id: String) -> Result<Option<ProducerView>, RequestError> {
+        Ok(self.group.reads().read_rows(consistency, move |machine, store| machine.producer(store, &id)).await??)
     }
 
     /// Waits for a proposal's reply.

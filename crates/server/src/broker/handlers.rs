@@ -12,6 +12,7 @@ pub mod membership;
 pub mod namespaces;
 pub mod pause;
 pub mod policies;
+pub mod producers;
 pub mod publish;
 pub mod queues;
 pub mod receive;

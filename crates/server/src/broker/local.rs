@@ -24,6 +24,7 @@ use crate::broker::handlers::membership::MembershipHandler;
 use crate::broker::handlers::namespaces::NamespacesHandler;
 use crate::broker::handlers::pause::PauseHandler;
 use crate::broker::handlers::policies::PoliciesHandler;
+use crate::broker::handlers::producers::ProducersHandler;
 use crate::broker::handlers::publish::PublishHandler;
 use crate::broker::handlers::queues::QueuesHandler;
 use crate::broker::handlers::receive::ReceiveHandler;
@@ -50,6 +51,7 @@ pub struct LocalBroker {
     pub(super) namespaces: NamespacesHandler,
     pub(super) pause: PauseHandler,
     pub(super) policies: PoliciesHandler,
+    pub(super) producers: ProducersHandler,
     pub(super) publish: PublishHandler,
     pub(super) queues: QueuesHandler,
     pub(super) receive: ReceiveHandler,
@@ -76,6 +78,7 @@ impl LocalBroker {
             namespaces: NamespacesHandler::new(resources),
             pause: PauseHandler::new(resources),
             policies: PoliciesHandler::new(resources),
+            producers: ProducersHandler::new(resources),
             publish: PublishHandler::new(resources),
             queues: QueuesHandler::new(resources),
             receive: ReceiveHandler::new(resources),

@@ -62,11 +62,16 @@ operations! {
         NackRequest => leases.nack, |it| vec![Read(&it.queue)];
         ExtendRequest => leases.extend, |it| vec![Read(&it.queue)];
         TransactRequest => publish.transact, |it| {
-            it.acks.iter().map(|it| Read(&it.queue)).chain(targets(&it.messages)).collect()
+            // An empty transaction names no queue, but it can create a durable producer.
+            let empty = (it.acks.is_empty() && it.messages.is_empty()).then_some(AnyChange);
+            it.acks.iter().map(|it| Read(&it.queue)).chain(targets(&it.messages)).chain(empty).collect()
         };
-        // Any user may read a producer's sequence numbers, which reveal nothing about the messages or their
-        // destinations.
-        GetProducerRequest => publish.get_producer, |_| vec![User];
+        // Producer IDs are scoped to the caller.
+        GetProducerRequest => producers.get_producer, |_| vec![User];
+        ListProducersRequest => producers.list_producers, |_| vec![User];
+        DeleteProducerRequest => producers.delete_producer, |it| {
+            vec![if it.user.is_some() { Administrator } else { User }]
+        };
         GetQueueCountsRequest => queues.get_queue_counts, |it| vec![viewed(&it.queue)];
         // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
         DeclareScheduleRequest => schedules.declare_schedule, |it| {

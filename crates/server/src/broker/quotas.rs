@@ -9,6 +9,7 @@ use dwell_machine::{Ack, Command, DeclareSchedule, Growth, Machine, Publish, Pub
 use crate::admission::principal::{Principal, fairness_key, on_behalf_of};
 use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::watermarks::{Exhausted, InFlight, Watermarks};
+use crate::broker::context::user_of;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
@@ -144,10 +145,7 @@ impl WriteAdmission {
         consistency: Consistency,
     ) -> Result<bool, RequestError> {
         let Some(number) = &publish.producer else { return Ok(false) };
-        let id = match principal {
-            Principal::User(user) => scoped_to_user(user, &number.producer_id),
-            _ => number.producer_id.clone(),
-        };
+        let id = scoped_to_user(user_of(principal), &number.producer_id);
         let known = self
             .executor
             .read_permit(consistency)

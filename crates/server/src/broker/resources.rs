@@ -15,6 +15,7 @@ use crate::archive::Archiver;
 use crate::auth::Access;
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::dispatcher::Dispatcher;
+use crate::broker::producer_order::ProducerOrder;
 use crate::broker::validate::Limits;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
@@ -37,6 +38,8 @@ pub struct Resources {
     pub group: Group,
     /// Routes deliveries and other events from the state machine to consumers.
     pub dispatcher: Arc<Dispatcher>,
+    /// The order of the calls that durable producers have in flight.
+    pub producer_order: ProducerOrder,
     /// The cluster clock, used to validate the times in requests.
     pub clock: ClusterClock,
     /// The configured limits for request validation.

@@ -25,6 +25,7 @@ use tracing::Instrument as _;
 
 use crate::broker::dispatcher::Dispatcher;
 use crate::broker::local::LocalBroker;
+use crate::broker::producer_order::ProducerOrder;
 use crate::broker::replicas::{Replica, Replicas};
 use crate::broker::resources::Resources;
 use crate::broker::schedule_permissions::SchedulePermissions;
@@ -177,8 +178,16 @@ impl ReplicaManager {
         group.spawn(recovery::complete(group.clone(), self.storage.clone(), self.recovery.clone()));
         let (namespace, access) = (Namespace::new(&record.name, record.quotas), system.access.within(&record.name));
         group.spawn(count_usage(group.clone(), namespace.clone()));
-        let resources =
-            Resources { group: group.clone(), dispatcher, clock, published, namespace, access, ..system.clone() };
+        let resources = Resources {
+            group: group.clone(),
+            dispatcher,
+            clock,
+            published,
+            namespace,
+            access,
+            producer_order: ProducerOrder::default(),
+            ..system.clone()
+        };
         group.spawn(SchedulePermissions::new(&resources).enforce(schedule_gate));
         group.spawn(storage_limits::replicate(resources.clone()));
         system.archiver.follow(&group, &record.name, (record.origin == 0).then_some(record.created_at_ms));

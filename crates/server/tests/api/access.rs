@@ -230,6 +230,13 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Messages/Extend", v1::ExtendRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Transact", transact.encode_to_vec(), "rw"),
         ("Messages/GetProducer", v1::GetProducerRequest { producer_id: "p".into() }.encode_to_vec(), ""),
+        ("Messages/ListProducers", list(), ""),
+        ("Messages/DeleteProducer", list(), ""),
+        (
+            "Messages/DeleteProducer",
+            v1::DeleteProducerRequest { user: Some(q()), producer_id: q() }.encode_to_vec(),
+            "a",
+        ),
         ("Messages/GetQueueCounts", v1::GetQueueCountsRequest { queue: q() }.encode_to_vec(), "v"),
         ("Queues/DeclareQueue", declare(None), "c"),
         ("Queues/DeclareQueue", declare(Some(settings)), "crw"),
@@ -607,4 +614,25 @@ async fn users_are_listed_without_passwords_and_the_last_administrator_cannot_be
     let again = v1::AddUserRequest { user: "ada".into(), password: "12345678".into(), ..Default::default() };
     let error = root.call("/dwell.v1.Users/AddUser", again.encode_to_vec()).await.unwrap_err();
     assert_eq!(error.code(), Code::AlreadyExists);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_its_user_and_administrators_see_or_delete_a_durable_producer() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_cluster, address) = nodes(directory.path()).await;
+    let [root, ada, eve] = ["root", "ada", "eve"].map(|user| Caller::new(address, user));
+    add_user(&root, "ada", false, ["", "q", ""]).await;
+    add_user(&root, "eve", false, ["", "", ""]).await;
+    let producer =
+        v1::ProducerSequence { producer_id: "p".into(), sequence: 1, position: "a".into(), ..Default::default() };
+    let create = v1::TransactRequest { producer: Some(producer), ..Default::default() }.encode_to_vec();
+    assert_eq!(eve.refusal("/dwell.v1.Messages/Transact", create.clone()).await, Some(Code::PermissionDenied));
+    ada.call("/dwell.v1.Messages/Transact", create).await.unwrap();
+    for (caller, count) in [(&root, 1), (&ada, 1), (&eve, 0)] {
+        let listed = caller.call("/dwell.v1.Messages/ListProducers", Vec::new()).await.unwrap();
+        assert_eq!(v1::ListProducersResponse::decode(listed).unwrap().producers.len(), count);
+    }
+    let delete = |user| v1::DeleteProducerRequest { producer_id: "p".into(), user }.encode_to_vec();
+    assert_eq!(eve.call("/dwell.v1.Messages/DeleteProducer", delete(None)).await.unwrap_err().code(), Code::NotFound);
+    root.call("/dwell.v1.Messages/DeleteProducer", delete(Some("ada".into()))).await.unwrap();
 }

@@ -58,6 +58,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::TooManyExchanges { .. }
         | Refusal::TooManyBindings { .. }
         | Refusal::TooManyPolicies { .. }
+        | Refusal::TooManyProducers { .. }
         | Refusal::TooManySchedules { .. }
         | Refusal::TooManyConsumers { .. }
         | Refusal::TooManyLeases { .. }
@@ -88,6 +89,8 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::SequenceTooOld { oldest, .. } => new(Reason::SequenceTooOld).with("oldest", oldest),
         Refusal::SequenceReused { .. } => new(Reason::SequenceReused),
         Refusal::ProducerEnded { .. } => new(Reason::ProducerEnded),
+        Refusal::PositionMismatch { .. } => new(Reason::PositionMismatch),
+        Refusal::ProducerNotFound { .. } => new(Reason::ProducerNotFound),
         Refusal::NotTheFirstUser
         | Refusal::LastAdministrator { .. }
         | Refusal::UserIsExternal { .. }

@@ -3,15 +3,11 @@
 mod stream;
 
 use dwell_consensus::clock::ClusterClock;
-use dwell_consensus::group::Consistency;
-use dwell_machine::{
-    Command, ConflictResult, OriginalState, PublishMessage, PublishResult, Reply, RoutedCopy, scoped_to_user,
-};
+use dwell_machine::{Command, ConflictResult, OriginalState, PublishMessage, PublishResult, Reply, RoutedCopy};
 use dwell_proto::v1;
 use tonic::Status;
 
 use crate::admission::per_user_limits::PerUserLimits;
-use crate::admission::principal::Principal;
 use crate::admission::watermarks::InFlight;
 use crate::audit::CallAudit;
 use crate::broker::context::{CallContext, scoped_to};
@@ -93,15 +89,6 @@ impl PublishHandler {
         Ok(v1::TransactResponse { results: results? })
     }
 
-    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), producer = %request.producer_id))]
-    pub async fn get_producer(
-        &self,
-        call: &CallContext,
-        request: v1::GetProducerRequest,
-    ) -> Result<v1::GetProducerResponse, RequestError> {
-        self.producer(call.consistency(), &call.principal, request).await
-    }
-
     async fn publish_messages(
         &self,
         call: &CallContext,
@@ -168,34 +155,6 @@ impl PublishHandler {
         let routing_keys = routing_keys(&command.messages);
         let command = scoped_to(principal, Command::Publish(command).with_digest());
         Ok((command, routing_keys, in_flight))
-    }
-
-    async fn producer(
-        &self,
-        consistency: Consistency,
-        principal: &Principal,
-        request: v1::GetProducerRequest,
-    ) -> Result<v1::GetProducerResponse, RequestError> {
-        validate::name("producer_id", &request.producer_id)?;
-        let producer_id = match principal {
-            Principal::User(user) => scoped_to_user(user, &request.producer_id),
-            _ => request.producer_id,
-        };
-        let known = self
-            .executor
-            .group()
-            .reads()
-            .read_rows(consistency, move |machine, store| machine.producer(store, &producer_id))
-            .await??;
-        Ok(known.map_or(
-            v1::GetProducerResponse { next_sequence: 1, oldest_sequence: 1, ..Default::default() },
-            |known| v1::GetProducerResponse {
-                next_sequence: known.last_sequence.saturating_add(1),
-                oldest_sequence: known.oldest_sequence,
-                last_seen_at_ms: signed(known.last_seen_ms),
-                has_ended: known.has_ended,
-            },
-        ))
     }
 }
 

@@ -2,7 +2,8 @@
 
 use dwell_machine as machine;
 use dwell_machine::limits::{
-    ADDITIONAL_KEYS_MAX, HORIZON_MS, PROPERTIES_BYTES_MAX, PUBLISH_MESSAGES_MAX, SETTLE_LEASES_MAX, TRANSACT_ACKS_MAX,
+    ADDITIONAL_KEYS_MAX, HORIZON_MS, POSITION_BYTES_MAX, PROPERTIES_BYTES_MAX, PUBLISH_MESSAGES_MAX, SETTLE_LEASES_MAX,
+    TRANSACT_ACKS_MAX,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
@@ -23,7 +24,8 @@ pub fn publish(request: v1::PublishRequest, limits: &Limits, now_ms: u64) -> Che
 
 /// Validates a transaction and converts it to a command.
 pub fn transact(request: v1::TransactRequest, limits: &Limits, now_ms: u64) -> Checked<machine::Transact> {
-    if request.acks.is_empty() && request.messages.is_empty() {
+    let has_position = request.producer.as_ref().is_some_and(|it| !it.position.is_empty());
+    if request.acks.is_empty() && request.messages.is_empty() && !has_position {
         return invalid("acks", "and `messages` must not both be empty");
     }
     count("acks", request.acks.len(), 0, TRANSACT_ACKS_MAX)?;
@@ -48,8 +50,20 @@ pub fn producer(producer: Option<v1::ProducerSequence>) -> Checked<Option<machin
     if producer.sequence == 0 {
         return invalid("producer.sequence", "must be at least 1");
     }
-    let v1::ProducerSequence { producer_id, sequence, close_on_error } = producer;
-    Ok(Some(machine::ProducerSequence { producer_id, sequence, close_on_error, ..Default::default() }))
+    let v1::ProducerSequence { producer_id, sequence, close_on_error, position, previous_position } = producer;
+    size_at_most("producer.position", position.len(), POSITION_BYTES_MAX)?;
+    size_at_most("producer.previous_position", previous_position.len(), POSITION_BYTES_MAX)?;
+    if position.is_empty() && !previous_position.is_empty() {
+        return invalid("producer.previous_position", "requires `position`");
+    }
+    Ok(Some(machine::ProducerSequence {
+        producer_id,
+        sequence,
+        close_on_error,
+        position,
+        previous_position,
+        ..Default::default()
+    }))
 }
 
 fn messages(messages: Vec<v1::PublishMessage>, limits: &Limits, now_ms: u64) -> Checked<Vec<machine::PublishMessage>> {

@@ -63,7 +63,7 @@ impl Scraper {
         if let Some(zones) = zones {
             record_time_zones(&zones, &scrape)?;
         }
-        record_waiting_work(&summaries, &scrape)?;
+        record_sums(&summaries, &scrape)?;
         let samples = replicas.iter().zip(&summaries).map(|(replica, summary)| sample(replica, summary.as_ref()));
         record_namespaces(&samples.collect::<Vec<_>>(), &scrape)?;
         let times = record_exported_queues(&replicas, &summaries, system.group.clock.now_ms(), &scrape).await?;
@@ -105,6 +105,7 @@ struct Summary {
     usage: Usage,
     is_paused: bool,
     schedules_pending: usize,
+    durable_producers: usize,
     queues_pending_dispatch: usize,
     garbage_entries: usize,
     is_applying_policies: bool,
@@ -116,6 +117,7 @@ impl Summary {
             usage: machine.usage(),
             is_paused: machine.is_paused(),
             schedules_pending: machine.schedules_pending(),
+            durable_producers: machine.durable_producer_ids().len(),
             queues_pending_dispatch: machine.queues_pending_dispatch(),
             garbage_entries: machine.garbage_entries(),
             is_applying_policies: machine.is_applying_policies(),
@@ -245,9 +247,9 @@ fn record_raft(group: &Group, scrape: &Registry) -> prometheus::Result<()> {
     record_gauges(&gauges, scrape)
 }
 
-/// Records the amount of pending background work. State machines perform this work incrementally to avoid delaying
-/// other commands.
-fn record_waiting_work(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::Result<()> {
+/// Records the sums over all state machines. Most measure pending background work, which is done incrementally to
+/// avoid delaying other commands.
+fn record_sums(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::Result<()> {
     let sum = |of: fn(&Summary) -> usize| summaries.iter().flatten().map(of).sum::<usize>() as u64;
     let gauges = [
         (
@@ -271,6 +273,11 @@ fn record_waiting_work(summaries: &[Option<Summary>], scrape: &Registry) -> prom
             "dwell_policy_changes_pending",
             "Namespaces in which the latest policy change has not reached all queues and exchanges yet.",
             sum(|it| usize::from(it.is_applying_policies)),
+        ),
+        (
+            "dwell_durable_producers",
+            "Producers with a stored position. They count toward their namespace's limit until they are deleted.",
+            sum(|it| it.durable_producers),
         ),
     ];
     record_gauges(&gauges, scrape)
