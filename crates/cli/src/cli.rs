@@ -6,8 +6,8 @@ use futures::future::LocalBoxFuture;
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
     amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange,
-    finished, get, import, man, mutate, namespace, outbox, permission, pod, policy, publish, queue, receive, schedule,
-    search, server, session, test_server, time_zones, timeline, user, version,
+    finished, get, import, man, mutate, namespace, outbox, permission, pod, policy, producer, publish, queue, receive,
+    schedule, search, server, session, test_server, time_zones, timeline, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -62,6 +62,9 @@ pub enum Command {
     /// Manage policies, which apply settings to queues and exchanges by name
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Manage durable producers, which record the progress of outbox relays and imports
+    #[command(subcommand)]
+    Producer(producer::ProducerCommand),
     /// Publish messages
     ///
     /// Without --body or --file, publishes one message for each line of standard input.
@@ -177,6 +180,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Exchange(command) => Box::pin(exchange::run(global, command)),
         Command::Binding(command) => Box::pin(binding::run(global, command)),
         Command::Policy(command) => Box::pin(policy::run(global, command)),
+        Command::Producer(command) => Box::pin(producer::run(global, command)),
         Command::Publish(arguments) => Box::pin(publish::run(global, arguments)),
         Command::Consume(arguments) => Box::pin(consume::run(global, arguments)),
         Command::Receive(arguments) => Box::pin(receive::run(global, arguments)),

@@ -24,6 +24,7 @@ pub mod outbox;
 pub mod permission;
 pub mod pod;
 pub mod policy;
+pub mod producer;
 pub mod publish;
 pub mod queue;
 pub mod receive;

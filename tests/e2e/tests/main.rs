@@ -11,6 +11,7 @@ mod configuration;
 mod consumer_leases;
 mod deploy;
 mod docs;
+mod durable_producers;
 mod examples;
 mod fan_out;
 mod follower_forwarding;

@@ -68,6 +68,7 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
             "Run `dwell cluster status` to list the members. Add --namespace to list a namespace's replicas."
         }
         Reason::PolicyNotFound => "Run `dwell policy list` to list policies.",
+        Reason::ProducerNotFound => "Run `dwell producer list` to list durable producers and their owners.",
         Reason::NamespaceNotFound => {
             "Run `dwell namespace list` to list namespaces, or `dwell namespace create NAME` to create one."
         }

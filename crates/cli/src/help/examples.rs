@@ -107,6 +107,8 @@ pub const EXAMPLES: &[Example] = &[
     ("List all policies", "dwell policy list"),
     ("Delete a policy", "dwell policy delete retry"),
     ("Make new durable AMQP queues quorum queues", "dwell policy default-queue-type quorum"),
+    ("Show how far each outbox relay and import has come", "dwell producer list"),
+    ("Delete a producer that another user left behind", "dwell producer delete orders-import --owner ada"),
     ("Create a topic exchange", "dwell exchange declare events --kind topic"),
     ("Partition messages by a header", "dwell exchange declare shards --kind consistent-hash --hash-header customer"),
     ("List all exchanges", "dwell exchange list"),
