@@ -70,7 +70,7 @@ operations! {
         GetProducerRequest => producers.get_producer, |_| vec![User];
         ListProducersRequest => producers.list_producers, |_| vec![User];
         DeleteProducerRequest => producers.delete_producer, |it| {
-            vec![if it.user.is_some() { Administrator } else { User }]
+            vec![if it.user.is_some() { Administrator } else { AnyChange }]
         };
         GetQueueCountsRequest => queues.get_queue_counts, |it| vec![viewed(&it.queue)];
         // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.

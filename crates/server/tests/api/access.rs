@@ -231,7 +231,6 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Messages/Transact", transact.encode_to_vec(), "rw"),
         ("Messages/GetProducer", v1::GetProducerRequest { producer_id: "p".into() }.encode_to_vec(), ""),
         ("Messages/ListProducers", list(), ""),
-        ("Messages/DeleteProducer", list(), ""),
         (
             "Messages/DeleteProducer",
             v1::DeleteProducerRequest { user: Some(q()), producer_id: q() }.encode_to_vec(),
@@ -633,6 +632,7 @@ async fn only_its_user_and_administrators_see_or_delete_a_durable_producer() {
         assert_eq!(v1::ListProducersResponse::decode(listed).unwrap().producers.len(), count);
     }
     let delete = |user| v1::DeleteProducerRequest { producer_id: "p".into(), user }.encode_to_vec();
-    assert_eq!(eve.call("/dwell.v1.Messages/DeleteProducer", delete(None)).await.unwrap_err().code(), Code::NotFound);
+    assert_eq!(eve.refusal("/dwell.v1.Messages/DeleteProducer", delete(None)).await, Some(Code::PermissionDenied));
+    assert_eq!(root.call("/dwell.v1.Messages/DeleteProducer", delete(None)).await.unwrap_err().code(), Code::NotFound);
     root.call("/dwell.v1.Messages/DeleteProducer", delete(Some("ada".into()))).await.unwrap();
 }
