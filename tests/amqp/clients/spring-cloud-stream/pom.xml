@@ -3,7 +3,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>3.5.0</version>
+    <version>4.2.0</version>
     <relativePath/>
   </parent>
   <groupId>jobs</groupId>
@@ -13,14 +13,7 @@
     <dependency>
       <groupId>org.springframework.cloud</groupId>
       <artifactId>spring-cloud-stream-binder-rabbit</artifactId>
-      <version>4.3.0</version>
-      <exclusions>
-        <!-- Spring prints a warning to standard output if this library is present. -->
-        <exclusion>
-          <groupId>commons-logging</groupId>
-          <artifactId>commons-logging</artifactId>
-        </exclusion>
-      </exclusions>
+      <version>5.1.1</version>
     </dependency>
   </dependencies>
 </project>

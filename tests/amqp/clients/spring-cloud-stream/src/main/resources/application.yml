@@ -2,6 +2,8 @@ logging.level.root: "off"
 logging.level.org.springframework.boot: error
 spring:
   main.banner-mode: "off"
+  # The binder depends on WebFlux, which would start a server.
+  main.web-application-type: none
   cloud:
     function.definition: delayed;requeued
     stream:
