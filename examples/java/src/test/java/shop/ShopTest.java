@@ -1,0 +1,92 @@
+package shop;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.awaitility.Awaitility.await;
+import static org.springframework.http.HttpStatus.CONFLICT;
+
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.test.context.SpringBootTest;
+import org.springframework.boot.test.context.TestConfiguration;
+import org.springframework.context.annotation.Bean;
+import org.springframework.test.annotation.DirtiesContext;
+import org.springframework.test.context.DynamicPropertyRegistrar;
+import org.springframework.test.web.servlet.assertj.MockMvcTester;
+import org.springframework.test.web.servlet.assertj.MvcTestResult;
+import org.springframework.web.context.WebApplicationContext;
+
+@SpringBootTest(properties = {"logging.level.root=warn", "spring.main.banner-mode=off"})
+@DirtiesContext // Stops the cluster before JUnit deletes its directory.
+class ShopTest {
+  @TempDir static Path directory;
+
+  @TestConfiguration
+  static class ClusterConfiguration {
+    @Bean
+    DevCluster cluster() throws IOException {
+      return new DevCluster(directory);
+    }
+
+    @Bean
+    DynamicPropertyRegistrar addresses(DevCluster cluster) {
+      return properties -> properties.add("spring.rabbitmq.addresses", cluster::addresses);
+    }
+  }
+
+  private final MockMvcTester http;
+
+  ShopTest(WebApplicationContext context) {
+    http = MockMvcTester.from(context);
+  }
+
+  @Test
+  void anExpiredOrderCannotBePaidOrExtended() {
+    assertThat(put("/orders/late?seconds=1")).hasStatusOk();
+    awaitStatus("late", "EXPIRED");
+    assertThat(put("/orders/late/deadline?seconds=3600")).hasStatus(CONFLICT);
+    assertThat(put("/orders/late/payment")).hasStatus(CONFLICT);
+  }
+
+  @Test
+  void repeatedCallsTakeEffectOnce(@Autowired OrderTimeouts timeouts) {
+    assertThat(timeouts.cancel("twice")).isFalse();
+    assertThat(put("/orders/twice?seconds=3600")).hasStatusOk();
+    assertThat(put("/orders/twice?seconds=0")).hasStatusOk();
+    // A second timeout would be delivered before this one.
+    assertThat(put("/orders/marker?seconds=0")).hasStatusOk();
+    awaitStatus("marker", "EXPIRED");
+    awaitStatus("twice", "UNPAID");
+    assertThat(timeouts.cancel("twice")).isTrue();
+    assertThat(timeouts.cancel("twice")).isTrue();
+  }
+
+  @Test
+  void timeoutsSurviveTheLossOfTheLeader(@Autowired DevCluster cluster) {
+    assertThat(put("/orders/paid?seconds=3600")).hasStatusOk();
+    assertThat(put("/orders/moved?seconds=3600")).hasStatusOk();
+    assertThat(put("/orders/moved/deadline?seconds=7200")).hasStatusOk();
+
+    cluster.killLeader();
+
+    assertThat(put("/orders/new?seconds=1")).hasStatusOk();
+    assertThat(put("/orders/paid/payment")).hasStatusOk();
+    assertThat(put("/orders/paid/deadline?seconds=0")).hasStatus(CONFLICT);
+    assertThat(put("/orders/moved/deadline?seconds=1")).hasStatusOk();
+    awaitStatus("new", "EXPIRED");
+    awaitStatus("moved", "EXPIRED");
+    awaitStatus("paid", "PAID");
+  }
+
+  private MvcTestResult put(String uri) {
+    return http.put().uri(uri).exchange();
+  }
+
+  private void awaitStatus(String id, String status) {
+    await().atMost(Duration.ofMinutes(1))
+        .untilAsserted(() -> assertThat(http.get().uri("/orders/{id}", id)).hasBodyTextEqualTo('"' + status + '"'));
+  }
+}
