@@ -485,6 +485,13 @@ impl Inventory for Service {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 
+    async fn export_messages(
+        &self,
+        _: Request<v1::ExportMessagesRequest>,
+    ) -> Result<Response<v1::ExportMessagesResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn list_finished_jobs(
         &self,
         _: Request<v1::ListFinishedJobsRequest>,

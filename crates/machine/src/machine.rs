@@ -8,6 +8,7 @@ pub(crate) mod consumers;
 pub(crate) mod vitals;
 pub(crate) mod message_lookup;
 pub(crate) mod browse;
+pub(crate) mod export;
 pub(crate) mod error_groups;
 pub(crate) mod search;
 

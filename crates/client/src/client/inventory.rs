@@ -197,6 +197,24 @@ impl Client {
         pages.try_flatten().boxed()
     }
 
+    /// Returns one page of a queue's messages in all states, in the form in which they can be published again.
+    ///
+    /// Unlike browsing, this does not miss a message that changes state between pages. `filter` must not name a state.
+    /// Pass an empty `page_token` for the first page, then the token from the previous response.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
+    pub async fn export_page(
+        &self,
+        queue: impl Into<String>,
+        filter: Filter,
+        page_token: Bytes,
+    ) -> Result<v1::ExportMessagesResponse, Error> {
+        self.read(v1::ExportMessagesRequest { queue: queue.into(), filter: Some(filter.into_proto()), page_token })
+            .await
+    }
+
     /// Counts a queue's messages by state, and forecasts how many scheduled messages will become due within each
     /// horizon. A horizon is a time span that starts now.
     ///

@@ -200,7 +200,8 @@ impl Upstream<'_> {
         Ok(IdPage { bytes_read, ..page })
     }
 
-    fn route(
+    /// Routes a held message, and returns it if the queue is waiting for it.
+    pub fn route(
         self,
         store: &impl StoreRead,
         holding: u64,

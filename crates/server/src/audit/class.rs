@@ -7,7 +7,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::MutationOutcome::{Done, Replaced, Revoked, Routed};
 
 /// The words with which the name of a read starts.
-const READ_VERBS: [&str; 7] = ["Browse", "Describe", "Forecast", "Get", "List", "Preview", "Search"];
+const READ_VERBS: [&str; 8] = ["Browse", "Describe", "Export", "Forecast", "Get", "List", "Preview", "Search"];
 
 /// The treatment of an operation in the audit log. Denials are recorded in every class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -156,6 +156,7 @@ operations! {
         ListFinishedJobsRequest => inventory.list_finished_jobs, |it| vec![Browse(&it.queue)];
         ListErrorGroupsRequest => inventory.list_error_groups,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
+        ExportMessagesRequest => inventory.export_messages, |it| vec![Browse(&it.queue)];
         BrowseMessagesRequest => inventory.browse_messages, |it| vec![Browse(&it.queue)];
         SearchMessagesRequest => inventory.search_messages,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];

@@ -297,6 +297,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "b",
         ),
         (
+            "Inventory/ExportMessages",
+            v1::ExportMessagesRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+            "b",
+        ),
+        (
             "Inventory/SearchMessages",
             v1::SearchMessagesRequest { queue: q(), ..Default::default() }.encode_to_vec(),
             "b",

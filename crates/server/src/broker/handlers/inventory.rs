@@ -1,6 +1,7 @@
 //! Operations that inspect and mutate stored messages.
 
 mod error_groups;
+mod export;
 mod finished_jobs;
 mod history;
 mod job_history;
@@ -216,6 +217,21 @@ impl InventoryHandler {
                 .collect(),
             next_page_token: page.next.unwrap_or_default(),
         })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn export_messages(
+        &self,
+        call: &CallContext,
+        request: v1::ExportMessagesRequest,
+    ) -> Result<v1::ExportMessagesResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        let filter = validate::export(&request, self.clock.now_ms())?;
+        let (queue, cursor) = (request.queue.clone(), request.page_token.clone());
+        let page = permit.read(move |machine, store| machine.export(store, &queue, &filter, &cursor)).await???;
+        let messages = page.messages.into_iter().map(|it| export::to_proto(&self.namespace, &request.queue, it));
+        Ok(v1::ExportMessagesResponse { messages: messages.collect(), next_page_token: page.next.unwrap_or_default() })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

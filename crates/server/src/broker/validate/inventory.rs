@@ -251,6 +251,16 @@ pub fn search(
     Ok((Some(request.queue).filter(|queue| !queue.is_empty()), filter, machine::SearchPurpose::List(limit)))
 }
 
+/// Validates an export request and returns its filter.
+pub fn export(request: &v1::ExportMessagesRequest, now_ms: u64) -> Checked<machine::Filter> {
+    name("queue", &request.queue)?;
+    let given = request.filter.clone().unwrap_or_default();
+    if !given.states.is_empty() {
+        return invalid("filter.states", "must be empty; select by the `state` of each result instead");
+    }
+    under("filter", filter(given, now_ms))
+}
+
 /// Validates a browse request.
 pub fn browse(request: v1::BrowseMessagesRequest, now_ms: u64) -> Checked<machine::Browse> {
     name("queue", &request.queue)?;
