@@ -42,6 +42,8 @@ pub struct Definitions {
     pub warnings: Vec<String>,
     /// The warnings about users, which other virtual hosts may repeat.
     pub user_warnings: Vec<String>,
+    /// The warnings about messages that a drain cannot move.
+    pub drain_warnings: Vec<String>,
 }
 
 /// A queue to import.
@@ -108,6 +110,13 @@ impl Definitions {
             let Exchange { name, kind, arguments, .. } = exchange;
             if name.is_empty() || predeclared(name).is_some() {
                 continue;
+            }
+            if kind == "x-delayed-message" {
+                self.drain_warnings.push(format!(
+                    "exchange {name}: its delayed messages stay in RabbitMQ, because they cannot be read until they are \
+                     due; keep RabbitMQ running until its management API reports 0 `messages_delayed` for the \
+                     exchange, and forward them with a shovel or drain again"
+                ));
             }
             let flags = ExchangeFlags { durable: true, auto_delete: exchange.auto_delete, internal: exchange.internal };
             match exchange_settings(name, kind, flags, &to_table(arguments)).map_err(|it| it.in_vhost(vhost)) {

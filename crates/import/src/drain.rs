@@ -19,6 +19,7 @@ use lapin::{Acker, Channel, Connection};
 use serde_json::json;
 
 use crate::definitions::ImportedQueue;
+use crate::plan::print_warnings;
 use crate::remaining_delay::{self, Queues};
 use crate::selection::Selection;
 use crate::source;
@@ -49,6 +50,7 @@ pub async fn move_messages(
     let vhosts = Selection { vhost: selection.vhost.or(Some(&in_uri)), ..selection }.read(report)?;
     let connection = source::connect(uri, authority).await.context("cannot connect to RabbitMQ")?;
     for vhost in vhosts {
+        print_warnings(report, &vhost.definitions.drain_warnings)?;
         drain_vhost(report, &cluster.with_namespace(vhost.namespace), &connection, vhost.definitions.queues).await?;
     }
     Ok(())

@@ -50,7 +50,9 @@ impl Planner {
             users,
             mut warnings,
             user_warnings,
+            drain_warnings,
         } = definitions;
+        warnings.extend(drain_warnings);
         warnings.extend(user_warnings.into_iter().filter(|warning| self.user_warnings.insert(warning.clone())));
         (self.namespace, self.state, self.plan.warnings) = (namespace.to_owned(), state, warnings);
         self.add_namespace()?;

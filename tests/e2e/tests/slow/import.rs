@@ -18,7 +18,8 @@ const MESSAGES: usize = 500;
 
 const DEFINITIONS: &str = r#"{
     "queues": [{"name": "mail", "vhost": "/", "durable": true, "auto_delete": false, "arguments": {"x-max-priority": 5}}],
-    "exchanges": [{"name": "news", "vhost": "/", "type": "fanout", "durable": true, "auto_delete": false, "arguments": {}}],
+    "exchanges": [{"name": "news", "vhost": "/", "type": "fanout", "durable": true, "auto_delete": false, "arguments": {}},
+        {"name": "later", "vhost": "/", "type": "x-delayed-message", "durable": true, "auto_delete": false, "arguments": {"x-delayed-type": "direct"}}],
     "bindings": [{"source": "news", "vhost": "/", "destination": "mail", "destination_type": "queue", "routing_key": "", "arguments": {}}],
     "policies": [{"name": "short", "vhost": "/", "pattern": "^mail$", "definition": {"max-length": 100000, "federation-upstream-set": "all"}}]
 }"#;
@@ -71,6 +72,9 @@ async fn import_copies_queues_and_messages_idempotently() {
     assert!(expected.iter().all(|line| first.contains(line)), "{first}");
     let moved = import(true).await;
     assert!(moved.contains("mail: 500 messages moved\n"), "{moved}");
+    for output in [&first, &moved] {
+        assert!(output.contains("exchange later: its delayed messages stay in RabbitMQ"), "{output}");
+    }
     let second = (import(false).await, import(true).await);
     assert!(second.0.contains("queues: 0 created, 1 already existed") && !second.0.contains("1 created"), "{second:?}");
     assert!(second.1.contains("mail: 0 messages moved"), "{second:?}");
