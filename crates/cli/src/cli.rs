@@ -7,7 +7,7 @@ use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
     amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange,
     finished, get, import, man, mutate, namespace, outbox, permission, pod, policy, producer, publish, queue, receive,
-    schedule, search, server, session, test_server, time_zones, timeline, user, version,
+    schedule, search, server, session, test_server, time_zones, timeline, transfer, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -136,7 +136,11 @@ pub enum Command {
     /// Manage console sessions (administrators only)
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// Import definitions and messages from another broker
+    /// Write a queue's messages to standard output as JSON Lines, without consuming them
+    ///
+    /// `dwell import messages` reads this format. Messages are sorted by due time, in a temporary file.
+    Export(transfer::ExportArguments),
+    /// Import messages from JSON Lines, or definitions and messages from RabbitMQ
     #[command(subcommand)]
     Import(import::ImportCommand),
     /// Create, manage and restore backups
@@ -207,6 +211,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::TimeZones(command) => Box::pin(time_zones::run(global, command)),
         Command::Permission(command) => Box::pin(permission::run(global, command)),
         Command::Session(command) => Box::pin(session::run(global, command)),
+        Command::Export(arguments) => Box::pin(transfer::export(global, arguments)),
         Command::Import(arguments) => Box::pin(import::run(global, arguments)),
         Command::Backup(arguments) => Box::pin(backup::run(global, arguments)),
         Command::Outbox(arguments) => Box::pin(outbox::run(global, arguments)),

@@ -2,6 +2,7 @@
 
 mod pause;
 
+pub mod transfer;
 pub mod amqp;
 pub mod attempts;
 pub mod backup;

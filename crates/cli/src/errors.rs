@@ -3,7 +3,7 @@
 pub mod suggestions;
 mod flags;
 mod hint;
-#[cfg(not(all(feature = "import", feature = "kubernetes", feature = "outbox")))]
+#[cfg(not(all(feature = "import", feature = "kubernetes", feature = "outbox", feature = "transfer")))]
 pub mod missing_feature;
 pub mod incomplete;
 pub mod revoked;

@@ -91,7 +91,7 @@ async fn run(cluster: &TestCluster, directory: &Path, command: &str) -> Output {
     result.unwrap_or_else(|_| panic!("`{command}` did not finish")).unwrap()
 }
 
-async fn check_page(page: &str) {
+pub async fn check_page(page: &str) {
     let markdown = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap();
     let examples = parse_examples(&markdown);
     assert!(!examples.is_empty(), "{page} has no console examples");

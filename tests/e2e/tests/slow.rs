@@ -39,5 +39,6 @@ mod schedule_failover;
 mod snapshot_catch_up;
 mod stale_catalog;
 mod tenants;
+mod transfer;
 mod upgrade;
 mod users;

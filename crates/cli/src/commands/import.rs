@@ -1,13 +1,19 @@
-//! `dwell import`: imports definitions and messages from RabbitMQ.
+//! `dwell import`: imports messages from JSON Lines, or definitions and messages from RabbitMQ.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
 use crate::arguments::GlobalArguments;
+use crate::commands::transfer;
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
+    /// Publish the JSON Lines on standard input, as written by `dwell export`
+    ///
+    /// Stops at the first line that is invalid or does not fit in the queue. If the same user repeats the command, it
+    /// continues after the last imported line, or fails if the lines up to there have changed.
+    Messages(transfer::ImportArguments),
     /// Import definitions or messages from RabbitMQ
     ///
     /// Each virtual host becomes a namespace with the same policies, exchanges, queues, bindings and users.
@@ -50,16 +56,23 @@ pub struct RabbitMqArguments {
     drain_ca: Option<PathBuf>,
 }
 
+pub async fn run(global: &GlobalArguments, command: ImportCommand) -> anyhow::Result<()> {
+    match command {
+        ImportCommand::Messages(arguments) => transfer::import(global, arguments).await,
+        ImportCommand::Rabbitmq(arguments) => rabbitmq(global, arguments).await,
+    }
+}
+
 #[cfg(not(feature = "import"))]
-pub async fn run(_: &GlobalArguments, _: ImportCommand) -> anyhow::Result<()> {
-    Err(crate::errors::missing_feature::MissingFeature { command: "import", feature: "import" }.into())
+async fn rabbitmq(_: &GlobalArguments, _: RabbitMqArguments) -> anyhow::Result<()> {
+    Err(crate::errors::missing_feature::MissingFeature { command: "import rabbitmq", feature: "import" }.into())
 }
 
 #[cfg(feature = "import")]
-pub async fn run(global: &GlobalArguments, command: ImportCommand) -> anyhow::Result<()> {
+async fn rabbitmq(global: &GlobalArguments, arguments: RabbitMqArguments) -> anyhow::Result<()> {
     use dwell_import::{Selection, import_definitions, move_messages};
 
-    let ImportCommand::Rabbitmq(RabbitMqArguments { definitions, vhost, replicas, dry_run, drain, drain_ca }) = command;
+    let RabbitMqArguments { definitions, vhost, replicas, dry_run, drain, drain_ca } = arguments;
     let cluster = global.without_namespace().streaming_client()?;
     let selection = Selection { file: &definitions, vhost: vhost.as_deref(), namespace: global.named_namespace() };
     match drain {

@@ -194,6 +194,10 @@ pub const EXAMPLES: &[Example] = &[
     ("See who is logged in to the console", "dwell session list"),
     ("End one session", "dwell session end 5f0c1d7be2a94c6e8b3a90d1f47e6c25"),
     ("Log a user out of every browser", "dwell session end-all ada"),
+    ("Print all pending messages", "dwell export orders"),
+    ("Print one tenant's failed messages", "dwell export orders --state failed --header tenant=acme"),
+    ("Start or continue an import from standard input", "dwell import messages orders"),
+    ("Import other input into the same queue", "dwell import messages orders --name march"),
     ("Preview an import", "dwell import rabbitmq --definitions definitions.json --dry-run"),
     ("Import the definitions", "dwell import rabbitmq --definitions definitions.json"),
     (

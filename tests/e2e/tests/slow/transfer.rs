@@ -1,0 +1,176 @@
+//! Tests `dwell export` and `dwell import messages`.
+
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use dwell_client::Filter;
+use dwell_test_support::environment::{TestCluster, dwell_command, until};
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+use crate::docs::check_page;
+
+struct Node(TestCluster);
+
+impl Node {
+    /// Starts a node with the queue `q`, and the delayed exchange `later` that routes the key `k` to it.
+    async fn start() -> Node {
+        let node = Node(TestCluster::start_nodes(1, &[]).await.unwrap());
+        for line in ["queue declare q", "exchange declare later --routes-when-due", "binding add later q --key k"] {
+            node.run(line).await;
+        }
+        node
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::from(dwell_command().unwrap());
+        command.env("DWELL_SERVER", self.0.client_addresses().join(",")).args(line.split(' ')).kill_on_drop(true);
+        command
+    }
+
+    async fn run(&self, line: &str) -> String {
+        let output = self.command(line).output().await.unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    async fn import(&self, arguments: &str, messages: &[Value]) -> Result<(), String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, lines(messages)).unwrap();
+        let mut command = self.command(&format!("import messages {arguments}"));
+        let output = command.stdin(file.reopen().unwrap()).output().await.unwrap();
+        if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+    }
+
+    async fn export(&self, queue: &str) -> Vec<Value> {
+        self.run(&format!("export {queue}")).await.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    async fn wait_ready(&self, count: u64) {
+        let client = self.0.client();
+        until("the messages are ready", async || {
+            client.describe_queue("q").await.unwrap().counts.unwrap().ready >= count
+        })
+        .await;
+    }
+}
+
+fn lines(messages: &[Value]) -> String {
+    messages.iter().map(|message| message.to_string() + "\n").collect()
+}
+
+fn numbered(count: usize, delay: &str) -> Vec<Value> {
+    (1..=count).map(|number| json!({ "body": number.to_string(), "delay": delay, "routing_key": "k" })).collect()
+}
+
+fn bodies(messages: &[Value]) -> Vec<&str> {
+    messages.iter().map(|message| message["body"].as_str().unwrap()).collect()
+}
+
+fn in_hours(hours: u64) -> String {
+    humantime::format_rfc3339_millis(SystemTime::now() + Duration::from_secs(hours * 3600)).to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn guide_examples_work() {
+    check_page("docs/guides/export-import.md").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn a_round_trip_keeps_content_options_and_routing() {
+    let node = Node::start().await;
+    let mut message = json!({
+        "id": "m", "due_at": in_hours(1), "body": "AP8=", "encoding": "base64", "content_type": "image/png",
+        "headers": { "x-delay": "-7200000" }, "header_types": { "x-delay": "integer" }, "properties": "EAAC",
+        "correlation_id": "c", "reply_to": "r", "priority": 3, "group": "g", "ttl": "60000ms",
+        "expires_at": in_hours(9), "dedupe_id": "d", "unique": true, "exchange": "later", "routing_key": "other",
+    });
+    node.import("q", std::slice::from_ref(&message)).await.unwrap();
+    assert_eq!(node.export("q").await, [message.clone()]);
+
+    message["additional_routing_keys"] = json!(["k"]);
+    node.import("later@delayed", std::slice::from_ref(&message)).await.unwrap();
+    assert_eq!(node.export("later@delayed").await, [message]);
+    assert_eq!(node.export("q").await.len(), 2, "the held message is on its way to the queue");
+    node.run("reschedule later@delayed --all --delay 0s").await;
+    node.wait_ready(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn a_group_keeps_its_order_behind_a_retry() {
+    let node = Node::start().await;
+    let messages = ["a", "b", "c"].map(|body| json!({ "body": body, "group": "g" }));
+    node.import("q", &messages).await.unwrap();
+    node.run("receive q --nack=1h").await;
+    node.run("queue declare copy").await;
+    node.import("copy", &node.export("q").await).await.unwrap();
+    assert_eq!(bodies(&node.export("copy").await), ["a", "b", "c"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn an_import_continues_after_a_kill_a_bad_line_and_a_full_queue() {
+    let node = Node::start().await;
+    node.run("queue update q --messages-max 2500").await;
+    let messages = numbered(5000, "0s");
+    let mut killed = node.command("import messages q").stdin(Stdio::piped()).spawn().unwrap();
+    killed.stdin.as_mut().unwrap().write_all(lines(&messages[..1200]).as_bytes()).await.unwrap();
+    node.wait_ready(1).await;
+    killed.kill().await.unwrap();
+
+    let fails = async |input: &[Value], cause: &str| {
+        let error = node.import("q", input).await.unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    };
+    let mut invalid = messages.clone();
+    invalid[1499]["priority"] = json!(256);
+    fails(&invalid, "line 1500: `priority`").await;
+    fails(&messages[1..], "different input").await;
+    fails(&messages, "line 2501:").await;
+    node.run("queue update q --overflow drop-head").await;
+    fails(&messages, "evicts").await;
+
+    node.run("queue update q --overflow reject --messages-max 9000").await;
+    for _ in 0..2 {
+        node.import("q", &messages).await.unwrap();
+    }
+    assert_eq!(bodies(&node.export("q").await), bodies(&messages));
+    node.import("q --name again", &messages[..1]).await.unwrap();
+    node.wait_ready(5001).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn messages_that_change_state_between_pages_are_exported_once() {
+    for source in ["q", "later@delayed"] {
+        let node = Node::start().await;
+        let client = node.0.client();
+        node.import(source, &numbered(2100, "1h")).await.unwrap();
+        let mut first = client.export_page("q", Filter::new(), Bytes::new()).await.unwrap();
+        // The holding queue has a page of its own, even if it is empty.
+        if source == "q" {
+            first = client.export_page("q", Filter::new(), first.next_page_token).await.unwrap();
+        }
+        let (mut found, mut token) = (first.messages, first.next_page_token);
+        assert!((1..2100).contains(&found.len()));
+        let held: BTreeSet<u64> = found.iter().filter(|it| it.held).map(|it| it.origin).collect();
+
+        node.run(&format!("reschedule {source} --all --delay 0s")).await;
+        node.wait_ready(2100).await;
+        let _leased = client.receive("q", 50, Duration::ZERO).await.unwrap();
+        while !token.is_empty() {
+            let page = client.export_page("q", Filter::new(), token).await.unwrap();
+            found.extend(page.messages.into_iter().filter(|it| !held.contains(&it.origin)));
+            token = page.next_page_token;
+        }
+        assert_eq!(found.len(), 2100, "{source}");
+        let bodies = found.into_iter().map(|it| it.publish.unwrap().message.unwrap().body.to_vec());
+        assert_eq!(bodies.collect::<BTreeSet<_>>().len(), 2100, "{source}");
+    }
+}
