@@ -27,6 +27,10 @@ clients: release-server setup-bench-clients ## compare the Go and TypeScript cli
 console: build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)
 	cd $(ROOT) && $(BENCH) console --rounds $(or $(ROUNDS),12) $(ARGS)
 
+import: export FEATURES := full
+import: build ## compare importing a million messages with publishing them: ROUNDS (3)
+	cd $(ROOT) && $(BENCH) import --rounds $(or $(ROUNDS),3) $(ARGS)
+
 backup: build setup-s3 ## measure the cost of the archive, replay and a second backup: ROUNDS (5)
 	cd $(ROOT) && $(BENCH) backup --rounds $(or $(ROUNDS),5) $(ARGS)
 

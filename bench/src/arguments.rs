@@ -10,6 +10,7 @@ use crate::assignment::Kind;
 use crate::attacks::AttackArguments;
 use crate::backup::BackupArguments;
 use crate::console::ConsoleArguments;
+use crate::import::ImportArguments;
 use crate::namespaces::NamespaceArguments;
 use crate::systems::{NODES, Programs};
 use crate::workloads::{Contestant, Group, parse_count};
@@ -42,6 +43,8 @@ pub enum Command {
     Namespaces(NamespaceArguments),
     /// Benchmark the web console: timeline latency, and the effect of open consoles on throughput
     Console(ConsoleArguments),
+    /// Compare `dwell import messages` with `dwell bench` on one node
+    Import(ImportArguments),
     /// Benchmark backups to S3: the cost of the archive, the speed of replay, and the size of a second backup
     Backup(BackupArguments),
     /// Generate tables and plots from earlier results

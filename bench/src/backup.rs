@@ -152,7 +152,7 @@ async fn wait_archived(fixture: &Fixture) -> anyhow::Result<()> {
 }
 
 /// Runs a command and returns its duration in seconds.
-fn time(command: &mut Command) -> anyhow::Result<f64> {
+pub fn time(command: &mut Command) -> anyhow::Result<f64> {
     let start = Instant::now();
     let output = tokio::task::block_in_place(|| command.output())?;
     ensure!(output.status.success(), "dwell failed: {}", String::from_utf8_lossy(&output.stderr));

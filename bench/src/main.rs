@@ -13,6 +13,7 @@ mod attacks;
 mod namespaces;
 mod console;
 mod backup;
+mod import;
 mod arguments;
 mod runner;
 
@@ -59,6 +60,7 @@ async fn run(command: Command, dwell: Option<&Path>) -> anyhow::Result<()> {
         Command::Attacks(arguments) => attacks::run(&arguments, &dwell()?).await,
         Command::Namespaces(arguments) => namespaces::run(&arguments, &dwell()?).await,
         Command::Console(arguments) => console::run(&arguments, &dwell()?).await,
+        Command::Import(arguments) => import::run(&arguments, &dwell()?).await,
         Command::Backup(arguments) => backup::run(&arguments, &dwell()?).await,
         Command::Report(arguments) => report::write(&arguments.output),
         Command::Load => load::serve().await,
