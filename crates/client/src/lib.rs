@@ -88,6 +88,7 @@ pub use dwell_proto::duration;
 pub use dwell_proto::limits;
 pub use dwell_proto::rate;
 pub use dwell_proto::v1::GetErasureStatusResponse as ErasureStatus;
+pub use dwell_proto::v1::PushSettings;
 pub use dwell_proto::v1::RestorePoint;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, ArchiveStatus, AuthMethods, BackupBegin, BrowseMessagesResponse as BrowsePage,
@@ -119,7 +120,6 @@ pub use dwell_proto::v1::{
 pub use dwell_proto::v1::{ErrorReason, Failure, FieldViolation};
 pub use dwell_proto::v1::{FinishedJob, ListFinishedJobsResponse as FinishedJobs};
 pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};
-pub use dwell_proto::v1::{PushFormat, PushSettings};
 pub use dwell_transport::TlsFiles;
 /// A re-export of the `opentelemetry` crate. Spans created with an incompatible version of that crate are not
 /// propagated.

@@ -149,6 +149,8 @@ struct Nack {
     /// If true, waits for the longer of `delay` and the queue's backoff (by default 1 second, doubling up to 1 minute).
     #[serde(default)]
     default_backoff: bool,
+    /// The lower bound of the backoff. Requires `default_backoff`.
+    delay_min: Option<Duration>,
     /// The error and its causes, which appear in the history and in dead letters. At most 1,024 bytes.
     #[serde(default)]
     error: String,
@@ -166,7 +168,8 @@ struct Nack {
     responses((status = 200, body = Settled))
 )]
 async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>) -> Result<Json<Settled>> {
-    let Nack { leases, delay, reject, skip_attempt_count, default_backoff, error, stack_trace, worker } = body;
+    let Nack { leases, delay, delay_min, reject, skip_attempt_count, default_backoff, error, stack_trace, worker } =
+        body;
     let (leases, delay_ms) = (convert_all(leases), delay.map(Duration::ms));
     let request = v1::NackRequest {
         queue,
@@ -174,6 +177,7 @@ async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>)
         delay_ms,
         reject,
         default_backoff,
+        delay_min_ms: delay_min.map_or(0, Duration::ms),
         error,
         stack_trace,
         worker,

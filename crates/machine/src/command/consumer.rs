@@ -203,6 +203,9 @@ pub struct Nack {
     /// Whether the default backoff applies if the queue has none, and `delay_ms` is only a minimum.
     #[prost(bool, tag = "13")]
     pub default_backoff: bool,
+    /// The lower bound of the backoff. Applies only with `default_backoff`.
+    #[prost(uint64, tag = "16")]
+    pub delay_min_ms: u64,
     /// The stack trace of the error. May be empty.
     #[prost(string, tag = "14")]
     pub stack_trace: String,

@@ -9,6 +9,21 @@ fn largest_failure() -> Nack {
 }
 
 #[test]
+fn a_retry_waits_for_the_longer_of_the_backoff_and_its_minimum_delay() {
+    let fixed = || Some(Backoff { base_ms: 5000, ..Default::default() });
+    for (backoff, delay_min_ms, at_ms) in
+        [(None, 1, 1000), (None, 3000, 3000), (fixed(), 3000, 5000), (fixed(), 9000, 9000)]
+    {
+        let mut node = Node::new(QueueSettings { backoff, ..Default::default() });
+        node.attach(1, 1);
+        node.publish([job("a")]);
+        node.nack(0, Nack { delay_min_ms, default_backoff: true, ..Nack::default() });
+        node.run_until(HOUR_MS);
+        assert_eq!(node.times(), [0, at_ms]);
+    }
+}
+
+#[test]
 fn the_default_backoff_doubles_up_to_a_minute_unless_another_delay_applies() {
     let starts_s = |backoff, delay_ms| {
         let mut node = Node::new(QueueSettings { backoff, ..Default::default() });

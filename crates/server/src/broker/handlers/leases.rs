@@ -48,6 +48,7 @@ impl LeasesHandler {
             skip_attempt_count: request.skip_attempt_count,
             abandoned: request.abandoned,
             default_backoff: request.default_backoff,
+            delay_min_ms: request.delay_min_ms,
             stack_trace: request.stack_trace,
             worker: request.worker,
         };

@@ -44,10 +44,16 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     if skip_attempt_count && reject {
         return invalid("skip_attempt_count", "requeues the message, so it cannot be combined with `reject`");
     }
+    if nack.delay_min_ms != 0 && (!nack.default_backoff || delay_ms.is_some() || reject || skip_attempt_count) {
+        let problem =
+            "requires `default_backoff`, and cannot be combined with a delay, `reject` or `skip_attempt_count`";
+        return invalid("delay_min_ms", problem);
+    }
     let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
     Ok(machine::Nack {
         abandoned: nack.abandoned,
         default_backoff: nack.default_backoff,
+        delay_min_ms: within("delay_min_ms", nack.delay_min_ms, 0, HORIZON_MS)?,
         queue,
         leases: leases(named)?,
         delay_ms: delay.unwrap_or(0),
