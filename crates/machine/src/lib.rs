@@ -57,6 +57,7 @@ pub use machine::growth::Growth;
 pub use machine::history::{HistoryCoverage, HistoryLink, HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::pause::{PauseStatus, pause_restored};
+pub use machine::push::PushQueue;
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
 pub use machine::search::{Search, SearchMatch, SearchPurpose, SearchStep};
 pub use machine::status::{TimeZonesView, Usage};

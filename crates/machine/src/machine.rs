@@ -5,6 +5,7 @@ pub(crate) mod status;
 pub(crate) mod erasure;
 pub(crate) mod views;
 pub(crate) mod consumers;
+pub(crate) mod push;
 pub(crate) mod vitals;
 pub(crate) mod message_lookup;
 pub(crate) mod browse;

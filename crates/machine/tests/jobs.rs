@@ -14,6 +14,7 @@ mod held;
 mod history;
 mod isolation;
 mod pause;
+mod push;
 mod queue_limits;
 mod recall_permission;
 mod replace;

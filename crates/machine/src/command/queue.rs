@@ -38,6 +38,8 @@ pub enum DeclareAction {
     Update = 1,
     /// Changes the dead-letter target or strategy of an existing queue.
     Divert = 2,
+    /// Changes the push settings or the signing secret of an existing queue.
+    Push = 3,
 }
 
 /// A command that changes a queue's settings.

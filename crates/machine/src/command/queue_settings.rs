@@ -1,6 +1,7 @@
 //! The settings of a queue.
 
 use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
+use super::push::PushSettings;
 use super::setting_text::{choice, duration, limit, or_none, plain, size};
 use crate::limits::{
     DEDUPE_WINDOW_MS_DEFAULT, FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT,
@@ -103,6 +104,9 @@ pub struct QueueSettings {
     /// The handling of failed messages. If `None`, an AMQP queue discards them, and any other queue keeps them.
     #[prost(message, optional, tag = "29")]
     pub failed: Option<FailedSettings>,
+    /// The URL to which the leader posts ready messages, and the options of those requests.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub push: Option<Box<PushSettings>>,
 }
 
 impl QueueSettings {
@@ -118,6 +122,10 @@ impl QueueSettings {
             let problem =
                 "cannot be combined with `dead_letter`, which receives the failed messages; remove one of them";
             return Err(InvalidCombination { field: "settings.failed", problem });
+        }
+        if self.push.is_some() && self.auto_delete {
+            let problem = "cannot be combined with `auto_delete`, because a failover would delete the queue";
+            return Err(InvalidCombination { field: "settings.push", problem });
         }
         Ok(())
     }
@@ -470,4 +478,5 @@ settings_by_name! {
     round_robin: plain,
     history: |history| history_text(history.unwrap_or_default()),
     failed: |failed| failed.map_or("default".to_owned(), failed_text),
+    push: |push| or_none(push.as_deref().map(PushSettings::text)),
 }

@@ -1,6 +1,7 @@
 //! Associates commands and producer IDs with the user who sent them.
 
 use super::kind::Command;
+use super::queue::{DeclareQueue, UpdateQueue};
 
 impl Command {
     /// Associates the command with `user`. The user becomes the owner of any resource that the command creates. The
@@ -11,6 +12,12 @@ impl Command {
         }
         if let Some(owner) = self.owner_mut() {
             user.clone_into(owner);
+        }
+        if let Command::DeclareQueue(DeclareQueue { settings, .. }) | Command::UpdateQueue(UpdateQueue { settings, .. }) =
+            &mut self
+            && let Some(push) = &mut settings.push
+        {
+            user.clone_into(&mut push.owner);
         }
         if let Some(actor) = self.actor_mut() {
             user.clone_into(actor);

@@ -36,6 +36,10 @@ pub struct QueueView {
     pub has_suspect: bool,
     /// Whether a consumer gets no messages so that it becomes idle for such a message.
     pub is_draining: bool,
+    /// Whether the queue has a signing secret.
+    pub push_signed: bool,
+    /// The user who last set the push settings, if any.
+    pub push_owner: String,
     /// The size of the message history.
     pub history_bytes: u64,
     /// The number of consumers, including disconnected consumers whose sessions have not timed out yet.
@@ -244,6 +248,8 @@ impl Machine {
             deliverable: if self.is_paused() { 0 } else { queue.deliverable(&self.state.clock) },
             has_suspect: queue.ready.has_suspect(),
             is_draining: queue.throttle.drain.is_some_and(|drain| drain.consumer != 0),
+            push_signed: queue.push_record().is_some_and(|push| !push.secrets.is_empty()),
+            push_owner: queue.push_record().map(|push| push.owner.clone()).unwrap_or_default(),
             history_bytes: queue.history.row().bytes,
             consumers: queue.roster.subscriber_count(),
             created_at_ms: queue.created_at_ms,

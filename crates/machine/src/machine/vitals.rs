@@ -62,6 +62,10 @@ pub enum Obstacle {
     Disconnected,
     /// The consumers, or the clients that hold leases, are not asking for more.
     Busy,
+    /// The queue has push settings, but no connected consumer.
+    PushStopped,
+    /// The queue has push settings, and its consumers are not asking for more.
+    SlowEndpoint,
     /// The queue has no consumers, and the message is a dead letter of another queue.
     DeadLetter,
     /// The queue only delays the message until it expires, a common pattern with RabbitMQ.
@@ -175,12 +179,16 @@ impl<S: StoreRead> Probe<'_, S> {
             return Ok(Obstacle::RateLimit(limit));
         }
         let can_consume = |key| !roster.is_standby(key) && state.consumers.get(key).is_some_and(|it| it.is_attached());
-        Ok(if roster.subscriber_count() == 0 {
+        Ok(if settings.push.is_some() && !roster.subscribers().any(can_consume) {
+            Obstacle::PushStopped
+        } else if roster.subscriber_count() == 0 {
             self.without_consumers(queue, oldest.sequence, ticket)?
         } else if !roster.subscribers().any(can_consume) {
             Obstacle::Disconnected
         } else if queue.ready.has_suspect() && !queue.ready.has_next(Suspects::Skipped) {
             Obstacle::Suspect
+        } else if settings.push.is_some() {
+            Obstacle::SlowEndpoint
         } else {
             Obstacle::Busy
         })

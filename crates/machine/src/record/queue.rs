@@ -8,6 +8,7 @@ use prost::Message;
 use super::garbage::GarbageRecord;
 use super::history::HistoryRecord;
 use super::policy::{AppliedPolicies, PolicyCursor};
+use super::push::PushRecord;
 use super::time::TimeRecord;
 use super::token_bucket::TokenBucket;
 use crate::command::{COMMAND_FORMAT, QueueSettings, QueueType, StorageLimits};
@@ -260,6 +261,9 @@ pub(crate) struct QueueRecord {
     pub due: Option<Box<DueRecord>>,
     #[prost(message, optional, tag = "64")]
     pub garbage: Option<GarbageRecord>,
+    /// The credentials for pushing. They are set exactly if `settings.push` is.
+    #[prost(message, optional, boxed, tag = "66")]
+    pub push: Option<Box<PushRecord>>,
 }
 
 /// The extent of a queue's scheduled messages in [`crate::Table::Due`] and [`crate::Table::Overdue`].

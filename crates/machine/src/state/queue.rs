@@ -19,7 +19,8 @@ use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
 use crate::record::{
-    AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, QueueRecord, ThrottleRecord, Ticket, Totals,
+    AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueRecord, ThrottleRecord, Ticket,
+    Totals,
 };
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
 use dedupe::DedupeIndex;
@@ -45,6 +46,7 @@ pub(crate) struct Queue {
     declared: Option<Box<QueueSettings>>,
     version: u32,
     policies: Option<Box<AppliedPolicies>>,
+    pub(super) push: Option<Box<PushRecord>>,
     pub totals: Totals,
     /// The number of reschedules since the queue was loaded. It is not persisted, so only reads may depend on it.
     pub reschedules: u64,
@@ -165,6 +167,7 @@ impl Queue {
             declared: row.declared,
             version: row.version,
             policies: row.policies,
+            push: row.push,
             totals: row.totals,
             reschedules: 0,
             early_copies: 0,
@@ -221,6 +224,7 @@ impl Queue {
             declared: self.declared.clone(),
             version: self.version,
             policies: self.policies.clone(),
+            push: self.push.clone(),
             is_behind: self.is_behind,
             deferred_departures: self.deferred_departures,
             declared_with: self.declared_with.clone(),
@@ -248,6 +252,10 @@ impl Queue {
     /// Returns the settings as declared or updated, without the effect of policies.
     pub fn own_settings(&self) -> &QueueSettings {
         self.policies().map_or(&self.settings, |policies| &policies.own_settings)
+    }
+
+    pub fn push_record(&self) -> Option<&PushRecord> {
+        self.push.as_deref()
     }
 
     pub fn policies(&self) -> Option<&AppliedPolicies> {

@@ -10,7 +10,7 @@ use super::queue::{Occupancy, Queue};
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
 use crate::command::{QueueSettings, holding_queue};
-use crate::record::{AppliedPolicies, QueueRecord};
+use crate::record::{AppliedPolicies, PushRecord, QueueRecord};
 use crate::reply::Refusal;
 use crate::store::{Store, StoreResult, Table, corrupt, key};
 
@@ -27,6 +27,8 @@ pub(crate) struct Queues {
     /// The queues that send their dead letters directly to another queue, as `(target queue name, source queue ID)`
     /// pairs.
     dead_letter_targets: BTreeSet<(String, u64)>,
+    /// The queues that have push settings and are not deleted.
+    pushed: BTreeSet<u64>,
     /// The deleted queues whose data is ready to be cleaned up.
     cleanups: BTreeSet<u64>,
     /// The queues whose deliveries were deferred because a log entry reached its work limit.
@@ -133,6 +135,7 @@ impl Queues {
             self.cleanups.insert(id);
         } else if !queue.deleted {
             self.by_name.insert(queue.name.clone(), id);
+            self.pushed.extend(queue.push.is_some().then_some(id));
             self.dead_letter_targets.extend(dead_letter_target(&queue));
         }
         self.by_id.insert(id, queue);
@@ -150,6 +153,20 @@ impl Queues {
         self.remove_dead_letter_target(id);
         self.modify(id).apply_policies(policies, settings);
         self.dead_letter_targets.extend(dead_letter_target(&self.by_id[&id]));
+    }
+
+    /// Returns the IDs of the queues that have push settings.
+    pub fn pushed(&self) -> &BTreeSet<u64> {
+        &self.pushed
+    }
+
+    pub fn set_push_record(&mut self, id: u64, record: Option<PushRecord>) {
+        if record.is_some() {
+            self.pushed.insert(id);
+        } else {
+            self.pushed.remove(&id);
+        }
+        self.modify(id).push = record.map(Box::new);
     }
 
     /// Marks a queue as deleted, which hides it from clients and frees its name. Its data is cleaned up in the

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::push::{self, Credentials};
 use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
 use crate::apply::message::{failed, throttle};
@@ -15,7 +16,8 @@ use crate::store::Store;
 /// Creates a queue, or compares the declaration with the queue's latest one.
 pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> ApplyResult {
     queue_type::apply_default(step, &mut command);
-    let Some(queue) = step.queues.find(&command.queue) else { return create(step, command) };
+    let credentials = Credentials::take(&mut command.settings);
+    let Some(queue) = step.queues.find(&command.queue) else { return create(step, command, credentials) };
     if declarations_conflict(&queue.declared_with, &command.declared_with) {
         return Err(other_kind(queue, &command.declared_with).into());
     }
@@ -23,7 +25,7 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
     // AMQP has no versions, and its clients rely on the equivalence check.
     let order = if command.settings.amqp.is_some() { Ordering::Equal } else { command.version.cmp(&version) };
     let reply = match order {
-        Ordering::Greater => return raise_version(step, id, command),
+        Ordering::Greater => return raise_version(step, id, command, credentials),
         Ordering::Less => {
             Reply::QueueSuperseded { version, ignored: compare(queue.declared_settings(), &command.settings) }
         }
@@ -36,11 +38,14 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
     Ok(reply)
 }
 
-fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue) -> ApplyResult {
+fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue, credentials: Credentials) -> ApplyResult {
     if command.forbidden().any(|action| action == DeclareAction::Create) {
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
     let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
+    if settings.push.is_some() {
+        push::check_room(step)?;
+    }
     let account = step.quotas.account(&owner);
     step.quotas.check(&account, Resource::Queues, 1)?;
     let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
@@ -48,6 +53,7 @@ fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue) -> ApplyResult
     let row =
         QueueRecord { name, settings, owner, declared_with, version, created_at_ms, history, ..QueueRecord::default() };
     step.queues.insert(step.quotas, id, row);
+    push::update(step, id, credentials);
     refresh(step, id);
     Ok(Reply::QueueDeclared { created: true })
 }
@@ -74,7 +80,12 @@ fn check_equivalent(queue: &Queue, settings: &QueueSettings) -> Result<(), Refus
 }
 
 /// Applies the settings that differ from the previous declaration, so that updates of other settings survive.
-fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue) -> ApplyResult {
+fn raise_version(
+    step: &mut Step<'_, impl Store>,
+    id: u64,
+    command: DeclareQueue,
+    mut credentials: Credentials,
+) -> ApplyResult {
     let queue = &step.queues[id];
     if queue.declared_with == HOLDING_QUEUE_MARKER {
         return Err(other_kind(queue, &command.declared_with).into());
@@ -95,8 +106,14 @@ fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue
         }
     }
     let diverts = changed.iter().any(|field| matches!(*field, "dead_letter" | "dead_letter_strategy"));
-    let is_needed =
-        |action: &DeclareAction| *action == DeclareAction::Update || *action == DeclareAction::Divert && diverts;
+    // The user must not become the owner of a URL that somebody else's update has set.
+    credentials.owner = credentials.owner.filter(|_| changed.contains(&"push"));
+    let is_needed = |action: &DeclareAction| match action {
+        DeclareAction::Create => false,
+        DeclareAction::Update => true,
+        DeclareAction::Divert => diverts,
+        DeclareAction::Push => changed.contains(&"push") || credentials.secret.is_some(),
+    };
     if let Some(action) = command.forbidden().find(is_needed) {
         return Ok(Reply::DeclarationForbidden(action));
     }
@@ -105,7 +122,7 @@ fn raise_version(step: &mut Step<'_, impl Store>, id: u64, command: DeclareQueue
         declared.copy_field(&command.settings, field);
     }
     let merged = merge(own, &settings, changed)?;
-    replace_settings(step, id, merged)?;
+    replace_settings(step, id, merged, credentials)?;
     let kept = compare(step.queues[id].own_settings(), &settings);
     step.queues.modify(id).set_declaration(command.version, declared);
     Ok(Reply::QueueUpdated { kept })
@@ -145,7 +162,9 @@ pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyRe
         // Removing the target must not bring back the AMQP default, which discards failed messages.
         settings = with_explicit_failed(queue, settings);
     }
-    replace_settings(step, id, settings)
+    let credentials = Credentials::take(&mut settings);
+    let sets_push = command.fields.iter().any(|field| field == "push");
+    replace_settings(step, id, settings, if sets_push { credentials } else { Credentials::default() })
 }
 
 /// Returns `current` with the listed settings taken from `new`.
@@ -167,13 +186,22 @@ fn merge<'a>(
 }
 
 /// Replaces a queue's own settings. Only the state machine can check them as a whole, because updates may race.
-fn replace_settings(step: &mut Step<'_, impl Store>, id: u64, settings: QueueSettings) -> ApplyResult {
+fn replace_settings(
+    step: &mut Step<'_, impl Store>,
+    id: u64,
+    settings: QueueSettings,
+    credentials: Credentials,
+) -> ApplyResult {
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
+    if settings.push.is_some() && step.queues[id].push_record().is_none() {
+        push::check_room(step)?;
+    }
     if settings.idle_ttl_ms != step.queues[id].own_settings().idle_ttl_ms {
         step.emit(Effect::QueueChanged { queue: id });
     }
     let before = step.queues[id].settings().clone();
     step.queues.update_settings(id, settings);
+    push::update(step, id, credentials);
     policy::apply_to_queue(step, id);
     throttle::on_settings_changed(step, id, &before);
     throttle::rescan_groups(step, id)?;

@@ -67,6 +67,7 @@ pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
 pub fn remove(step: &mut Step<'_, impl Store>, id: u64) {
     step.queues.modify(id).set_idle_timer(step.store, step.timers, 0);
     step.queues.mark_deleted(id);
+    super::push::remove(step, id);
     exchange::remove_bindings(step, step.topology.bindings_touching(Destination::Queue(id)));
     for consumer in step.queues[id].roster.sessions().collect::<Vec<_>>() {
         if let Some(removed) = step.consumer_handler(id).remove(consumer).filter(Consumer::is_attached) {

@@ -1,0 +1,100 @@
+//! The owner and the secrets of a push queue.
+
+use dwell_machine::*;
+
+use super::fixture::*;
+
+fn pushing(url: &str, secret: Option<&str>, keep_previous_secret: bool) -> QueueSettings {
+    let secret = secret.map(|text| PushSecret { key: text.into() });
+    let push = PushSettings { url: url.into(), secret, keep_previous_secret, ..Default::default() };
+    QueueSettings { push: Some(Box::new(push)), ..Default::default() }
+}
+
+fn update(field: &str, settings: QueueSettings) -> Command {
+    Command::UpdateQueue(UpdateQueue { queue: QUEUE.into(), settings, fields: vec![field.into()] })
+}
+
+fn declare(version: u32, settings: QueueSettings) -> Command {
+    Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, version, ..Default::default() })
+}
+
+fn secrets(node: &Node) -> String {
+    node.machine
+        .push_queues()
+        .into_iter()
+        .flat_map(|queue| queue.secrets)
+        .flat_map(|secret| secret.key)
+        .map(char::from)
+        .collect()
+}
+
+#[test]
+fn secrets_rotate_without_the_old_one_and_survive_other_changes() {
+    let mut node = Node::new(pushing("u", Some("A"), false));
+    for (command, expected) in [
+        (declare(0, pushing("u", None, false)), "A"),
+        (declare(0, pushing("u", Some("X"), false)), "A"),
+        (declare(1, pushing("v", None, false)), "A"),
+        (declare(0, pushing("v", Some("X"), false)), "A"),
+        (update("push", pushing("v", Some("B"), true)), "BA"),
+        (update("push", pushing("v", Some("B"), true)), "BA"),
+        (update("push", pushing("w", None, true)), "BA"),
+        (update("paused", pushing("w", Some("X"), false)), "BA"),
+        (update("push", pushing("w", None, false)), "B"),
+        (declare(2, pushing("v", Some("C"), false)), "C"),
+        (update("push", QueueSettings::default()), ""),
+        (update("push", pushing("u", None, true)), ""),
+    ] {
+        node.apply(command.clone());
+        assert_eq!(secrets(&node), expected, "{command:?}");
+        node.reopen();
+        assert_eq!(secrets(&node), expected, "{command:?}");
+    }
+}
+
+#[test]
+fn replies_and_views_do_not_depend_on_the_secret() {
+    let guess = |url| pushing(url, Some("guess"), true);
+    let observe = |secret| {
+        let mut node = Node::new(pushing("u", Some(secret), true));
+        let declarations = [(0, "u"), (0, "v"), (1, "u"), (0, "v")].map(|(version, url)| declare(version, guess(url)));
+        let replies = node.machine.apply(&mut node.store, 0, declarations.into()).unwrap().replies;
+        assert_eq!(node.view().settings.push.unwrap().secret, None);
+        format!("{replies:?} {:?}", node.view())
+    };
+    assert_eq!(observe("guess"), observe("other"));
+    assert_eq!(format!("{:?}", guess("u")), format!("{:?}", pushing("u", Some("other"), true)));
+}
+
+#[test]
+fn the_owner_is_the_user_who_set_the_url() {
+    let mut node = Node::plain();
+    for (user, command, owner) in [
+        ("ann", declare(1, pushing("u", None, false)), "ann"),
+        ("eve", declare(1, pushing("u", None, false)), "ann"),
+        ("eve", update("push", pushing("v", None, false)), "eve"),
+        ("ann", update("paused", QueueSettings::default()), "eve"),
+        ("ann", declare(2, pushing("u", Some("A"), false)), "eve"),
+    ] {
+        node.apply(command.scoped_to_user(user));
+        assert_eq!(node.view().push_owner, owner);
+    }
+}
+
+#[test]
+fn a_namespace_has_at_most_1000_push_queues() {
+    let (mut node, settings) = (Node::plain(), pushing("u", None, false));
+    let create = |number: u32| {
+        Command::DeclareQueue(DeclareQueue {
+            queue: number.to_string(),
+            settings: settings.clone(),
+            ..Default::default()
+        })
+    };
+    let commands = (0..1001).map(create).chain([update("push", settings.clone())]).collect();
+    let replies = node.machine.apply(&mut node.store, 0, commands).unwrap().replies;
+    assert_eq!(replies.iter().filter(|reply| matches!(reply, Reply::Refused(_))).count(), 2);
+    node.apply(Command::DeleteQueue(DeleteQueue { queue: "0".into(), ..Default::default() }));
+    assert!(node.effects.contains(&Effect::PushChanged));
+    node.apply(update("push", settings));
+}
