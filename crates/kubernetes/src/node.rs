@@ -1,10 +1,8 @@
 //! Runs the node of a pod.
 
-use std::sync::Arc;
-
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions};
-use dwell_server::{Config, IdentityProvider, Member};
+use dwell_server::{Config, Extensions, Member};
 use dwell_storage::data_directory::enrolment::{Enrolment, Phase};
 use futures::future::OptionFuture;
 
@@ -20,8 +18,8 @@ use crate::topology::{HostTemplate, Ports, Topology};
 pub struct Node {
     /// The node's configuration. Its ID, join mode and members are ignored.
     pub config: Config,
-    /// The client for `oidc_issuer`, if that is set.
-    pub identity_provider: Option<Arc<dyn IdentityProvider>>,
+    /// The node's optional components.
+    pub extensions: Extensions,
     /// The pod's name, which ends in its ordinal.
     pub pod_name: String,
     /// The number of pods that bootstrap the cluster.
@@ -41,8 +39,7 @@ impl Node {
     ///
     /// `shutdown` ends the wait for the other pods. Once the node has started, it handles signals itself.
     pub async fn run(self, shutdown: impl Future<Output = std::io::Result<()>>) -> anyhow::Result<()> {
-        let Node { mut config, identity_provider, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options } =
-            self;
+        let Node { mut config, extensions, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options } = self;
         let topology = Topology {
             ordinal: Topology::parse_ordinal(&pod_name)?,
             bootstrap_nodes,
@@ -85,7 +82,7 @@ impl Node {
             std::future::pending().await
         };
         tokio::select! {
-            served = dwell_server::run(config, identity_provider) => served.context("the node has stopped"),
+            served = dwell_server::run(config, extensions) => served.context("the node has stopped"),
             never = joining => never,
         }
     }

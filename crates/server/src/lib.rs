@@ -14,9 +14,11 @@
 //! | `telemetry` | metrics, traces and the list of open connections |
 //! | `audit` | the audit log |
 //! | `auth` | authentication and permissions |
+//! | `pusher` | the interface to the HTTP client of push queues |
 //! | `broker` | request validation and handlers |
 //! | `single_sign_on` | users and permissions for the accounts of an identity provider |
 //! | `router` | local execution and forwarding to the leader |
+//! | `push_supervisor` | starting and stopping the pushers on a leader |
 //! | `grpc` | the gRPC front end |
 //! | `hosting` | starting, moving and removing namespace replicas |
 //! | `node` | startup, ports and the HTTP endpoints |
@@ -33,9 +35,11 @@ mod queue_health;
 mod telemetry;
 mod audit;
 mod auth;
+mod pusher;
 mod broker;
 mod single_sign_on;
 mod router;
+mod push_supervisor;
 mod grpc;
 mod hosting;
 mod node;
@@ -55,11 +59,12 @@ pub use config::{
 };
 pub use node::Node;
 pub use node::cluster_id_file::check_bootstrap;
-pub use node::environment::Environment;
+pub use node::environment::{Environment, Extensions};
 pub use node::error::ServerError;
 pub use node::http::{ENROLMENT_PATH, ENROLMENT_STARTED, READY_FOR_DEFAULT_PATH};
 pub use node::preflight::preflight;
 pub use node::run::run;
 pub use node::test_server::TestServer;
+pub use pusher::{PushError, PushTask, Pusher};
 pub use single_sign_on::mapping::GroupMapping;
 pub use single_sign_on::provider::{ExternalAccount, IdentityProvider, SignOnError};

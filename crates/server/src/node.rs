@@ -69,6 +69,8 @@ use crate::node::first_user::FirstUser;
 use crate::node::http_api::HttpApi;
 use crate::node::stores::Stores;
 use crate::node::system_group::SystemGroup;
+use crate::push_supervisor;
+use crate::pusher::NoPusher;
 use crate::queue_health::QueueMonitor;
 use crate::router::admit::Router;
 use crate::router::fence::Fences;
@@ -187,12 +189,19 @@ impl Node {
             eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &storage.resources, &registry)?,
             queue_monitor: QueueMonitor::default(),
             producer_order: ProducerOrder::default(),
+            pusher: environment.extensions.pusher.clone().unwrap_or_else(|| Arc::new(NoPusher)),
             backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };
+        resources.queue_monitor.register(&registry)?;
         let scaler = Scaler::new(&resources, replicas.clone(), &registry)?;
-        let sign_on =
-            SignOnService::new(&config, environment.identity_provider.clone(), mapping, &resources, &registry)?;
+        let sign_on = SignOnService::new(
+            &config,
+            environment.extensions.identity_provider.clone(),
+            mapping,
+            &resources,
+            &registry,
+        )?;
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.create(resources.group.clone()));
         }
@@ -297,6 +306,7 @@ impl Node {
             (host.replicas.clone(), host.groups.clone(), host.raft.snapshot_log_bytes);
         let router = Router::new(&resources, replicas.clone(), fences, environment.peer_transport, &config);
         let grpc = GrpcService::new(router.clone(), standard_services, &resources, config.client_address.port());
+        group.spawn(push_supervisor::supervise(resources.clone(), replicas.clone(), router.clone()));
         group.spawn(hosting::maintain(hosting_context, config.clone()));
         let system = group.clone();
         group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max).await });

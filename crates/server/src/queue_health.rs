@@ -5,4 +5,4 @@ mod assessment;
 mod monitor;
 
 pub use assessment::Assessment;
-pub use monitor::QueueMonitor;
+pub use monitor::{PushProblem, QueueMonitor};

@@ -12,6 +12,7 @@ mod history;
 mod inventory;
 mod messages;
 mod policies;
+mod push;
 mod queue_health;
 mod queues;
 mod scaler;

@@ -50,7 +50,7 @@ static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
         ..Config::default()
     };
     std::thread::spawn(|| {
-        RUNTIME.block_on(dwell_server::run(config, None)).unwrap();
+        RUNTIME.block_on(dwell_server::run(config, dwell_server::Extensions::default())).unwrap();
         // The server caught a termination signal and stopped. Exit the process here, because the server's signal
         // handler has replaced libFuzzer's.
         std::process::exit(0);

@@ -139,7 +139,7 @@ impl SimulatedNode {
             amqp_transport: Arc::new(SimulatedNetwork),
             api_transport: None,
             peer_transport: Arc::new(self.firewall.transport(self.id)),
-            identity_provider: None,
+            extensions: dwell_server::Extensions::default(),
             logs: Some(logs.clone()),
             state_compacts: false,
             newest_format: if is_upgraded { NEXT_FORMAT } else { COMMAND_FORMAT },

@@ -48,6 +48,10 @@ pub struct Queue {
     /// True if a message that may have crashed a consumer waits for an idle consumer.
     has_suspect: bool,
     settings: QueueSettings,
+    /// True if the queue has a secret that signs push requests.
+    push_signed: bool,
+    /// The user who last set `settings.push`. Messages are pushed only while this user may read the queue.
+    push_owner: Option<String>,
     /// The highest version that the queue was declared with.
     version: u32,
     /// The policy that contributes to `settings`.
@@ -74,6 +78,8 @@ impl From<v1::Queue> for Queue {
             oldest_due_at: Timestamp::nonzero(queue.oldest_due_at_ms),
             consumers: queue.consumers,
             has_suspect: queue.has_suspect,
+            push_signed: queue.push_signed,
+            push_owner: present(queue.push_owner),
             settings: queue.settings.unwrap_or_default().into(),
             version: queue.version,
             policy: present(queue.policy),

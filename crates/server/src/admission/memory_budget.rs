@@ -9,6 +9,7 @@ use dwell_storage::log::LogOptions;
 use prometheus::{IntCounter, Registry};
 
 use self::system_limit::system_limit_bytes;
+use super::connection_limits::files_max;
 use crate::config::{Config, Problem};
 
 const KIB: usize = 1 << 10;
@@ -17,6 +18,8 @@ const MIB: usize = 1 << 20;
 const BASE_BYTES: usize = 64 * MIB;
 /// The number of bytes added to the maximum body or request size to allow for headers, properties and framing.
 const ENVELOPE_BYTES: usize = MIB;
+/// The memory for one push connection: its buffers and a small message.
+const PUSH_CONNECTION_BYTES: usize = 128 * KIB;
 
 /// The configured sizes for a [`MemoryBudget`], in bytes. Sizes that are not set are derived from the memory limit.
 #[derive(Debug, Clone, Copy)]
@@ -24,6 +27,7 @@ struct MemorySettings {
     limit: usize,
     state: Option<usize>,
     publishes: Option<usize>,
+    push: Option<usize>,
     body_max: usize,
     request_max: usize,
 }
@@ -55,6 +59,8 @@ pub struct MemoryBudget {
     log_queue_bytes: usize,
     delivery_buffer_bytes: usize,
     delivery_transfer_bytes: usize,
+    /// The memory for push requests, half for messages and half for connections.
+    push_bytes: usize,
 }
 
 /// The error returned when the caches and buffers do not fit into the memory limit.
@@ -75,6 +81,7 @@ impl MemorySettings {
             limit: explicit(config.memory_limit_bytes).or_else(|| explicit(system_bytes?)).unwrap_or(usize::MAX),
             state: explicit(config.state_memory_bytes as u64),
             publishes: explicit(config.publish_bytes_in_flight_max),
+            push: if config.push_allow.is_empty() { Some(0) } else { explicit(config.push_memory_bytes) },
             body_max: config.body_bytes_max,
             request_max: config.request_bytes_max,
         }
@@ -105,6 +112,7 @@ impl MemorySettings {
             log_queue_bytes: part(24, log.queue_bytes_max),
             delivery_buffer_bytes: part(16, 1024 * MIB),
             delivery_transfer_bytes: part(16, 256 * MIB).max(message),
+            push_bytes: self.push.unwrap_or(part(16, 256 * MIB)),
         }
     }
 
@@ -161,6 +169,16 @@ impl MemoryBudget {
         (self.limit_bytes / 4).min(2048 * MIB)
     }
 
+    /// Returns the memory for the messages that are being pushed.
+    pub fn push_message_bytes(&self) -> usize {
+        self.push_bytes / 2
+    }
+
+    /// Returns the maximum number of push connections, which must leave enough file descriptors for storage.
+    pub fn push_connections_max(&self) -> usize {
+        (self.push_bytes / 2 / PUSH_CONNECTION_BYTES).min(files_max() / 16).max(1)
+    }
+
     /// Returns the default Raft log options, with the memory sizes set from this budget.
     pub fn log_options(&self) -> LogOptions {
         LogOptions {
@@ -177,7 +195,7 @@ impl MemoryBudget {
         let storage = self.state_bytes + unwritten_bytes + tail_bytes + self.log_queue_bytes;
         let amqp = self.amqp.body_bytes + self.amqp.transaction_bytes;
         let calls = self.publish_bytes + self.request_bytes + amqp + self.response_bytes;
-        let deliveries = self.delivery_buffer_bytes + self.delivery_transfer_bytes;
+        let deliveries = self.delivery_buffer_bytes + self.delivery_transfer_bytes + self.push_bytes;
         BASE_BYTES + storage + calls + deliveries + self.forwarded_calls * self.forward_window_bytes
     }
 }
@@ -206,6 +224,7 @@ mod tests {
             limit: limit_mib * MIB,
             state: None,
             publishes: None,
+            push: Some(0),
             body_max: 16 * MIB,
             request_max: 32 * MIB,
         }
@@ -222,9 +241,11 @@ mod tests {
     #[test]
     fn an_oversized_setting_is_rejected_with_the_required_limit() {
         let size = Some(256 * MIB);
-        for explicit in
-            [MemorySettings { state: size, ..settings(512) }, MemorySettings { publishes: size, ..settings(512) }]
-        {
+        for explicit in [
+            MemorySettings { state: size, ..settings(512) },
+            MemorySettings { publishes: size, ..settings(512) },
+            MemorySettings { push: size, ..settings(512) },
+        ] {
             let limit = explicit.check().unwrap_err().needed_mib * MIB;
             MemorySettings { limit, ..explicit }.check().unwrap();
         }

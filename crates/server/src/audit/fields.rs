@@ -109,6 +109,9 @@ mod tests {
             "user": "ada", "password": REDACTED, "rabbitmq_password_hash": REDACTED, "administrator": true,
         });
         assert_eq!(of(&request), expected);
+        let push = v1::PushSettings { secret: "private".into(), ..Default::default() };
+        assert_eq!(of(&push), json!({ "secret": REDACTED }));
+        assert!(!format!("{push:?}").contains("private"));
         let headers = [("card".into(), "private".into())].into();
         let message = v1::Message { body: "private".into(), headers, message_id: "m".into(), ..Default::default() };
         assert_eq!(of(&message), json!({ "body": REDACTED, "headers": REDACTED, "message_id": "m" }));

@@ -72,6 +72,11 @@ impl Login {
         Ok(Some(Login { guard, identified, session_id: remote.session_id, counted: Once::new() }))
     }
 
+    /// Attributes one of the node's own calls to `user`. Nothing ends the call if that user later loses a permission.
+    pub fn assume(access: &Access, request: &mut Request<()>, user: &str) -> Result<(), Status> {
+        if access.is_on() { set_caller_header(request, user) } else { Ok(()) }
+    }
+
     fn end(&self, changed: Revocation) -> Status {
         self.counted.call_once(|| self.guard.metrics.ended.inc());
         status_of(changed)

@@ -155,8 +155,9 @@ pub fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
 pub fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
     let dead_letter = request.settings.as_ref().and_then(|settings| settings.dead_letter.as_ref());
     let to = dead_letter.map(|to| Requirement::to_divert(&to.exchange, to.routing_key()));
-    // These settings decide who receives the queue's dead letters, and whether the retained ones are discarded.
-    let diverts = request.fields.iter().any(|field| matches!(field.as_str(), "dead_letter" | "dead_letter_strategy"));
+    // These settings decide who receives the queue's messages, and whether retained dead letters are discarded.
+    let diverts =
+        request.fields.iter().any(|field| matches!(field.as_str(), "dead_letter" | "dead_letter_strategy" | "push"));
     std::iter::once(Configure(&request.queue)).chain(diverts.then_some(Read(&request.queue))).chain(to).collect()
 }
 

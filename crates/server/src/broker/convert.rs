@@ -9,6 +9,19 @@ pub fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
+/// Returns the API form of push settings, which never has the secret.
+pub fn push_settings(push: &dwell_machine::PushSettings) -> v1::PushSettings {
+    v1::PushSettings {
+        url: push.url.clone(),
+        concurrency: push.concurrency,
+        timeout_ms: signed(push.timeout_ms),
+        format: push.format,
+        retry_after_max_ms: signed(push.retry_after_max_ms),
+        secret: String::new(),
+        keep_previous_secret: push.keep_previous_secret,
+    }
+}
+
 /// An enum of the state machine that has the variants of the API's enum of the same name, except for `Unspecified`.
 pub trait MachineEnum: Sized {
     type Api: ApiEnum;
@@ -72,6 +85,7 @@ mod tests {
         with_variants!(DeadLetterStrategy, same_numbers);
         with_variants!(Disposition, same_numbers);
         with_variants!(HashProperty, same_numbers);
+        with_variants!(PushFormat, same_numbers);
         with_variants!(QueueType, same_numbers);
     }
 }

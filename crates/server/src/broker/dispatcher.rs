@@ -109,6 +109,7 @@ pub struct Dispatcher {
     users_changed: Arc<Notify>,
     /// A signal that fires when the namespace catalog may have changed.
     catalog_changed: Arc<Notify>,
+    push_changed: Notify,
     unroutable: LogThrottle,
 }
 
@@ -128,8 +129,19 @@ pub struct Subscription {
 impl Dispatcher {
     /// Creates a dispatcher with no streams.
     pub fn new(clock: ClusterClock, metrics: DispatcherMetrics) -> Arc<Dispatcher> {
-        let (attachments, waiters, leads, users_changed, catalog_changed, unroutable) = Default::default();
-        Arc::new(Dispatcher { attachments, waiters, clock, leads, metrics, users_changed, catalog_changed, unroutable })
+        let (attachments, waiters, leads, users_changed, catalog_changed, push_changed, unroutable) =
+            Default::default();
+        Arc::new(Dispatcher {
+            attachments,
+            waiters,
+            clock,
+            leads,
+            metrics,
+            users_changed,
+            catalog_changed,
+            push_changed,
+            unroutable,
+        })
     }
 
     fn warn_unroutable(&self, exchange: &str, routing_key: &str) {
@@ -168,6 +180,11 @@ impl Dispatcher {
     /// followers, and supports only one waiter.
     pub fn catalog_changed(&self) -> Arc<Notify> {
         self.catalog_changed.clone()
+    }
+
+    /// Waits until the push queues may have changed since the last call. Supports only one waiter.
+    pub async fn push_changed(&self) {
+        self.push_changed.notified().await;
     }
 
     /// Returns the per-queue latency metrics.
@@ -293,6 +310,7 @@ impl EffectSink for Dispatcher {
                 Effect::CloseConsumer { attachment, reason, .. } => self.close(attachment, reason),
                 Effect::UsersChanged => self.users_changed.notify_one(),
                 Effect::CatalogChanged => self.catalog_changed.notify_one(),
+                Effect::PushChanged => self.push_changed.notify_one(),
                 Effect::Wake { queue } => {
                     if let Some(waiter) = self.waiters.lock().get(&queue) {
                         waiter.ready.notify_one();
@@ -315,6 +333,7 @@ impl EffectSink for Dispatcher {
     }
 
     fn replaced(&self) {
+        self.push_changed.notify_one();
         self.users_changed.notify_one();
         self.catalog_changed.notify_one();
     }

@@ -1,4 +1,4 @@
-//! Authorizes the dead-letter target or alternate exchange of a declaration.
+//! Authorizes the dead-letter target, push URL or alternate exchange of a declaration.
 //!
 //! Like a binding, such a route requires read permission on its source and write permission on its target. As in
 //! RabbitMQ, only the user who creates the queue or exchange needs them. A declaration that updates a queue needs the
@@ -56,9 +56,13 @@ pub fn forbidden(
 ) -> Vec<(DeclareAction, Requirement<'_>)> {
     let mut needs: Vec<_> =
         dead_letter_route(declare).into_iter().flatten().map(|need| (DeclareAction::Create, need)).collect();
+    if declare.settings.push.is_some() {
+        needs.push((DeclareAction::Create, Requirement::Read(&declare.queue)));
+    }
     if declare.version > 0 {
         // A reply queue can be declared without configure permission.
         needs.push((DeclareAction::Update, Requirement::Configure(&declare.queue)));
+        needs.push((DeclareAction::Push, Requirement::Read(&declare.queue)));
         needs.push((DeclareAction::Divert, Requirement::Read(&declare.queue)));
         if let Some(to) = &declare.settings.dead_letter {
             needs.push((DeclareAction::Divert, Requirement::to_divert(&to.exchange, to.routing_key())));

@@ -24,6 +24,7 @@ use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::restore::Restorer;
 use crate::namespaces::scrubber::Scrubber;
+use crate::pusher::Pusher;
 use crate::queue_health::QueueMonitor;
 use crate::telemetry::connections::OpenConnections;
 use crate::telemetry::metrics::PublishMetrics;
@@ -80,6 +81,8 @@ pub struct Resources {
     pub eraser: Eraser,
     /// The recent samples of this node's queues.
     pub queue_monitor: QueueMonitor,
+    /// The HTTP client of push queues.
+    pub pusher: Arc<dyn Pusher>,
     /// The limiter for concurrent backups on this node.
     pub backups: BackupLimiter,
 }

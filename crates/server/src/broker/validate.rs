@@ -18,6 +18,7 @@ mod membership;
 mod namespaces;
 mod policies;
 mod publish;
+mod push;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod requests;
 mod scaling;

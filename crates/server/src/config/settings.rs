@@ -283,6 +283,15 @@ settings! {
     /// The maximum number of concurrent client connections. This limit is capped at a quarter of the process's open
     /// file limit. A single IP address can use at most half of the capacity left over by other addresses.
     connections_max: usize = 10_000, limits = 10..=1_000_000;
+    /// The destinations to which queues may push: `public`, IP addresses, CIDR ranges, host names and `*.DOMAIN`. A name
+    /// allows only the host's public addresses. If empty, push is disabled. Use the same list on every node. See
+    /// docs/operations/security.md.
+    push_allow: Vec<String> = Vec::new(), example = r#"["hooks.example.com", "10.0.8.0/24"]"#;
+    /// A PEM file of certificate authorities that push requests trust in addition to the system's.
+    push_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-ca.pem""#;
+    /// The memory for push requests, if `push_allow` is set. Each 256 KiB allows one connection, up to a sixteenth of
+    /// the open file limit. If 0, the node uses one sixteenth of the memory limit, up to 256 MiB.
+    push_memory_bytes: u64 = 0, limits = 0..=TIB;
     /// The address of the OpenTelemetry collector, as `http://HOST:PORT` or `https://HOST:PORT`. Message traces are
     /// exported with OTLP over gRPC. If unset or empty, tracing is disabled. See docs/operations/monitoring.md.
     otlp_endpoint: Option<String> = None, example = r#""http://127.0.0.1:4317""#;

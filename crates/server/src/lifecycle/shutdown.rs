@@ -7,15 +7,19 @@ use dwell_consensus::group::Group;
 use dwell_consensus::leader::error::MembershipError;
 use futures::future::join_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// The progress of a graceful shutdown. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
     started: CancellationToken,
-    gateway_closed: CancellationToken,
+    consumers: watch::Sender<()>,
     draining: CancellationToken,
 }
+
+/// A guard that delays shutdown; see [`Shutdown::consumer_guard`].
+pub type ConsumerGuard = watch::Receiver<()>;
 
 impl Shutdown {
     /// Returns whether shutdown has begun. From then on, the node reports that it is not ready.
@@ -35,10 +39,9 @@ impl Shutdown {
 
     /// Returns a guard that delays shutdown until it is dropped, for up to half of the shutdown timeout.
     ///
-    /// The AMQP gateway holds the guard until its clients have disconnected, because the node must still be running to
-    /// requeue their messages.
-    pub fn gateway_guard(&self) -> DropGuard {
-        self.gateway_closed.clone().drop_guard()
+    /// The AMQP gateway and each pusher hold one, because the node must still be running to settle their messages.
+    pub fn consumer_guard(&self) -> ConsumerGuard {
+        self.consumers.subscribe()
     }
 
     /// Returns whether the node is draining; see [`Self::draining`].
@@ -66,8 +69,8 @@ impl Shutdown {
         let prepared = tokio::time::timeout(max_wait, async {
             // Close AMQP connections before transferring leadership. If a consumer were closed during the transfer, it
             // would keep its leases until its session timed out.
-            if tokio::time::timeout(max_wait / 2, self.gateway_closed.cancelled()).await.is_err() {
-                tracing::warn!("timed out waiting for AMQP clients to disconnect; continuing shutdown");
+            if tokio::time::timeout(max_wait / 2, self.consumers.closed()).await.is_err() {
+                tracing::warn!("timed out waiting for AMQP clients and push requests; continuing shutdown");
             }
             join_all(groups().iter().map(hand_over)).await;
             self.draining.cancel();

@@ -6,8 +6,21 @@ use dwell_consensus::clock::{Clock, SystemClock};
 use dwell_machine::COMMAND_FORMAT;
 use dwell_storage::log::GroupLogs;
 use dwell_transport::{Tcp, Transport};
+use prometheus::Registry;
 
+use crate::pusher::Pusher;
 use crate::single_sign_on::provider::IdentityProvider;
+
+/// The optional components of a node, which other crates implement.
+#[derive(Default)]
+pub struct Extensions {
+    /// The client for `oidc_issuer`. If `None`, single sign-on is not offered.
+    pub identity_provider: Option<Arc<dyn IdentityProvider>>,
+    /// The client for the destinations in `push_allow`. If `None`, push URLs are refused.
+    pub pusher: Option<Arc<dyn Pusher>>,
+    /// The metrics of these components. [`run`](crate::run) adds the node's own, and serves them together.
+    pub registry: Registry,
+}
 
 /// The external dependencies of a node. A simulation supplies its own implementations.
 pub struct Environment {
@@ -21,8 +34,8 @@ pub struct Environment {
     pub api_transport: Option<Arc<dyn Transport>>,
     /// The transport for connections to and from peers.
     pub peer_transport: Arc<dyn Transport>,
-    /// The client for `oidc_issuer`. If `None`, single sign-on is not offered.
-    pub identity_provider: Option<Arc<dyn IdentityProvider>>,
+    /// The optional components.
+    pub extensions: Extensions,
     /// The Raft logs. If `None`, they are stored in the data directory.
     pub logs: Option<Arc<dyn GroupLogs>>,
     /// See [`dwell_storage::state::StateOptions::compacts`].
@@ -40,7 +53,7 @@ impl Default for Environment {
             amqp_transport: Arc::new(Tcp::default()),
             api_transport: None,
             peer_transport: Arc::new(Tcp::default()),
-            identity_provider: None,
+            extensions: Extensions::default(),
             logs: None,
             state_compacts: true,
             newest_format: COMMAND_FORMAT,

@@ -7,10 +7,9 @@ use dwell_consensus::group::Group;
 use dwell_metrics::RegistryExt as _;
 use dwell_transport::{Checksummed, Tls};
 use futures::future::{BoxFuture, join_all};
-use prometheus::Registry;
 use tokio::net::TcpListener;
 
-use super::environment::Environment;
+use super::environment::{Environment, Extensions};
 use super::error::ServerError;
 use super::format::newest_format;
 use super::{Node, http};
@@ -21,7 +20,6 @@ use crate::config::Config;
 use crate::lifecycle::shutdown::Signals;
 use crate::node::known_hosts::ClusterHosts;
 use crate::node::tls::TlsPorts;
-use crate::single_sign_on::provider::IdentityProvider;
 use crate::telemetry::metrics;
 use crate::telemetry::process;
 
@@ -29,18 +27,13 @@ use crate::telemetry::process;
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a node until the process receives SIGTERM or SIGINT, or until storage fails.
-///
-/// `identity_provider` is the client for `oidc_issuer`, if that is set.
-pub fn run(
-    config: Config,
-    identity_provider: Option<Arc<dyn IdentityProvider>>,
-) -> BoxFuture<'static, Result<(), ServerError>> {
+pub fn run(config: Config, extensions: Extensions) -> BoxFuture<'static, Result<(), ServerError>> {
     // Box the future so that the server is compiled only once, as part of this crate. Otherwise, every binary that
     // awaits the future would compile its own copy, at its own optimization level.
-    Box::pin(run_inner(config, identity_provider))
+    Box::pin(run_inner(config, extensions))
 }
 
-async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityProvider>>) -> Result<(), ServerError> {
+async fn run_inner(config: Config, extensions: Extensions) -> Result<(), ServerError> {
     memory_budget::check(&config).map_err(ServerError::Memory)?;
     let newest_format = newest_format()?;
     let signals = Signals::listen()?;
@@ -54,7 +47,7 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
-    let registry = Registry::new();
+    let registry = extensions.registry.clone();
     process::register_metrics(&registry)?;
     metrics::register_build(&registry, newest_format)?;
     let limits = ConnectionLimits::open(&config, &registry)?;
@@ -72,7 +65,7 @@ async fn run_inner(config: Config, identity_provider: Option<Arc<dyn IdentityPro
         amqp_transport: tls.clients.transport(limits.amqp, |tls| tls),
         api_transport: Some(tls.clients.transport(limits.api, Tls::with_http1)),
         peer_transport,
-        identity_provider,
+        extensions,
         newest_format,
         ..Environment::default()
     };

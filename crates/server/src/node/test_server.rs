@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, join_all};
 use prometheus::Registry;
 
 use super::Node;
-use super::environment::Environment;
+use super::environment::{Environment, Extensions};
 use super::error::ServerError;
 use crate::broker::validate;
 use crate::config::Config;
@@ -41,11 +41,19 @@ impl TestServer {
     /// # Errors
     ///
     /// Fails if `data_dir` exists, or if `start_at_ms` is outside the years 2020 to 9999.
-    pub fn start(data_dir: PathBuf, start_at_ms: Option<i64>) -> BoxFuture<'static, Result<TestServer, ServerError>> {
-        Box::pin(TestServer::start_inner(data_dir, start_at_ms))
+    pub fn start(
+        data_dir: PathBuf,
+        start_at_ms: Option<i64>,
+        extensions: Extensions,
+    ) -> BoxFuture<'static, Result<TestServer, ServerError>> {
+        Box::pin(TestServer::start_inner(data_dir, start_at_ms, extensions))
     }
 
-    async fn start_inner(data_dir: PathBuf, start_at_ms: Option<i64>) -> Result<TestServer, ServerError> {
+    async fn start_inner(
+        data_dir: PathBuf,
+        start_at_ms: Option<i64>,
+        extensions: Extensions,
+    ) -> Result<TestServer, ServerError> {
         let start_ms = start_at_ms
             .map(|at_ms| validate::cluster_time("start_at_ms", at_ms).map_err(|_| ServerError::StartTime(at_ms)))
             .transpose()?;
@@ -63,6 +71,7 @@ impl TestServer {
             client_transport: Arc::new(clients),
             amqp_transport: Arc::new(amqp),
             peer_transport: Arc::new(peers),
+            extensions,
             ..Environment::default()
         };
         let clock = Some(ManualClock::new(start_ms));
@@ -126,9 +135,9 @@ mod tests {
     #[tokio::test]
     async fn an_existing_directory_or_an_invalid_start_time_is_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let existing = TestServer::start(directory.path().to_owned(), None).await;
+        let existing = TestServer::start(directory.path().to_owned(), None, Extensions::default()).await;
         assert!(matches!(existing, Err(ServerError::Io(error)) if error.kind() == io::ErrorKind::AlreadyExists));
-        let early = TestServer::start(directory.path().join("data"), Some(0)).await;
+        let early = TestServer::start(directory.path().join("data"), Some(0), Extensions::default()).await;
         assert!(matches!(early, Err(ServerError::StartTime(0))));
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
     }

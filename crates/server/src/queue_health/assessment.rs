@@ -13,6 +13,8 @@ pub struct Assessment {
     pub vitals: Vitals,
     pub(super) activity: Activity,
     pub(super) now_ms: u64,
+    /// The reason that the queue is not being pushed. Only the leader knows it.
+    pub(super) push_problem: Option<String>,
 }
 
 impl Assessment {
@@ -23,7 +25,7 @@ impl Assessment {
             matches!(obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry | Obstacle::NamespacePaused));
         if self.lateness_ms() >= LATE_AFTER_MS && !should_wait {
             QueueStatus::Late
-        } else if counts.failed > 0 || counts.retained > 0 || self.fails_often() {
+        } else if counts.failed > 0 || counts.retained > 0 || self.fails_often() || self.push_problem.is_some() {
             QueueStatus::Failing
         } else if *is_paused {
             QueueStatus::Paused
@@ -48,6 +50,8 @@ impl Assessment {
             Obstacle::Suspect => WaitCause::Suspect,
             Obstacle::NoConsumers | Obstacle::Disconnected => WaitCause::NoConsumers,
             Obstacle::Busy => WaitCause::SlowHandlers,
+            Obstacle::PushStopped => WaitCause::PushStopped,
+            Obstacle::SlowEndpoint => WaitCause::SlowEndpoint,
             Obstacle::DeadLetter => WaitCause::DeadLetters,
             Obstacle::AwaitingExpiry => WaitCause::AwaitingExpiry,
             Obstacle::LowDisk => WaitCause::LowDisk,
@@ -97,6 +101,7 @@ impl Assessment {
     fn explain(&self, may_browse: bool) -> String {
         let (counts, Activity { attempts, failures, .. }) = (self.vitals.counts, self.activity);
         let mut sentences = Vec::new();
+        sentences.extend(self.push_problem.iter().map(|problem| format!("Push has stopped: {problem}.")));
         if self.fails_often() {
             let (attempts, minutes) = (plural(attempts, "attempt"), FAILURE_WINDOW_MS / 60_000);
             sentences.push(format!("{failures} of {attempts} failed in the last {minutes} minutes."));
@@ -141,6 +146,11 @@ impl Assessment {
                 "The active consumers have disconnected. Check that the workers are running.".to_owned()
             }
             Obstacle::Busy => self.describe_workers(),
+            Obstacle::PushStopped => "Messages are waiting for push to start.".to_owned(),
+            Obstacle::SlowEndpoint => {
+                "Messages are waiting for earlier push requests. Check the endpoint, or raise `push.concurrency`."
+                    .to_owned()
+            }
             Obstacle::DeadLetter => {
                 "The queue stores dead letters, which wait until they are retried or recalled.".to_owned()
             }
@@ -208,7 +218,7 @@ mod tests {
 
     fn waiting(obstacle: Obstacle, now_ms: u64) -> Assessment {
         let vitals = Vitals { waiting_since_ms: Some(0), obstacle: Some(obstacle), ..Vitals::default() };
-        Assessment { vitals, activity: Activity::default(), now_ms }
+        Assessment { vitals, activity: Activity::default(), now_ms, push_problem: None }
     }
 
     #[test]
@@ -230,7 +240,8 @@ mod tests {
     fn rare_failures_do_not_make_a_queue_failing() {
         for (attempts, status) in [(10, QueueStatus::Failing), (11, QueueStatus::Healthy)] {
             let activity = Activity { rates: None, attempts, failures: 1 };
-            let health = Assessment { vitals: Vitals::default(), activity, now_ms: 0 }.to_api(false);
+            let health =
+                Assessment { vitals: Vitals::default(), activity, now_ms: 0, push_problem: None }.to_api(false);
             assert_eq!((health.status(), health.recent_failures, health.recent_attempts), (status, 1, attempts));
         }
     }

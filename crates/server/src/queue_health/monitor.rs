@@ -1,13 +1,15 @@
 //! Samples the queues of all replicas on this node. Followers sample too, so a new leader already has the last hour.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::GroupId;
 use dwell_machine::{Vitals, VitalsScan};
+use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1;
 use parking_lot::Mutex;
+use prometheus::Registry;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::time::Instant;
 
@@ -32,6 +34,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of unapplied log entries above which a replica is not sampled, because its state is not current.
 const LAG_MAX: u64 = 1000;
 
+/// The reason that a push queue is not being pushed, if there is one.
+pub type PushProblem = Arc<Mutex<Option<String>>>;
+
 /// The recent samples of the queues on this node. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct QueueMonitor(Arc<Mutex<Samples>>);
@@ -41,6 +46,7 @@ struct Samples {
     replicas: FxHashMap<GroupId, ReplicaSamples>,
     /// The number of times that the slots have been doubled to stay within [`SAMPLES_MAX`].
     doublings: u32,
+    push_problems: FxHashMap<(GroupId, u64), Weak<Mutex<Option<String>>>>,
 }
 
 #[derive(Default)]
@@ -57,7 +63,25 @@ impl QueueMonitor {
         let current = Sample::new(&vitals, now_ms);
         let activity = self.0.lock().series(group.group_id, vitals.id).map(|series| series.activity(&current));
         let activity = activity.unwrap_or_else(|| Series::new(&vitals, now_ms).activity(&current));
-        Assessment { vitals, activity, now_ms }
+        let push_problem = self.0.lock().push_problems.get(&(group.group_id, vitals.id)).and_then(Weak::upgrade);
+        Assessment { vitals, activity, now_ms, push_problem: push_problem.and_then(|it| it.lock().clone()) }
+    }
+
+    /// Returns an empty problem, which is part of a queue's assessment until it is dropped or replaced.
+    pub fn track_push(&self, group_id: GroupId, queue_id: u64) -> PushProblem {
+        let problem = PushProblem::default();
+        self.0.lock().push_problems.insert((group_id, queue_id), Arc::downgrade(&problem));
+        problem
+    }
+
+    /// Registers the metric that counts push problems.
+    pub fn register(&self, registry: &Registry) -> prometheus::Result<()> {
+        let samples = self.0.clone();
+        let help = "Push queues that this node leads but cannot push. `dwell queue describe` shows the reason.";
+        registry.gauge_fn("dwell_push_queues_stopped", help, move || {
+            samples.lock().push_problems.values().filter_map(Weak::upgrade).filter(|it| it.lock().is_some()).count()
+                as f64
+        })
     }
 
     /// Returns a queue's samples of the last hour, followed by its current vitals.
@@ -88,6 +112,7 @@ impl QueueMonitor {
             if is_round {
                 let mut samples = self.0.lock();
                 samples.replicas.retain(|group_id, _| hosted.contains(group_id));
+                samples.push_problems.retain(|_, problem| problem.strong_count() > 0);
                 samples.fit(SAMPLES_MAX);
                 next_round = Instant::now() + INTERVAL;
             }

@@ -45,6 +45,10 @@ pub struct Router {
     trusted_proxies: TrustedProxies,
 }
 
+/// The user for whom the node itself makes a call. It is a request extension, so no client can set it.
+#[derive(Clone)]
+pub(super) struct ActingUser(pub Arc<str>);
+
 /// An RPC that has passed authentication and admission control.
 pub struct Admitted {
     /// The RPC, with the credentials replaced by the authenticated user's name.
@@ -97,8 +101,14 @@ impl Router {
             // Consumers are listed with their address, even without authentication.
             set_address_header(&mut call.head);
         }
-        let login = if call.is_public() { None } else { self.authenticate(&mut call).await? };
-        let slot = self.in_flight.open_call(call.principal(), call.is_public())?;
+        let (login, slot) = if let Some(ActingUser(user)) = call.head.extensions_mut().remove::<ActingUser>() {
+            Login::assume(&self.access, &mut call.head, &user)?;
+            // The node's calls must not use up the slots of that user's own clients.
+            (None, None)
+        } else {
+            let login = if call.is_public() { None } else { self.authenticate(&mut call).await? };
+            (login, Some(self.in_flight.open_call(call.principal(), call.is_public())?))
+        };
         let (mut target, catalog) = self.targets.resolve(&mut call).await?;
         call.label_connection();
         if call.returns_leases()
@@ -114,7 +124,7 @@ impl Router {
         }
         let permit =
             Permit { login: login.map(Arc::new), catalog: catalog.map(Arc::new), changes_users: call.changes_users() };
-        Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: Some(slot) })
+        Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot })
     }
 
     async fn authenticate(&self, call: &mut Call) -> Result<Option<Login>, Status> {

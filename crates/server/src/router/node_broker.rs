@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use crate::broker::local::{Handler, LocalBroker};
 use crate::broker::output::{Content, Encoding, HandlerOutput};
-use crate::router::admit::{Admitted, Router, holding};
+use crate::router::admit::{ActingUser, Admitted, Router, holding};
 use crate::router::call::{Call, RequestLimit};
 use crate::status::unavailable;
 
@@ -33,6 +33,7 @@ use crate::status::unavailable;
 pub struct NodeBroker {
     router: Arc<Router>,
     client: Remote,
+    acting_user: Option<ActingUser>,
 }
 
 impl<O: Handler> Serve<O> for NodeBroker {
@@ -44,7 +45,12 @@ impl<O: Handler> Serve<O> for NodeBroker {
 impl NodeBroker {
     /// Creates the broker for a client with this address and certificate.
     pub fn new(router: Arc<Router>, client: Remote) -> NodeBroker {
-        NodeBroker { router, client }
+        NodeBroker { router, client, acting_user: None }
+    }
+
+    /// Creates a broker through which the node itself works with the permissions of `user`, without credentials.
+    pub fn acting_as(router: Arc<Router>, user: &str) -> NodeBroker {
+        NodeBroker { router, client: Remote::default(), acting_user: Some(ActingUser(user.into())) }
     }
 
     async fn call<O: Handler>(self, request: Request<O>) -> Result<Response<O::Response>, Status> {
@@ -72,6 +78,9 @@ impl NodeBroker {
         *head.uri_mut() = http::Uri::from_static(path);
         *head.headers_mut() = metadata.into_headers();
         head.extensions_mut().insert(Remote { address, write_gate: gate, ..self.client.clone() });
+        if let Some(user) = &self.acting_user {
+            head.extensions_mut().insert(user.clone());
+        }
         Call::new(head)
     }
 

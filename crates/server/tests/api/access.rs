@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -10,12 +11,13 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use dwell_proto::externalscaler::{GetMetricsRequest, ScaledObjectRef};
 use dwell_proto::{metadata, v1};
+use dwell_server::Pusher;
 use http::uri::PathAndQuery;
 use prost::Message as _;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::api::cluster::{Cluster, channel_from, follower, message, start};
+use crate::api::cluster::{Cluster, channel_from, follower, message, start_with};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -67,7 +69,7 @@ fn password_of(user: &str) -> String {
 
 /// A client that calls one node with a fixed set of credentials.
 #[derive(Clone)]
-struct Caller {
+pub struct Caller {
     /// The source address. Failed logins are rate limited per address.
     source: IpAddr,
     address: SocketAddr,
@@ -77,7 +79,7 @@ struct Caller {
 }
 
 impl Caller {
-    fn new(address: SocketAddr, user: &str) -> Caller {
+    pub fn new(address: SocketAddr, user: &str) -> Caller {
         Caller {
             source: Ipv4Addr::LOCALHOST.into(),
             address,
@@ -110,7 +112,7 @@ impl Caller {
     }
 
     /// Calls `method` and returns the first response.
-    async fn call(&self, method: &str, message: Vec<u8>) -> Result<Bytes, Status> {
+    pub async fn call(&self, method: &str, message: Vec<u8>) -> Result<Bytes, Status> {
         let answer = async { self.open(method, message).await?.message().await };
         let answer = tokio::time::timeout(DEADLINE, answer)
             .await
@@ -146,9 +148,14 @@ fn refusal_within(method: &str, answer: &Bytes) -> Option<v1::Failure> {
 }
 
 async fn nodes(directory: &Path) -> (Cluster, SocketAddr) {
+    nodes_with(None, directory).await
+}
+
+/// Starts a cluster with the administrator `root`, and returns the address of a follower.
+pub async fn nodes_with(pusher: Option<&Arc<dyn Pusher>>, directory: &Path) -> (Cluster, SocketAddr) {
     let file = directory.join("password");
     std::fs::write(&file, password_of("root") + "\n").unwrap();
-    let (cluster, addresses) = start(|config| dwell_server::Config {
+    let (cluster, addresses) = start_with(pusher, |config| dwell_server::Config {
         authentication: true,
         initial_user: "root".to_owned(),
         initial_password_file: Some(file.clone()),
@@ -158,7 +165,7 @@ async fn nodes(directory: &Path) -> (Cluster, SocketAddr) {
     (cluster, follower(&addresses, Some(&root)).await)
 }
 
-async fn add_user(root: &Caller, user: &str, administrator: bool, patterns: [&str; 3]) {
+pub async fn add_user(root: &Caller, user: &str, administrator: bool, patterns: [&str; 3]) {
     let [configure, write, read] = patterns.map(str::to_owned);
     let permission = v1::Permission { configure, write, read, ..Default::default() };
     add_user_with(root, user, administrator, permission).await;

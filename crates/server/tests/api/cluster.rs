@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dwell_proto::v1;
@@ -11,7 +12,7 @@ use dwell_proto::v1::inventory_client::InventoryClient;
 use dwell_proto::v1::messages_client::MessagesClient;
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::schedules_client::SchedulesClient;
-use dwell_server::{Config, Member};
+use dwell_server::{Config, Extensions, Member, Pusher};
 use tokio::runtime::{Builder, Runtime};
 use tonic::transport::{Channel, Endpoint};
 
@@ -64,6 +65,14 @@ pub async fn client_with_queue(settings: v1::QueueSettings) -> (Cluster, Client)
 
 /// Starts a cluster, applying `configure` to each node's configuration. Returns the cluster and its client addresses.
 pub fn start(configure: impl Fn(Config) -> Config) -> (Cluster, Vec<SocketAddr>) {
+    start_with(None, configure)
+}
+
+/// Like [`start`], but gives every node `pusher`.
+pub fn start_with(
+    pusher: Option<&Arc<dyn Pusher>>,
+    configure: impl Fn(Config) -> Config,
+) -> (Cluster, Vec<SocketAddr>) {
     let directory = tempfile::tempdir().unwrap();
     let addresses: Vec<[SocketAddr; 3]> = (0..3).map(|_| free_addresses()).collect();
     let members = addresses.iter().zip(1..).map(|([client, peer, _], node_id)| Member {
@@ -90,7 +99,8 @@ pub fn start(configure: impl Fn(Config) -> Config) -> (Cluster, Vec<SocketAddr>)
             ..Config::default()
         };
         let config = configure(config);
-        runtime.spawn(async move { dwell_server::run(config, None).await.unwrap() });
+        let extensions = Extensions { pusher: pusher.cloned(), ..Extensions::default() };
+        runtime.spawn(async move { dwell_server::run(config, extensions).await.unwrap() });
     }
     let cluster = Cluster { runtime: Some(runtime), _directory: directory };
     (cluster, addresses.iter().map(|[client, ..]| *client).collect())

@@ -4,10 +4,12 @@ mod activity;
 mod list;
 mod settings;
 
+use std::sync::Arc;
+
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, QueueView, Refusal, Reply,
-    SettingDifference, Totals, UpdateQueue, Vitals,
+    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, QueueSettings, QueueView,
+    Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
 };
 use dwell_proto::v1;
 
@@ -15,14 +17,19 @@ use self::settings::settings_of;
 use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::signed;
-use crate::broker::error::RequestError;
+use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{Executor, inspected};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::redeclaration;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
+use crate::pusher::Pusher;
 use crate::queue_health::{Assessment, QueueMonitor};
+
+/// The warning for every redeclaration with a secret. A comparison would let a user test guesses.
+const SECRET_IGNORED: &str =
+    "`push.secret` was ignored, because the queue exists; to change it, update the queue or raise the version";
 
 /// Handles requests that manage queues.
 #[derive(Clone)]
@@ -31,6 +38,7 @@ pub struct QueuesHandler {
     admission: WriteAdmission,
     namespace: Namespace,
     monitor: QueueMonitor,
+    pusher: Arc<dyn Pusher>,
 }
 
 impl QueuesHandler {
@@ -40,6 +48,7 @@ impl QueuesHandler {
             admission: WriteAdmission::new(resources),
             namespace: resources.namespace.clone(),
             monitor: resources.queue_monitor.clone(),
+            pusher: resources.pusher.clone(),
         }
     }
 
@@ -50,6 +59,7 @@ impl QueuesHandler {
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
         let declare = validate::declare_queue(request)?;
+        self.check_push_url(&declare.settings)?;
         let lacking = redeclaration::forbidden(&declare, |need| call.caller.meets(need));
         let denial = |action: DeclareAction| {
             lacking.iter().find(|(of, _)| *of == action).map(|(_, need)| RequestError::from(call.caller.deny(need)))
@@ -79,6 +89,12 @@ impl QueuesHandler {
             }
             Err(error) => return Err(error),
         }
+        if !response.created
+            && !response.updated
+            && declare.settings.push.as_ref().is_some_and(|it| it.secret.is_some())
+        {
+            response.warnings.push(SECRET_IGNORED.to_owned());
+        }
         response.warnings.extend(self.queue_warnings(declare.queue.clone()).await?);
         Ok(response)
     }
@@ -86,12 +102,13 @@ impl QueuesHandler {
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
     pub async fn update_queue(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
         let command = validate::update_queue(request)?;
+        self.check_push_url(&command.settings)?;
         let queue = command.queue.clone();
-        self.executor.execute(Command::UpdateQueue(command)).await?;
+        self.executor.execute(scoped_to(&call.principal, Command::UpdateQueue(command))).await?;
         Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
     }
 
@@ -134,6 +151,11 @@ impl QueuesHandler {
     ) -> Result<v1::GetQueueCountsResponse, RequestError> {
         let queue = self.describe(call.consistency(), request.queue).await?;
         Ok(v1::GetQueueCountsResponse { counts: Some(counts_to_proto(queue.counts)) })
+    }
+
+    fn check_push_url(&self, settings: &QueueSettings) -> Result<(), Invalid> {
+        let checked = settings.push.as_ref().map_or(Ok(()), |push| self.pusher.check(&push.url));
+        checked.map_err(|error| Invalid { field: "settings.push.url".into(), problem: format!("is refused: {error}") })
     }
 
     /// Restarts a queue's idle timer. A queue with a session needs no log entry, because closing the session restarts
@@ -213,6 +235,8 @@ fn queue_of(queue: QueueView, warnings: Vec<String>, health: &Assessment, may_br
         exclusive_owner: exclusive_owner.into(),
         deliverable: queue.deliverable,
         has_suspect: queue.has_suspect,
+        push_signed: queue.push_signed,
+        push_owner: queue.push_owner,
         version: queue.version,
         history_bytes: queue.history_bytes,
         oldest_due_at_ms: health.vitals.waiting_since_ms.map_or(0, signed),

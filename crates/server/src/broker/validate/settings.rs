@@ -12,6 +12,7 @@ use super::delivery_limits::{concurrency, group_concurrency, rate_limit};
 use super::enums::{known, specified_or};
 use super::failed::failed_settings;
 use super::history::history_settings;
+use super::push::push_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
 
 /// Validates queue settings and fills in the defaults.
@@ -90,6 +91,7 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         round_robin: settings.round_robin,
         history: under("history", history_settings(settings.history.unwrap_or_default()))?,
         failed: settings.failed.map(|given| under("failed", failed_settings(given))).transpose()?,
+        push: settings.push.map(|given| under("push", push_settings(given))).transpose()?.map(Box::new),
     })
 }
 

@@ -1,10 +1,10 @@
 //! Converts queue settings to their API form, with the defaults filled in.
 
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
-use dwell_machine::{AmqpSettings, Backoff, QueueSettings};
+use dwell_machine::{AmqpSettings, Backoff, PushSecret, PushSettings, QueueSettings};
 use dwell_proto::v1;
 
-use crate::broker::convert::{MachineEnum as _, signed};
+use crate::broker::convert::{MachineEnum as _, push_settings, signed};
 
 /// A stored value that the API reports as a `P`.
 trait Reported<P> {
@@ -20,6 +20,18 @@ impl<P> Reported<P> for P {
 impl Reported<i64> for u64 {
     fn reported(self) -> i64 {
         signed(self)
+    }
+}
+
+impl Reported<String> for Option<PushSecret> {
+    fn reported(self) -> String {
+        String::new()
+    }
+}
+
+impl Reported<Option<v1::PushSettings>> for Option<Box<PushSettings>> {
+    fn reported(self) -> Option<v1::PushSettings> {
+        self.as_deref().map(push_settings)
     }
 }
 
@@ -114,7 +126,7 @@ mod tests {
         };
         // Numbers, then a string, then messages.
         let numbers = [1, 2, 3, 1000, 60_000, 1 << 24].map(|number| (WireType::Varint, number, &b""[..]));
-        let texts = [&b"a"[..], b"\x0a\x01a", b"\x08\x01", b"\x08\x01\x10\x64"];
+        let texts = [&b"a"[..], b"\x0a\x01a", b"\x08\x01", b"\x08\x01\x10\x64", b"\x0a\x08http://a"];
         let texts = texts.map(|text| (WireType::LengthDelimited, text.len() as u64, text));
         let mut missing = FIELDS.to_vec();
         for tag in 1..200 {

@@ -1,0 +1,166 @@
+//! Runs the [`Pusher`] for each push queue of the namespaces that this node leads.
+//!
+//! A pusher is an ordinary consumer that acts as the user who set the URL, and it runs only while that user may read
+//! the queue. It is stopped by a signal, so the requests that it has started finish beside those of its successor.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dwell_consensus::group::{Consistency, Group};
+use dwell_consensus::types::GroupId;
+use dwell_machine::{Machine, PushQueue};
+use futures::FutureExt as _;
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::auth::{NODE_USER, Requirement};
+use crate::broker::convert::push_settings;
+use crate::broker::replicas::{Replica, Replicas};
+use crate::broker::resources::Resources;
+use crate::pusher::{PushTask, Pusher};
+use crate::queue_health::PushProblem;
+use crate::router::admit::Router;
+use crate::router::node_broker::NodeBroker;
+
+/// The pause before a failed read or a failed pusher is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Starts a supervisor for `default`, and for each replica that this node opens.
+pub async fn supervise(system: Resources, replicas: Replicas, router: Arc<Router>) {
+    let start = |resources: &Resources| {
+        resources.group.spawn(Supervisor { resources: resources.clone(), router: router.clone() }.run());
+    };
+    start(&system);
+    let (mut changes, mut known) = (replicas.watch(), BTreeMap::<GroupId, Weak<Replica>>::new());
+    loop {
+        known.retain(|_, replica| replica.strong_count() > 0);
+        for (group_id, replica) in changes.borrow_and_update().iter() {
+            // A replica that was reopened has the same ID.
+            if known.insert(*group_id, Arc::downgrade(replica)).is_none_or(|old| old.as_ptr() != Arc::as_ptr(replica)) {
+                start(&replica.resources);
+            }
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The supervisor of one replica's pushers.
+struct Supervisor {
+    resources: Resources,
+    router: Arc<Router>,
+}
+
+/// A push queue as it was when its pusher started. Dropping it stops the pusher.
+struct Supervised {
+    queue: PushQueue,
+    may_read: bool,
+    _problem: PushProblem,
+    _stop: DropGuard,
+}
+
+impl Supervisor {
+    async fn run(self) {
+        let Resources { group, dispatcher, access, catalog_sync, stopping, .. } = &self.resources;
+        let never_changes = watch::Sender::new(());
+        let mut users = access.changes().unwrap_or_else(|| never_changes.subscribe());
+        let (mut leadership, mut queues, mut running) = (group.leadership.clone(), None, BTreeMap::new());
+        if access.is_on() {
+            catalog_sync.started().await;
+        }
+        loop {
+            if queues.is_none() {
+                let leads = leadership.borrow_and_update().is_local;
+                queues = if leads { push_queues(group).await } else { Some(Vec::new()) };
+            }
+            running = self.reconcile(running, queues.as_deref().unwrap_or_default());
+            tokio::select! {
+                biased;
+                () = stopping.started() => return,
+                changed = leadership.changed() => match changed {
+                    Ok(()) => queues = None,
+                    Err(_) => return,
+                },
+                () = dispatcher.push_changed() => queues = None,
+                Ok(()) = users.changed(), if !running.is_empty() => {}
+                () = tokio::time::sleep(RETRY_AFTER), if queues.is_none() => {}
+            }
+        }
+    }
+
+    /// Keeps the pushers whose queue and permission are unchanged, and replaces or stops the others.
+    fn reconcile(&self, mut running: BTreeMap<u64, Supervised>, queues: &[PushQueue]) -> BTreeMap<u64, Supervised> {
+        let entry = |queue: &PushQueue| {
+            let may_read = self.resources.access.allows(user(queue), &Requirement::Read(&queue.name));
+            match running.remove(&queue.id) {
+                Some(kept) if kept.queue == *queue && kept.may_read == may_read => (queue.id, kept),
+                _ => (queue.id, self.start(queue, may_read)),
+            }
+        };
+        queues.iter().map(entry).collect()
+    }
+
+    fn start(&self, queue: &PushQueue, may_read: bool) -> Supervised {
+        let Resources { group, namespace, pusher, queue_monitor, stopping, .. } = &self.resources;
+        let (problem, stop) = (queue_monitor.track_push(group.group_id, queue.id), CancellationToken::new());
+        let task = PushTask {
+            broker: Arc::new(NodeBroker::acting_as(self.router.clone(), user(queue))),
+            namespace: namespace.name().to_owned(),
+            queue: queue.name.clone(),
+            settings: push_settings(&queue.settings),
+            secrets: queue.secrets.iter().map(|secret| secret.key.clone()).collect(),
+            stop: stop.clone(),
+        };
+        if may_read {
+            let guard = stopping.consumer_guard();
+            group.spawn(keep_pushing(pusher.clone(), task, problem.clone()).map(move |()| drop(guard)));
+        } else {
+            let reason = format!(
+                "user `{}`, who set the URL, may not read the queue; restore that permission, or set the URL again",
+                queue.owner
+            );
+            warn(&task, &reason);
+            *problem.lock() = Some(reason);
+        }
+        Supervised { queue: queue.clone(), may_read, _problem: problem, _stop: stop.drop_guard() }
+    }
+}
+
+/// Returns the user that a queue's pusher acts as. A URL that was set before authentication was enabled keeps working.
+fn user(queue: &PushQueue) -> &str {
+    if queue.owner.is_empty() { NODE_USER } else { &queue.owner }
+}
+
+/// Returns the current push queues, or `None` if they cannot be read.
+async fn push_queues(group: &Group) -> Option<Vec<PushQueue>> {
+    // A stale read does not wake an idle group, and a queue that it misses is announced when it is applied.
+    if group.read(Consistency::Stale, Machine::push_queues).await.ok()?.is_empty() {
+        return Some(Vec::new());
+    }
+    // A new leader must not post to a URL that has already been replaced.
+    group.read(Consistency::Linearizable, Machine::push_queues).await.ok()
+}
+
+/// Runs a pusher until it is told to stop, and restarts it if it fails.
+async fn keep_pushing(pusher: Arc<dyn Pusher>, task: PushTask, problem: PushProblem) {
+    while !task.stop.is_cancelled() {
+        let previous = problem.lock().take();
+        let reason = match AssertUnwindSafe(pusher.run(task.clone())).catch_unwind().await {
+            _ if task.stop.is_cancelled() => return,
+            Ok(Err(error)) => error.to_string(),
+            Ok(Ok(())) | Err(_) => "the pusher ended unexpectedly".to_owned(),
+        };
+        if previous.as_ref() != Some(&reason) {
+            warn(&task, &reason);
+        }
+        *problem.lock() = Some(reason);
+        let _ = tokio::time::timeout(RETRY_AFTER, task.stop.cancelled()).await;
+    }
+}
+
+fn warn(task: &PushTask, reason: &str) {
+    tracing::warn!(namespace = %task.namespace, queue = %task.queue, reason, "a queue is not being pushed");
+}
