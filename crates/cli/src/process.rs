@@ -1,6 +1,9 @@
 //! Process-wide setup.
 
-pub mod identity_provider;
+mod identity_provider;
+#[cfg(feature = "push")]
+mod pusher;
+pub mod extensions;
 pub mod logging;
 pub mod malloc;
 pub mod signals;

@@ -17,6 +17,7 @@ use futures::future::join_all;
 use crate::arguments::local_directory;
 use crate::arguments::password::first_line;
 use crate::output;
+use crate::process::extensions::LOCAL_PUSH_ALLOW;
 use crate::process::signals::shutdown_signal;
 
 /// The client port of node 1. This is also the port that clients use by default.
@@ -131,6 +132,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
         options.environment.extend(local::users_environment(&file));
         access.password_file = Some(file);
     }
+    options.environment.push(("DWELL_PUSH_ALLOW".into(), serde_json::to_string(LOCAL_PUSH_ALLOW)?.into()));
     options.environment.extend(arguments.env);
     output::line(format!(
         "starting {} in {} ...",

@@ -6,7 +6,7 @@ use dwell_server::{Config, ConfigOverrides, EffectiveSetting};
 
 use crate::arguments::NodeArguments;
 use crate::output;
-use crate::process::identity_provider;
+use crate::process::extensions;
 use crate::process::logging::{self, LogFormat};
 
 /// Options for `dwell server`.
@@ -37,14 +37,13 @@ pub async fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     let overrides = ConfigOverrides { join: arguments.join.then_some(true), ..overrides };
     let loaded = Config::load_with_sources(file.as_deref(), overrides);
     let (config, effective) = loaded.context("the node cannot start with this configuration")?;
-    let identity_provider =
-        identity_provider::open(&config).context("the node cannot start with this configuration")?;
+    let extensions = extensions::open(&config).context("the node cannot start with this configuration")?;
     if arguments.check_config {
         return show(&config, &effective);
     }
     dwell_server::check_bootstrap(&config).context("refusing to bootstrap a new cluster")?;
     crate::process::malloc::fit_to_memory_limit(&config);
-    dwell_server::run(config, identity_provider).await.context("the node has stopped")
+    dwell_server::run(config, extensions).await.context("the node has stopped")
 }
 
 /// Prints the effective configuration and runs the preflight checks.

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use dwell_server::TestServer;
+use dwell_server::{Config, TestServer};
 use futures::FutureExt as _;
 
 use crate::arguments::{LocalZone, Time};
 use crate::output;
+use crate::process::extensions::{self, LOCAL_PUSH_ALLOW};
 use crate::process::signals::shutdown_signal;
 
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -30,7 +31,9 @@ pub async fn run(zone: LocalZone<'_>, arguments: TestServerArguments) -> anyhow:
     let parent = temporary_root();
     let directory = tempfile::Builder::new().prefix("dwell-test-").tempdir_in(&parent);
     let directory = directory.with_context(|| format!("cannot create a directory in {}", parent.display()))?;
-    let server = TestServer::start(directory.path().join("data"), start_at_ms).await?;
+    let push_allow = LOCAL_PUSH_ALLOW.iter().copied().map(String::from).collect();
+    let extensions = extensions::open(&Config { push_allow, ..Config::default() })?;
+    let server = TestServer::start(directory.path().join("data"), start_at_ms, extensions).await?;
     output::line(format!("# AMQP: {}\nexport DWELL_SERVER={}", server.amqp_address, server.client_address))?;
     let served = server.serve(stop).await.context("the test server has stopped");
     // RocksDB may still be flushing. After a rename, it cannot create files that would make the deletion fail.

@@ -13,7 +13,7 @@ use crate::arguments::GlobalArguments;
 use crate::output;
 use crate::process::logging::{self, LogFormat};
 use crate::process::signals::shutdown_signal;
-use crate::process::{identity_provider, malloc};
+use crate::process::{extensions, malloc};
 
 pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Result<()> {
     let report = &global.output;
@@ -41,9 +41,9 @@ async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Res
     let config = Config::load(config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
     malloc::fit_to_memory_limit(&config);
     let options = global.streaming_options()?;
-    let identity_provider = identity_provider::open(&config).context("the node cannot start")?;
+    let extensions = extensions::open(&config).context("the node cannot start")?;
     let restore_from = restore_source(restore);
-    Node { config, identity_provider, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options }
+    Node { config, extensions, pod_name, bootstrap_nodes, hosts, restore_from, ephemeral, options }
         .run(shutdown_signal())
         .await
 }
