@@ -103,7 +103,7 @@ impl Worker {
         match failure {
             Failure::InvalidMessage(_) => delivery.reject_with_error(report).await,
             Failure::Status { retry_after, .. } => {
-                delivery.retry_after_at_least(retry_after.min(self.endpoint.retry_after_max), report).await
+                delivery.retry_after(retry_after.min(self.endpoint.retry_after_max), report).await
             }
             _ => delivery.retry(report).await,
         }

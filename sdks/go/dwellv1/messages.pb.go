@@ -1714,8 +1714,8 @@ type SettleNack struct {
 	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
 	// above 1, another message may be to blame, so the last attempt is made in isolation.
 	Abandoned uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
-	// If true, the delay is the longer of `delay_ms` and the queue's backoff. If the queue has none, the backoff starts
-	// at 1 second and doubles up to 1 minute. Has no effect with `reject` or `skip_attempt_count`.
+	// If true, `delay_ms` is unset and the queue has no backoff, the delay is 1 second after the first attempt, and
+	// doubles with each attempt up to 1 minute. Has no effect with `reject` or `skip_attempt_count`.
 	DefaultBackoff bool `protobuf:"varint,13,opt,name=default_backoff,json=defaultBackoff,proto3" json:"default_backoff,omitempty"`
 	// The stack trace of the error, at most 8,192 bytes. It is stored with `error`, but never in a header. Must be empty
 	// if `skip_attempt_count` is set. It is truncated to 1 MiB divided by the number of leases.
@@ -2856,8 +2856,8 @@ type NackRequest struct {
 	// together, in any queue. Otherwise, 0. A later recall of an abandoned message reports `revoked`. If the number is
 	// above 1, another message may be to blame, so the last attempt is made in isolation.
 	Abandoned uint32 `protobuf:"varint,12,opt,name=abandoned,proto3" json:"abandoned,omitempty"`
-	// If true, the delay is the longer of `delay_ms` and the queue's backoff. If the queue has none, the backoff starts
-	// at 1 second and doubles up to 1 minute. Has no effect with `reject` or `skip_attempt_count`.
+	// If true, `delay_ms` is unset and the queue has no backoff, the delay is 1 second after the first attempt, and
+	// doubles with each attempt up to 1 minute. Has no effect with `reject` or `skip_attempt_count`.
 	DefaultBackoff bool `protobuf:"varint,13,opt,name=default_backoff,json=defaultBackoff,proto3" json:"default_backoff,omitempty"`
 	// The stack trace of the error, at most 8,192 bytes. It is stored with `error`, but never in a header. Must be empty
 	// if `skip_attempt_count` is set. It is truncated to 1 MiB divided by the number of leases.

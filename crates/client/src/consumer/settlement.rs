@@ -19,9 +19,8 @@ pub(crate) enum Settlement {
         delay_ms: Option<i64>,
         report: Option<Arc<FailureReport>>,
     },
-    /// Like `Nack`, but the delay is a minimum, and the default backoff applies if the queue has none.
+    /// Like `Nack` without a delay, but the default backoff applies if the queue has none.
     Retry {
-        delay_ms: Option<i64>,
         delay_min_ms: i64,
         report: Arc<FailureReport>,
     },

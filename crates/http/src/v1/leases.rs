@@ -146,7 +146,7 @@ struct Nack {
     /// If true, the delivery does not count as an attempt.
     #[serde(default)]
     skip_attempt_count: bool,
-    /// If true, waits for the longer of `delay` and the queue's backoff (by default 1 second, doubling up to 1 minute).
+    /// If true, and neither `delay` nor the queue's backoff is set, the delay is 1 second, doubling up to 1 minute.
     #[serde(default)]
     default_backoff: bool,
     /// The lower bound of the backoff. Requires `default_backoff`.

@@ -200,7 +200,7 @@ pub struct Nack {
     /// The handlers of abandoned messages may still be running, and any one of the messages may be the cause.
     #[prost(uint32, tag = "12")]
     pub abandoned: u32,
-    /// Whether the default backoff applies if the queue has none, and `delay_ms` is only a minimum.
+    /// Whether the default backoff applies if the queue has none.
     #[prost(bool, tag = "13")]
     pub default_backoff: bool,
     /// The lower bound of the backoff. Applies only with `default_backoff`.

@@ -36,7 +36,7 @@ fn the_default_backoff_doubles_up_to_a_minute_unless_another_delay_applies() {
         node.times()[1..].iter().map(|at_ms| at_ms % HOUR_MS / 1000).collect::<Vec<_>>()
     };
     assert_eq!(starts_s(None, 0), [1, 2, 4, 8, 16, 32, 60, 60]);
-    assert_eq!(starts_s(None, 3000), [3, 3, 4, 8, 16, 32, 60, 60]);
+    assert_eq!(starts_s(None, 3000), [3; 8]);
     assert_eq!(
         starts_s(Some(Backoff { kind: BackoffKind::Fixed.into(), base_ms: 5000, ..Default::default() }), 0),
         [5; 8]

@@ -12,7 +12,7 @@ import { type Lease, REQUEUE, type Settlement } from "./lease.js";
 export interface NackOptions extends FailureOptions {
   /** The time until the retry. Defaults to the queue's backoff, or to no delay if it has none. */
   delay?: Duration;
-  /** Waits at least for the queue's backoff, or else 1 second, doubling up to a minute. Workers set this. */
+  /** Without `delay` and a queue backoff, waits 1 second, doubling up to a minute. Workers set this. */
   defaultBackoff?: boolean;
 }
 

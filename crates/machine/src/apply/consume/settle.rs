@@ -31,8 +31,7 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
     let settings = step.queues[queue_id].settings();
     let mode = match command.delay_ms {
         delay_ms if command.skip_attempt_count => Requeue::Uncounted(delay_ms),
-        delay_ms if command.default_backoff => Requeue::AfterBackoffOfAtLeast(delay_ms),
-        0 if !command.immediate && command.default_backoff => Requeue::Retry { delay_min_ms: command.delay_min_ms },
+        0 if !command.immediate && command.default_backoff => Requeue::AfterBackoffOfAtLeast(command.delay_min_ms),
         0 if !command.immediate && settings.backoff.is_some() => Requeue::AfterBackoff,
         0 if !command.immediate && settings.is_quorum() && settings.returns_max().is_none() => Requeue::ToBack,
         delay_ms => Requeue::After(delay_ms),

@@ -60,11 +60,6 @@ pub fn requeue(
         (Requeue::After(delay_ms) | Requeue::Uncounted(delay_ms), _) => delay_ms,
         (Requeue::AfterBackoffOfAtLeast(delay_ms), backoff) => delay_ms
             .max(backoff.as_ref().unwrap_or(&Backoff::FALLBACK).wait_ms(now_ms, sequence, lease.ticket.attempt())),
-        (Requeue::Retry { delay_min_ms }, backoff) => backoff
-            .as_ref()
-            .unwrap_or(&Backoff::FALLBACK)
-            .wait_ms(now_ms, sequence, lease.ticket.attempt())
-            .max(delay_min_ms),
         (_, Some(backoff)) => backoff.wait_ms(now_ms, sequence, lease.ticket.attempt()),
         (_, None) => 0,
     };
