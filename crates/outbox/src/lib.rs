@@ -1,5 +1,30 @@
 //! Relays the rows of a PostgreSQL table to Dwell, exactly once.
+//!
+//! The [`Relay`] is a durable producer that repeats three steps:
+//!
+//! 1. Choose a batch of rows, and record it in the journal table. The entry determines the requests and their sequence
+//!    numbers.
+//! 2. Send the requests.
+//! 3. Remove the rows and the journal entry in one transaction.
+//!
+//! After a crash, the next relay finds the entry and sends the same requests, and Dwell answers those that it has
+//! applied with their stored outcomes. A relay that wakes from a freeze can only do the same. An advisory lock keeps
+//! additional relays idle, but safety does not depend on it.
+//!
+//! Rows commit out of order, so each batch starts at the lowest visible ID. A recall can even commit before its publish.
+//! It then misses, is kept, and returns to the outbox when the publish has been applied.
 
+mod error;
 mod metrics;
+mod row;
+mod batch;
+mod database;
+mod tables;
+mod clock;
+mod sender;
+mod relay;
 
+pub use database::{Database, Schema};
+pub use error::Error;
 pub use metrics::Metrics;
+pub use relay::Relay;

@@ -74,7 +74,7 @@ fn line_matches(pattern: &str, line: &str) -> bool {
 }
 
 /// Runs a shell command in `directory`, which must contain the `dwell` binary.
-async fn run(cluster: &TestCluster, directory: &Path, command: &str) -> Output {
+async fn run(cluster: &TestCluster, directory: &Path, command: &str, variables: &[(&str, &str)]) -> Output {
     // Raise the CLI's timeout, because the default can be too short on a busy machine.
     let seconds = READY_TIMEOUT.as_secs();
     let script = format!("dwell() {{ command dwell --timeout {seconds}s \"$@\"; }}; {command}");
@@ -85,6 +85,7 @@ async fn run(cluster: &TestCluster, directory: &Path, command: &str) -> Output {
         .envs(std::env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"DWELL_")))
         .env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").unwrap()))
         .env("DWELL_SERVER", cluster.client_addresses().join(","))
+        .envs(variables.iter().copied())
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let result = tokio::time::timeout(READY_TIMEOUT * 3, bash.output()).await;
@@ -92,6 +93,11 @@ async fn run(cluster: &TestCluster, directory: &Path, command: &str) -> Output {
 }
 
 pub async fn check_page(page: &str) {
+    check_page_with(page, &[]).await;
+}
+
+/// Runs a page's commands with additional environment variables.
+pub async fn check_page_with(page: &str, variables: &[(&str, &str)]) {
     let markdown = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap();
     let examples = parse_examples(&markdown);
     assert!(!examples.is_empty(), "{page} has no console examples");
@@ -102,7 +108,7 @@ pub async fn check_page(page: &str) {
     std::os::unix::fs::symlink(binary().unwrap().canonicalize().unwrap(), directory.path().join("dwell")).unwrap();
 
     for Example { line_number, command, expected } in examples {
-        let output = run(&cluster, directory.path(), &command).await;
+        let output = run(&cluster, directory.path(), &command, variables).await;
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         let must_fail = expected.lines().any(|line| line.starts_with("error:"));
         let (code, actual) = if must_fail { (1, format!("{stdout}{stderr}")) } else { (0, stdout.to_string()) };

@@ -28,6 +28,7 @@ mod namespace_commands;
 mod namespace_recovery;
 mod node_authentication;
 mod operating_system;
+mod outbox;
 mod peer_trust;
 mod placement;
 mod point_in_time;

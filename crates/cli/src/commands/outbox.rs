@@ -48,3 +48,39 @@ enum OutboxCommand {
 pub async fn run(_: &GlobalArguments, _: OutboxArguments) -> anyhow::Result<()> {
     Err(crate::errors::missing_feature::MissingFeature { command: "outbox", feature: "outbox" }.into())
 }
+
+#[cfg(feature = "outbox")]
+pub async fn run(global: &GlobalArguments, arguments: OutboxArguments) -> anyhow::Result<()> {
+    use anyhow::Context as _;
+    use dwell_outbox::{Database, Metrics, Relay, Schema};
+    use serde_json::json;
+
+    use crate::output;
+    use crate::process::signals::shutdown_signal;
+
+    let OutboxArguments { command, database_url, database_ca, schema: name, metrics_listen, until_empty, .. } =
+        arguments;
+    let schema = Schema::new(&name)?;
+    if let Some(OutboxCommand::Init { apply: false }) = command {
+        return output::print(global.output, schema.sql().trim_end(), json!({ "sql": schema.sql() }));
+    }
+    let url = database_url.context("no database is set; use --database-url or DWELL_OUTBOX_DATABASE_URL")?;
+    let database = Database::new(url.trim(), database_ca, schema)?;
+    if let Some(OutboxCommand::Init { apply: true }) = command {
+        database.initialize().await?;
+        return output::print(global.output, format!("table {name}.outbox: ready"), json!({ "schema": name }));
+    }
+    let metrics = Metrics::new()?;
+    let relay = Relay::new(database, global.streaming_client()?, metrics.clone());
+    if until_empty {
+        return Ok(relay.run_until_empty().await?);
+    }
+    let listener = tokio::net::TcpListener::bind(metrics_listen)
+        .await
+        .with_context(|| format!("cannot listen on {metrics_listen}; choose another address with --metrics-listen"))?;
+    tokio::select! {
+        never = relay.run() => match never {},
+        result = metrics.serve(listener) => Ok(result?),
+        result = shutdown_signal() => Ok(result?),
+    }
+}

@@ -1,0 +1,185 @@
+//! Sends a batch to Dwell.
+//!
+//! Two relays may send the same batch at once, and must then make the same requests. Whether a request is sent therefore
+//! depends only on outcomes that Dwell has stored.
+
+use dwell_client::{
+    Client, Error, ErrorReason, Mutation, MutationOutcome, ProducerSequence, PublishOutcome, SequencedOutcome,
+    SequencedRequest,
+};
+use dwell_proto::enums::ApiEnum as _;
+
+use crate::batch::{Batch, Cursor, Results};
+use crate::row::{Action, Row};
+
+/// Sends a batch. After an error, any part of it may have been applied, so it must be sent again.
+pub(crate) async fn send(client: &Client, cursor: &Cursor, batch: &Batch) -> Result<Results, Error> {
+    let mut results = Results { next_sequence: cursor.next_sequence, ..Results::default() };
+    for row in &batch.rows {
+        if let Action::Invalid(reason) = &row.action {
+            results.failed.push((row.id, reason.to_string()));
+        }
+    }
+    let mut sender = Sender { client, cursor, batch, results };
+    sender.mutate().await?;
+    sender.publish().await?;
+    Ok(sender.results)
+}
+
+struct Sender<'a> {
+    client: &'a Client,
+    cursor: &'a Cursor,
+    batch: &'a Batch,
+    results: Results,
+}
+
+impl Sender<'_> {
+    /// Sends all recalls and reschedules at once, because each concerns a different message.
+    async fn mutate(&mut self) -> Result<(), Error> {
+        let (batch, mut pipeline, mut sent) = (self.batch, self.client.pipeline(), Vec::new());
+        for row in batch.rows.iter().filter(|row| row.is_mutation()) {
+            let producer = self.next_number(row);
+            pipeline.push(producer.clone(), row.to_mutation(batch.clock_offset_ms));
+            sent.push((producer, row));
+        }
+        for (producer, row) in sent {
+            let mut result = pipeline.next().await.ok_or(Error::Closed)?;
+            // The request may have arrived before an invalid predecessor was skipped.
+            if result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap)) {
+                result = self.client.send_sequenced(producer.clone(), row.to_mutation(batch.clock_offset_ms)).await;
+            }
+            let outcome = self.make_final(producer, result).await?;
+            self.record(&[row], outcome);
+        }
+        Ok(())
+    }
+
+    /// Sends the publishes in order, and stops where later ones would overtake rows that stay in the outbox.
+    async fn publish(&mut self) -> Result<(), Error> {
+        let batch = self.batch;
+        let publishes: Vec<&Row> = batch.rows.iter().filter(|row| row.is_publish()).collect();
+        for rows in publishes.chunks(batch.request_rows) {
+            let producer = self.next_number(rows[0]);
+            let messages = rows.iter().map(|row| row.to_message(batch.clock_offset_ms)).collect();
+            let result = self.client.send_sequenced(producer.clone(), SequencedRequest::Publish(messages)).await;
+            let outcome = self.make_final(producer, result).await?;
+            let is_refused = matches!(outcome, SequencedOutcome::Refused(_));
+            self.record(rows, outcome);
+            if is_refused || !self.results.full.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn next_number(&mut self, first: &Row) -> ProducerSequence {
+        let (producer_id, sequence) = (self.cursor.producer_id.clone(), self.results.next_sequence);
+        self.results.next_sequence += 1;
+        ProducerSequence { producer_id, sequence, position: format!("row {}", first.id).into(), ..Default::default() }
+    }
+
+    /// Turns an error into a stored refusal by skipping the sequence number. Until then, another attempt may succeed or
+    /// may have succeeded, for example with other permissions.
+    async fn make_final(
+        &self,
+        producer: ProducerSequence,
+        result: Result<SequencedOutcome, Error>,
+    ) -> Result<SequencedOutcome, Error> {
+        match result {
+            Err(error) if Refusal::of(&error).is_some() => {
+                match self.client.send_sequenced(producer, SequencedRequest::Skip).await {
+                    Ok(_) => Ok(SequencedOutcome::Refused(error)),
+                    Err(skip) if skip.reason() == Some(ErrorReason::SequenceReused) => Err(error),
+                    Err(skip) => Err(skip),
+                }
+            }
+            result => result,
+        }
+    }
+
+    fn record(&mut self, rows: &[&Row], outcome: SequencedOutcome) {
+        match outcome {
+            SequencedOutcome::Published(outcomes) => {
+                for (row, outcome) in rows.iter().zip(outcomes) {
+                    self.record_publish(row, outcome);
+                }
+            }
+            SequencedOutcome::Mutated(mutation) => self.record_mutation(rows[0], &mutation),
+            SequencedOutcome::Refused(error) => self.record_refusal(rows, &error),
+        }
+    }
+
+    fn record_publish(&mut self, row: &Row, outcome: PublishOutcome) {
+        match outcome.stored() {
+            Ok(_) => self.results.applied.push(row.id),
+            Err(Error::Rejected { .. }) => {
+                self.results.full.insert(row.destination());
+            }
+            Err(error) => self.results.failed.push((row.id, error.to_string())),
+        }
+    }
+
+    fn record_mutation(&mut self, row: &Row, mutation: &Mutation) {
+        if mutation.has_more {
+            let error = "too many messages have this ID; change the rest with `dwell recall` or `dwell reschedule`";
+            self.results.failed.push((row.id, error.into()));
+        } else if let Some(missed) = mutation.mutated.iter().find(|result| result.outcome != MutationOutcome::Done) {
+            self.results.missed.push((row.id, missed.outcome.public_name().unwrap_or("unknown").into()));
+        } else {
+            self.results.applied.push(row.id);
+        }
+    }
+
+    fn record_refusal(&mut self, rows: &[&Row], error: &Error) {
+        match Refusal::of(error) {
+            Some(Refusal::AlreadySkipped) => {}
+            Some(Refusal::NoRoom) if rows[0].is_publish() => {
+                self.results.full.extend(rows.iter().map(|row| row.destination()));
+                self.results.refused_rows = Some(rows.len());
+            }
+            _ => {
+                let culprits: Vec<_> =
+                    rows.iter().filter(|row| rows.len() == 1 || lacks_destination(row, error)).collect();
+                self.results.refused_rows = culprits.is_empty().then_some(rows.len());
+                self.results.failed.extend(culprits.iter().map(|row| (row.id, error.to_string())));
+            }
+        }
+    }
+}
+
+/// A kind of error for which the relay abandons a request, instead of reconnecting and repeating it.
+enum Refusal {
+    BadRow,
+    NoRoom,
+    /// An earlier relay abandoned the request, for a reason that no longer applies.
+    AlreadySkipped,
+}
+
+impl Refusal {
+    fn of(error: &Error) -> Option<Refusal> {
+        match error.reason()? {
+            ErrorReason::InvalidField
+            | ErrorReason::InvalidRequest
+            | ErrorReason::BatchTooLarge
+            | ErrorReason::RequestTooLarge
+            | ErrorReason::QueueNotFound
+            | ErrorReason::QueueOwned
+            | ErrorReason::ExchangeNotFound
+            | ErrorReason::ExchangeInternal
+            | ErrorReason::PermissionDenied => Some(Refusal::BadRow),
+            ErrorReason::QueueFull | ErrorReason::LimitReached | ErrorReason::OutOfSpace => Some(Refusal::NoRoom),
+            ErrorReason::SequenceReused => Some(Refusal::AlreadySkipped),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether `error` says that the row's queue or exchange does not exist.
+fn lacks_destination(row: &Row, error: &Error) -> bool {
+    let (key, name) = match error.reason() {
+        Some(ErrorReason::QueueNotFound) => ("queue", &row.queue),
+        Some(ErrorReason::ExchangeNotFound) => ("exchange", &row.exchange),
+        _ => return false,
+    };
+    name.is_some() && error.failure().and_then(|failure| failure.metadata.get(key)) == name.as_ref()
+}

@@ -1,0 +1,37 @@
+-- Ends the batch of producer $1 at sequence number $2 and removes its rows, unless another relay already has.
+WITH journal AS (
+    UPDATE outbox_journal SET next_sequence = $3, row_ids = NULL
+    WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NOT NULL
+    RETURNING true
+), applied AS (
+    DELETE FROM outbox WHERE id = ANY($4) AND EXISTS (TABLE journal)
+    RETURNING id, created_at, action, queue, message_id
+), missed AS (
+    DELETE FROM outbox WHERE id = ANY($5) AND EXISTS (TABLE journal)
+    RETURNING id, created_at, action, queue, message_id, delay, due_at, ($6::text[])[array_position($5, id)]
+), failed AS (
+    DELETE FROM outbox WHERE id = ANY($7) AND EXISTS (TABLE journal)
+    RETURNING *, ($8::text[])[array_position($7, id)]
+), keep_missed AS (
+    INSERT INTO outbox_missed TABLE missed
+), keep_failed AS (
+    INSERT INTO outbox_failed TABLE failed
+), awaiting AS (
+    -- A missed row is repeated after a publish that was inserted before it, unless that would also affect a later one.
+    SELECT earlier.ctid AS location, bool_and(applied.id < earlier.id AND applied.created_at <= earlier.created_at) AS repeats
+    FROM applied, LATERAL (
+        SELECT ctid, id, created_at FROM outbox_missed
+        WHERE awaits_publish AND message_id = applied.message_id AND queue = coalesce(applied.queue, queue)
+        OFFSET 0 -- Forces one index lookup per row.
+    ) AS earlier
+    WHERE applied.action = 'publish' AND EXISTS (SELECT FROM outbox_missed WHERE awaits_publish)
+    GROUP BY earlier.ctid
+), superseded AS (
+    UPDATE outbox_missed SET awaits_publish = false WHERE ctid = ANY(ARRAY(SELECT location FROM awaiting WHERE NOT repeats))
+), repeated AS (
+    DELETE FROM outbox_missed WHERE ctid = ANY(ARRAY(SELECT location FROM awaiting WHERE repeats))
+    RETURNING id, created_at, action, queue, message_id, delay, due_at
+), requeue AS (
+    INSERT INTO outbox TABLE repeated
+)
+TABLE journal

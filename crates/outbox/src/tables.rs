@@ -1,0 +1,138 @@
+//! The relay's SQL statements. Each is its own transaction, so a stalled relay holds no row locks.
+
+use std::collections::BTreeSet;
+
+use tokio_postgres::Statement;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::ToSql;
+
+use crate::batch::{Batch, Cursor, REQUEST_ROWS_MAX, Results};
+use crate::database::{Connection, Database};
+use crate::error::Error;
+use crate::row::Row;
+
+const BEGIN: &str = "UPDATE outbox_journal SET row_ids = $3, request_rows = $4, clock_offset_ms = $5
+    WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NULL";
+
+/// A session on the tables of one outbox.
+pub(crate) struct Tables {
+    connection: Connection,
+    schema: String,
+    read_first: Statement,
+    read_not_waiting: Statement,
+    read_listed: Statement,
+    begin: Statement,
+    finish: Statement,
+    now: Statement,
+}
+
+impl Tables {
+    pub async fn open(database: &Database) -> Result<Tables, Error> {
+        let (connection, schema) = (database.connect().await?, database.schema.0.clone());
+        let client = &connection.client;
+        client.batch_execute(&format!("SET search_path = \"{schema}\";\n{}", include_str!("sql/session.sql"))).await?;
+        let begin = match client.prepare(BEGIN).await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
+                return Err(Error::NotInitialized(schema));
+            }
+            result => result?,
+        };
+        let read = |condition: &str| include_str!("sql/read.sql").replace("{condition}", condition);
+        let read_first = client.prepare(&read("cardinality($1::text[]) = 0")).await?;
+        let read_not_waiting = client.prepare(&read(include_str!("sql/not_waiting.sql"))).await?;
+        let read_listed = client.prepare(&read("id = ANY($1)")).await?;
+        let finish = client.prepare(include_str!("sql/finish.sql")).await?;
+        let now = client.prepare("SELECT floor(1000 * date_part('epoch', clock_timestamp()))::bigint").await?;
+        Ok(Tables { connection, schema, read_first, read_not_waiting, read_listed, begin, finish, now })
+    }
+
+    /// Tries to become the active relay for the rest of the session.
+    pub async fn try_lock(&self) -> Result<bool, Error> {
+        let sql = "SELECT pg_try_advisory_lock(hashtext('dwell_outbox'), 'outbox'::regclass::integer)";
+        Ok(self.connection.client.query_one(sql, &[]).await?.try_get(0)?)
+    }
+
+    /// Waits until rows have been committed since the previous call.
+    pub async fn inserted(&self) {
+        self.connection.inserted.notified().await;
+    }
+
+    /// Returns PostgreSQL's time, rounded down.
+    pub async fn now_ms(&self) -> Result<i64, Error> {
+        Ok(self.connection.client.query_one(&self.now, &[]).await?.try_get(0)?)
+    }
+
+    /// Returns the age of the first row, or 0 if there is none.
+    pub async fn lag_seconds(&self) -> Result<i64, Error> {
+        let sql = "SELECT greatest(0, date_part('epoch', now()) - date_part('epoch',
+            (SELECT created_at FROM outbox ORDER BY id LIMIT 1)))";
+        Ok(self.connection.client.query_one(sql, &[]).await?.try_get::<_, f64>(0)? as i64)
+    }
+
+    /// Deletes a bounded number of the missed rows that are older than a day.
+    pub async fn prune_missed(&self) -> Result<(), Error> {
+        let sql = "DELETE FROM outbox_missed WHERE ctid = ANY(ARRAY(
+            SELECT ctid FROM outbox_missed WHERE missed_at < now() - interval '1 day' LIMIT 50000))";
+        Ok(self.connection.client.batch_execute(sql).await?)
+    }
+
+    /// Returns the cursor and the unfinished batch. An empty journal gets a new producer.
+    pub async fn journal(&self) -> Result<(Cursor, Option<Batch>), Error> {
+        let client = &self.connection.client;
+        client.batch_execute("INSERT INTO outbox_journal DEFAULT VALUES ON CONFLICT DO NOTHING").await?;
+        let entry = client.query_one("TABLE outbox_journal", &[]).await?;
+        let next_sequence = entry.try_get::<_, i64>("next_sequence")?.cast_unsigned();
+        let cursor = Cursor { producer_id: entry.try_get("producer_id")?, next_sequence };
+        let Some(ids) = entry.try_get::<_, Option<Vec<i64>>>("row_ids")? else { return Ok((cursor, None)) };
+        let rows = self.read(&self.read_listed, &ids, ids.len()).await?;
+        if rows.len() != ids.len() {
+            return Err(self.diverged(&cursor));
+        }
+        let request_rows = (entry.try_get::<_, i32>("request_rows")? as usize).clamp(1, REQUEST_ROWS_MAX);
+        Ok((cursor, Some(Batch { rows, request_rows, clock_offset_ms: entry.try_get("clock_offset_ms")? })))
+    }
+
+    /// Returns the first rows that do not wait for one of the `full` destinations.
+    pub async fn first_rows(&self, full: &BTreeSet<String>, rows_max: usize) -> Result<Vec<Row>, Error> {
+        let statement = if full.is_empty() { &self.read_first } else { &self.read_not_waiting };
+        self.read(statement, &full.iter().collect::<Vec<_>>(), rows_max).await
+    }
+
+    async fn read(&self, statement: &Statement, list: &(dyn ToSql + Sync), rows_max: usize) -> Result<Vec<Row>, Error> {
+        let rows = self.connection.client.query(statement, &[list, &(rows_max as i64)]).await?;
+        Ok(rows.iter().map(Row::decode).collect::<Result<Vec<_>, _>>()?)
+    }
+
+    /// Records a batch in the journal.
+    pub async fn begin(&self, cursor: &Cursor, batch: &Batch) -> Result<(), Error> {
+        let ids: Vec<i64> = batch.rows.iter().map(|row| row.id).collect();
+        self.update_journal(&self.begin, cursor, &[&ids, &(batch.request_rows as i32), &batch.clock_offset_ms]).await
+    }
+
+    /// Atomically removes the journal's batch and the rows in `results`.
+    pub async fn finish(&self, cursor: &Cursor, results: &Results) -> Result<(), Error> {
+        let (missed, outcomes): (Vec<i64>, Vec<String>) = results.missed.iter().cloned().unzip();
+        let (failed, errors): (Vec<i64>, Vec<String>) = results.failed.iter().cloned().unzip();
+        let next = results.next_sequence.cast_signed();
+        self.update_journal(&self.finish, cursor, &[&next, &results.applied, &missed, &outcomes, &failed, &errors])
+            .await
+    }
+
+    /// Runs a statement that takes effect only if the journal is still at `cursor`.
+    async fn update_journal(
+        &self,
+        statement: &Statement,
+        cursor: &Cursor,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> Result<(), Error> {
+        let sequence = cursor.next_sequence.cast_signed();
+        let mut parameters: Vec<&(dyn ToSql + Sync)> = vec![&cursor.producer_id, &sequence];
+        parameters.extend_from_slice(values);
+        let updated = self.connection.client.execute(statement, &parameters).await?;
+        if updated == 1 { Ok(()) } else { Err(Error::Superseded) }
+    }
+
+    pub fn diverged(&self, cursor: &Cursor) -> Error {
+        Error::Diverged { schema: self.schema.clone(), producer_id: cursor.producer_id.clone() }
+    }
+}

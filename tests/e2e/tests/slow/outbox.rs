@@ -1,0 +1,202 @@
+//! `dwell outbox` with a real PostgreSQL.
+
+mod fixture;
+
+use dwell_client::{Overflow, QueueSettings};
+use dwell_test_support::certificates::Authority;
+use rustix::process::Signal;
+
+use self::fixture::{BEGIN, FINISH, Fixture};
+
+/// Returns SQL that inserts actions on message IDs, such as `publish a, recall a`, with a delay of one hour.
+fn insert(queue: &str, rows: &str) -> String {
+    let values: Vec<_> =
+        rows.split(", ").map(|row| format!("('{}', '{queue}', '1 hour')", row.replace(' ', "', '"))).collect();
+    format!("INSERT INTO dwell.outbox (action, message_id, queue, delay) VALUES {}", values.join(", "))
+}
+
+/// Inserts a batch that replaces the message `{round - 1}` with `{round}`, and has a request that is skipped.
+fn insert_round(fixture: &mut Fixture, round: usize) {
+    fixture.sql(&insert("", "recall invalid"));
+    fixture.sql(&insert("q", &format!("recall {}, publish {round}", round - 1)));
+}
+
+async fn assert_applied_once(fixture: &mut Fixture, round: usize) {
+    fixture.until_count("dwell.outbox", 0).await;
+    assert_eq!(fixture.ids("q").await, [round.to_string()]);
+    // A recall that was applied twice would miss. Only the first round has nothing to recall.
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_missed"), ["0"]);
+    assert_eq!(fixture.sql("SELECT id FROM dwell.outbox_failed").len(), round);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn rows_apply_once_through_kills_at_each_step_and_restarts() {
+    let mut fixture = Fixture::start().await;
+    for (round, step, commits) in [(1, BEGIN, false), (2, BEGIN, true), (3, FINISH, false), (4, FINISH, true)] {
+        insert_round(&mut fixture, round);
+        fixture.relay_held_at(step).await.process.kill().await.unwrap();
+        fixture.release(commits).await;
+        fixture.drain().await;
+        assert_applied_once(&mut fixture, round).await;
+    }
+    assert_eq!(fixture.client.list_producers().await.unwrap().len(), 1, "the outcomes must never expire");
+
+    insert_round(&mut fixture, 5);
+    let relay = fixture.relay_held_at(FINISH).await;
+    fixture.cluster.kill_all().await.unwrap();
+    fixture.restart_postgres();
+    relay.until_metric("dwell_outbox_lag_seconds", 1).await;
+    fixture.cluster.start_all().unwrap();
+    assert_applied_once(&mut fixture, 5).await;
+    relay.until_metric("dwell_outbox_rows_total{outcome=\"applied\"}", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_frozen_relay_repeats_nothing_and_takes_over_later() {
+    let mut fixture = Fixture::start().await;
+    insert_round(&mut fixture, 1);
+    let frozen = fixture.relay_held_at(BEGIN).await;
+    frozen.signal(Signal::STOP);
+    fixture.release(true).await;
+    let other = fixture.relay();
+    insert_round(&mut fixture, 2);
+    assert_applied_once(&mut fixture, 2).await;
+
+    frozen.signal(Signal::CONT);
+    frozen.until_metric("dwell_outbox_errors_total", 1).await;
+    drop(other);
+    insert_round(&mut fixture, 3);
+    assert_applied_once(&mut fixture, 3).await;
+    frozen.until_metric("dwell_outbox_active", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_recall_follows_a_publish_that_commits_late_or_waits_for_room() {
+    let mut fixture = Fixture::start().await;
+    let _relay = fixture.relay();
+    let mut slow = fixture.postgres.session().unwrap();
+    slow.run(&format!("BEGIN; {}", insert("q", "publish late, publish kept"))).unwrap();
+    fixture.sql(&insert("q", "recall late, publish a, recall a, recall b, publish b, publish c, recall c, publish c"));
+    fixture.until_count("dwell.outbox", 0).await;
+    slow.run("COMMIT").unwrap();
+    fixture.until_count("dwell.outbox", 0).await;
+    assert_eq!(fixture.ids("q").await, ["b", "c", "kept"]);
+
+    let settings = QueueSettings::default().messages_max(1).overflow(Overflow::Reject);
+    fixture.client.declare_queue("small", settings).await.unwrap();
+    fixture.sql(&insert("small", "publish first, publish second, recall second, publish third"));
+    fixture.sql(&insert("q", "recall kept, publish other"));
+    fixture.until_count("dwell.outbox", 3).await;
+    assert_eq!(fixture.ids("q").await, ["b", "c", "other"]);
+    fixture.sql(&insert("small", "recall first"));
+    fixture.until_count("dwell.outbox", 0).await;
+    assert_eq!(fixture.ids("small").await, ["third"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn invalid_rows_are_set_aside_and_the_others_keep_their_order() {
+    let mut fixture = Fixture::start().await;
+    let cases = [
+        ("queue", "'missing'", "missing"),
+        ("exchange", "'absent'", "absent"),
+        ("body", "'x'", "needs either"),
+        ("queue, action", "'q', 'cancel'", "`action`"),
+        ("queue, action", "'q', 'recall'", "`message_id`"),
+        ("queue, action, message_id", "'q', 'reschedule', 'x'", "needs `delay`"),
+        ("queue, action, message_id", "'missing', 'recall', 'y'", "missing"),
+        ("queue, delay, due_at", "'q', '1s', now()", "both"),
+        ("queue, due_at", "'q', 'infinity'", "due_at"),
+        ("queue, delay", "'q', '1000000 years'", "due_at"),
+        ("queue, headers", "'q', '[1]'", "`headers`"),
+        ("queue, priority", "'q', -1", "`priority`"),
+        ("queue, on_conflict", "'q', 'merge'", "`on_conflict`"),
+        ("queue, message_id", "'q', repeat('x', 256)", "message_id"),
+        ("queue, body", "'q', convert_to(repeat('x', 33 << 20), 'UTF8')", "32 MiB"),
+    ];
+    let valid: Vec<String> = (0..cases.len()).map(|index| index.to_string()).collect();
+    for ((columns, values, _), id) in cases.iter().zip(&valid) {
+        fixture.sql(&format!("INSERT INTO dwell.outbox ({columns}) VALUES ({values})"));
+        fixture.sql(&insert("q", &format!("publish {id}")));
+    }
+    fixture.drain().await;
+    let errors = fixture.sql("SELECT error FROM dwell.outbox_failed ORDER BY id");
+    assert_eq!(errors.len(), cases.len(), "{errors:#?}");
+    for (error, (_, values, expected)) in errors.iter().zip(cases) {
+        assert!(error.contains(expected), "{values}: {error}");
+    }
+    let mut stored = fixture.scheduled("q").await;
+    stored.sort_by_key(|it| it.handle.as_ref().unwrap().sequence);
+    assert_eq!(stored.into_iter().map(|it| it.message.unwrap().message_id).collect::<Vec<_>>(), valid);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_delay_counts_from_the_insert_although_the_clocks_differ() {
+    const HOUR_MS: i64 = 3_600_000;
+    let mut fixture = Fixture::start().await;
+    let clock = fixture.client.leader_status().await.unwrap().clock.unwrap();
+    let now_ms = clock.cluster_time_us() / 1000 + 24 * HOUR_MS;
+    fixture.client.set_cluster_time(Some(now_ms), &clock).await.unwrap();
+    fixture.sql(
+        r#"INSERT INTO dwell.outbox (created_at, delay, queue, body, headers, content_type, group_key)
+        VALUES (now() - interval '2 hours', '3 hours', 'q', 'hello', '{"customer": 42}', 'text/plain', 'g')"#,
+    );
+    fixture.drain().await;
+    let stored = fixture.scheduled("q").await.remove(0);
+    // Cluster time runs slowly while it is ahead of the node's clock, so the comparison is rounded.
+    assert_eq!((stored.due_at_ms - now_ms + HOUR_MS / 2) / HOUR_MS, 1, "{stored:?}");
+    let message = stored.message.unwrap();
+    assert_eq!(message.body, "hello");
+    assert_eq!([&message.headers["customer"], &message.content_type, &stored.group], ["42", "text/plain", "g"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn the_relay_stops_if_either_system_has_lost_its_progress() {
+    const REMEDY: &str = "DELETE FROM dwell.outbox_journal";
+    let mut fixture = Fixture::start().await;
+    fixture.sql(&insert("q", "publish same"));
+    fixture.drain().await;
+    for is_dwell_behind in [true, false] {
+        if is_dwell_behind {
+            let producer = fixture.sql("SELECT producer_id FROM dwell.outbox_journal").remove(0);
+            fixture.client.delete_producer(producer, None).await.unwrap();
+        } else {
+            fixture.sql("UPDATE dwell.outbox_journal SET next_sequence = next_sequence - 1");
+        }
+        fixture.sql(&insert("q", "publish same"));
+        let error = fixture.run(&["--until-empty"]).await.unwrap_err();
+        assert!(error.contains(REMEDY), "{error}");
+        fixture.sql(REMEDY);
+        fixture.drain().await;
+    }
+    assert_eq!(fixture.ids("q").await, ["same"; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn tls_verifies_the_database() {
+    let mut fixture = Fixture::start().await;
+    fixture.sql(&insert("q", "publish a"));
+    let (authority, directory) = (Authority::new().unwrap(), tempfile::tempdir().unwrap());
+    let files = authority.sign(&[&authority], 2099, directory.path()).unwrap();
+    let (certificate, key) = files.identity.unwrap();
+    fixture.postgres.require_tls(&certificate, &key).unwrap();
+
+    let url = format!("{}?sslmode=require", fixture.postgres.url());
+    let error = fixture.run(&["--until-empty", "--database-url", &url]).await.unwrap_err();
+    assert!(error.contains("certificate") && !error.contains("secret"), "{error}");
+    fixture.run(&["--until-empty", "--database-ca", files.authority.unwrap().to_str().unwrap()]).await.unwrap();
+    assert_eq!(fixture.ids("q").await, ["a"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn guide_examples_work() {
+    let postgres = dwell_test_postgres::Postgres::start().unwrap();
+    crate::docs::check_page_with("docs/guides/outbox.md", &[("DWELL_OUTBOX_DATABASE_URL", &postgres.url())]).await;
+}
