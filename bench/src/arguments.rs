@@ -12,6 +12,7 @@ use crate::backup::BackupArguments;
 use crate::console::ConsoleArguments;
 use crate::import::ImportArguments;
 use crate::namespaces::NamespaceArguments;
+use crate::outbox::OutboxArguments;
 use crate::systems::{NODES, Programs};
 use crate::workloads::{Contestant, Group, parse_count};
 
@@ -45,6 +46,8 @@ pub enum Command {
     Console(ConsoleArguments),
     /// Compare `dwell import messages` with `dwell bench` on one node
     Import(ImportArguments),
+    /// Compare the rate of the outbox relay with that of PostgreSQL's inserts
+    Outbox(OutboxArguments),
     /// Benchmark backups to S3: the cost of the archive, the speed of replay, and the size of a second backup
     Backup(BackupArguments),
     /// Generate tables and plots from earlier results

@@ -12,6 +12,7 @@ mod report;
 mod attacks;
 mod namespaces;
 mod console;
+mod outbox;
 mod backup;
 mod import;
 mod arguments;
@@ -61,6 +62,7 @@ async fn run(command: Command, dwell: Option<&Path>) -> anyhow::Result<()> {
         Command::Namespaces(arguments) => namespaces::run(&arguments, &dwell()?).await,
         Command::Console(arguments) => console::run(&arguments, &dwell()?).await,
         Command::Import(arguments) => import::run(&arguments, &dwell()?).await,
+        Command::Outbox(arguments) => outbox::run(&arguments, &dwell()?).await,
         Command::Backup(arguments) => backup::run(&arguments, &dwell()?).await,
         Command::Report(arguments) => report::write(&arguments.output),
         Command::Load => load::serve().await,
