@@ -58,6 +58,7 @@ metadata:
 """
 
 API_WITH_INGRESS = {"exposed": True, "ingress": {"enabled": True, "host": "dwell.example.com"}}
+OUTBOX = {"enabled": True, "databaseSecret": {"name": "x"}}
 # Invalid Helm values, each paired with text that the resulting error message must contain.
 REFUSED = [
     ({"replicaCount": 0}, "replicaCount"),
@@ -105,6 +106,10 @@ REFUSED = [
     ({"config": {"snapshot_log_entries": 5}}, "snapshot_log_entries"),
     ({"tls": {"existingSecret": "x", "extraNames": ["dwell.example.com"]}}, "tls.extraNames"),
     ({"tls": {"clientUsers": ["Not a name"]}}, "clientUsers"),
+    ({"config": {"push_allow": ["public"]}}, "push_allow"),
+    ({"outbox": {"enabled": True}}, "outbox.databaseSecret.name"),
+    ({"outbox": OUTBOX, "tls": {"existingSecret": "x"}}, "outbox.passwordSecret"),
+    ({"outbox": {**OUTBOX, "passwordSecret": "x"}, "tls": {"existingSecret": "x"}}, "require client certificates"),
     ({"backup": {"keep": 0}}, "keep"),
     ({"backup": {"url": "bucket/path"}}, "url"),
     ({"archive": {"url": "s3://user:password@bucket/path"}}, "url"),
@@ -183,7 +188,7 @@ def pods(document):
     match document["kind"]:
         case "Pod":
             yield document
-        case "StatefulSet" | "Job":
+        case "StatefulSet" | "Deployment" | "Job":
             yield document["spec"]["template"]
         case "CronJob":
             yield document["spec"]["jobTemplate"]["spec"]["template"]
@@ -233,7 +238,8 @@ def check_pod(pod, findings, where):
         names = [variable["name"] for variable in container.get("env", [])]
         # Server-side apply rejects duplicate variables.
         findings.expect(len(names) == len(set(names)), f"{where} has duplicate environment variables: {names}")
-        findings.expect(not {"DWELL_PASSWORD", "DWELL_PASSWORD_FILE"} & set(names), f"{where} depends on a password")
+        has_password = {"DWELL_PASSWORD", "DWELL_PASSWORD_FILE"} & set(names)
+        findings.expect(component(pod) == "outbox" or not has_password, f"{where} depends on a password")
 
 
 def seconds(duration):
@@ -267,6 +273,8 @@ def check_server(documents_of_case, findings, case):
     job_labels = [pod["metadata"]["labels"] for document in documents_of_case for pod in pods(document)
                   if document is not server]
     for document in documents_of_case:
+        if component(document) == "outbox":
+            continue
         selector = None
         if document["kind"] == "Service":
             selector = document["spec"]["selector"]
@@ -468,6 +476,36 @@ def check_repository(documents_of_case, findings):
                     "the network policy blocks the object store")
 
 
+def check_push(cases, findings):
+    """Check that the servers can reach push destinations only if some are allowed."""
+    for case, allowed in [("integrations", ["*.example.com"]), ("default", None)]:
+        findings.expect(settings(stateful_set(cases[case])).get("push_allow") == allowed, f"{case}: wrong push_allow")
+        [policy] = [document for document in cases[case] if place(document) == "NetworkPolicy dwell"]
+        is_open = {"ports": [{"port": 443, "protocol": "TCP"}]} in policy["spec"]["egress"]
+        findings.expect(is_open == bool(allowed), f"{case}: the network policy does not follow push.allow")
+
+
+def check_outbox(cases, findings):
+    """Check that the relay has only its own credentials, reaches only what it needs, and is not counted as a node."""
+    for case, own in [("authentication", []), ("integrations", ["dwell-client-outbox"])]:
+        objects = {place(document): document["spec"] for document in cases[case] if "spec" in document}
+        pod, policy = objects["Deployment dwell-outbox"]["template"], objects["NetworkPolicy dwell-outbox"]
+        secrets = [volume["secret"] for volume in pod["spec"]["volumes"]]
+        private = [each["secretName"] for each in secrets if each.get("items") != [{"key": "ca.crt", "path": "ca.crt"}]]
+        findings.expect(private == own, f"{case}: the relay mounts the keys of {private}")
+        findings.expect("serviceAccountName" not in pod["spec"], f"{case}: the relay has a service account")
+        findings.expect(policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items(),
+                        f"{case}: no network policy selects the relay")
+        ports = {port["port"] for rule in policy["egress"] for port in rule["ports"]}
+        findings.expect(ports == {53, 5432, 7600}, f"{case}: the relay can reach the ports {ports}")
+    issuers = {each["kind"] for each in cases["integrations"]
+               if component(each) == "prepare" and "dwell-client-outbox" in json.dumps(each)}
+    findings.expect(issuers == {"Job", "Role"}, "the prepare Job cannot issue the relay's certificate")
+    [monitor] = [each for each in cases["integrations"] if place(each) == "ServiceMonitor dwell-outbox"]
+    job = {"targetLabel": "job", "replacement": "dwell-outbox"}
+    findings.expect(job in monitor["spec"]["endpoints"][0]["relabelings"], "the relay has the wrong job name")
+
+
 def check_compose(findings):
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     findings.expect(len(services) == 3, f"compose.yaml has {len(services)} nodes, expected 3")
@@ -532,6 +570,8 @@ def check():
     check_api_hidden(findings)
     check_api_exposed(cases, findings)
     check_repository(cases["restore"], findings)
+    check_push(cases, findings)
+    check_outbox(cases, findings)
     check_readme(findings)
     check_compose(findings)
     findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is stale; run `make -C deploy manifests`")

@@ -47,6 +47,36 @@ api:
     # annotations that ingress-nginx needs.
     annotations: {}
 
+push:
+  # The destinations that push queues may use: `public`, host names such as `*.example.com`, and CIDR ranges. An empty
+  # list disables HTTP push. See also `networkPolicy.push`.
+  allow: []
+
+# A Deployment that relays a PostgreSQL outbox. See docs/operations/kubernetes.md.
+outbox:
+  enabled: false
+  # One relay works, and the others stand by.
+  replicas: 1
+  # The Secret with the PostgreSQL connection URL.
+  databaseSecret:
+    name: ""
+    key: url
+  # A Secret whose `ca.crt` verifies PostgreSQL, if that has a private CA.
+  databaseCaSecret: ""
+  schema: dwell
+  # The Dwell namespace and user. If the chart generates the certificates, it issues one for this user.
+  namespace: default
+  user: outbox
+  # Otherwise, name a Secret with the relay's own tls.crt, tls.key and ca.crt, or one with the user's `password`.
+  tlsSecret: ""
+  passwordSecret: ""
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+    limits:
+      memory: 512Mi
+
 # Node settings, such as `snapshot_log_entries: 50000`. See docs/reference/configuration.md.
 config: {}
 # Additional environment variables for the servers and the prepare and backup Jobs, such as RUST_LOG.
@@ -222,6 +252,14 @@ networkPolicy:
   # The object store of `archive.url` and `restore.url`. An empty list of peers allows any destination on these ports.
   objectStore:
     ports: [443]
+    peers: []
+  # The destinations of `push.allow`. An empty list of peers allows any destination on these ports.
+  push:
+    ports: [443]
+    peers: []
+  # The PostgreSQL server of `outbox`. An empty list of peers allows any destination on these ports.
+  database:
+    ports: [5432]
     peers: []
   # The Kubernetes API server, as listed by `kubectl --namespace default get endpointslice kubernetes`.
   apiServer:

@@ -10,3 +10,10 @@ authentication:
     configMap: identity-provider
     issuer: https://login.example
     audience: dwell
+config:
+  client_tls_certificate_required: false
+outbox:
+  enabled: true
+  databaseSecret:
+    name: shop-database
+  passwordSecret: outbox-password

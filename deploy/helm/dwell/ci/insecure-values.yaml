@@ -6,3 +6,7 @@ authentication:
   enabled: false
 networkPolicy:
   enabled: false
+outbox:
+  enabled: true
+  databaseSecret:
+    name: shop-database

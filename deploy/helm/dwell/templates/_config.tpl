@@ -43,6 +43,9 @@
     {{- end -}}
   {{- end -}}
 {{- end -}}
+{{- with .Values.push.allow -}}
+  {{- $_ := set $settings "push_allow" . -}}
+{{- end -}}
 {{- with .Values.archive.url -}}
   {{- $_ := set $settings "archive_url" . -}}
   {{- with include "dwell.repositoryKeyFile" $ -}}

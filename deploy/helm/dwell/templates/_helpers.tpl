@@ -96,3 +96,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $timeout := .Values.config.shutdown_timeout_ms | default 10000 -}}
 {{- add .Values.lifecycle.withdrawalSeconds 20 (div (int $timeout) 1000) -}}
 {{- end -}}
+
+{{/* A NetworkPolicy egress rule for a value with `ports` and `peers`. */}}
+{{- define "dwell.egress" -}}
+- ports:
+    {{- range .ports }}
+    - port: {{ . }}
+      protocol: TCP
+    {{- end }}
+  {{- with .peers }}
+  to:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+{{- end -}}

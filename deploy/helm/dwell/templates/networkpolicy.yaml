@@ -58,38 +58,14 @@ spec:
         - port: 53
           protocol: TCP
     # Allow access to the Kubernetes API server.
-    - ports:
-        {{- range .Values.networkPolicy.apiServer.ports }}
-        - port: {{ . }}
-          protocol: TCP
-        {{- end }}
-      {{- with .Values.networkPolicy.apiServer.peers }}
-      to:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+    {{- include "dwell.egress" .Values.networkPolicy.apiServer | nindent 4 }}
     {{- if .Values.authentication.oidc.issuer }}
     # Allow access to the identity provider.
-    - ports:
-        {{- range .Values.networkPolicy.identityProvider.ports }}
-        - port: {{ . }}
-          protocol: TCP
-        {{- end }}
-      {{- with .Values.networkPolicy.identityProvider.peers }}
-      to:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+    {{- include "dwell.egress" .Values.networkPolicy.identityProvider | nindent 4 }}
     {{- end }}
     {{- if or .Values.archive.url (.Values.restore).url }}
     # Allow access to the object store.
-    - ports:
-        {{- range .Values.networkPolicy.objectStore.ports }}
-        - port: {{ . }}
-          protocol: TCP
-        {{- end }}
-      {{- with .Values.networkPolicy.objectStore.peers }}
-      to:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+    {{- include "dwell.egress" .Values.networkPolicy.objectStore | nindent 4 }}
     {{- if .Values.repository.workloadIdentity }}
     # Allow access to the link-local services from which GKE and EKS Pod Identity issue credentials.
     - ports:
@@ -101,6 +77,10 @@ spec:
         - ipBlock:
             cidr: 169.254.0.0/16
     {{- end }}
+    {{- end }}
+    {{- if .Values.push.allow }}
+    # Allow requests to the endpoints of push queues.
+    {{- include "dwell.egress" .Values.networkPolicy.push | nindent 4 }}
     {{- end }}
     {{- with .Values.networkPolicy.collectors }}
     # Allow trace export to the collector on any port.

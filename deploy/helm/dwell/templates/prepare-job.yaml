@@ -55,7 +55,7 @@ template:
           {{- range include "dwell.extraCertificateNames" . | fromJsonArray }}
           - {{ printf "--tls-name=%s" . | quote }}
           {{- end }}
-          {{- range .Values.tls.clientUsers }}
+          {{- range include "dwell.clientUsers" . | fromJsonArray }}
           - --client-certificate={{ . }}={{ $name }}-client-{{ . }}
           {{- end }}
           {{- end }}

@@ -17,7 +17,7 @@ annotations:
 {{- end -}}
 {{- if include "dwell.makesCertificate" . -}}
   {{- $secrets = concat $secrets (list (include "dwell.caSecret" .) (include "dwell.tlsSecret" .)) -}}
-  {{- range .Values.tls.clientUsers -}}
+  {{- range include "dwell.clientUsers" . | fromJsonArray -}}
     {{- $secrets = append $secrets (printf "%s-client-%s" $name .) -}}
   {{- end -}}
 {{- end -}}

@@ -1,8 +1,15 @@
 {{- if .Values.metrics.serviceMonitor.enabled }}
+{{- $suffixes := dict "peers" "" }}
+{{- if .Values.outbox.enabled }}
+{{- $_ := set $suffixes "outbox" "-outbox" }}
+{{- end }}
+{{- range $component, $suffix := $suffixes }}
+{{- with $ }}
+---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "dwell.fullname" . }}
+  name: {{ include "dwell.fullname" . }}{{ $suffix }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "dwell.labels" . | nindent 4 }}
@@ -14,7 +21,7 @@ spec:
   selector:
     matchLabels:
       {{- include "dwell.selector" . | nindent 6 }}
-      app.kubernetes.io/component: peers
+      app.kubernetes.io/component: {{ $component }}
   namespaceSelector:
     matchNames: [{{ .Release.Namespace }}]
   endpoints:
@@ -29,7 +36,9 @@ spec:
           targetLabel: instance
         # The alerts expect this job name, and group nodes by the `cluster` label.
         - targetLabel: job
-          replacement: dwell
+          replacement: dwell{{ $suffix }}
         - targetLabel: cluster
           replacement: {{ printf "%s/%s" .Release.Namespace (include "dwell.fullname" .) }}
+{{- end }}
+{{- end }}
 {{- end }}

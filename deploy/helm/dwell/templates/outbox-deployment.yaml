@@ -1,0 +1,102 @@
+{{- if .Values.outbox.enabled }}
+{{- include "dwell.checkOutbox" . }}
+{{- $outbox := .Values.outbox }}
+{{- $certificate := include "dwell.outboxTlsSecret" . }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "dwell.outboxMetadata" . | nindent 2 }}
+spec:
+  replicas: {{ $outbox.replicas }}
+  selector:
+    matchLabels:
+      {{- include "dwell.outboxSelector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "dwell.outboxSelector" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      # Whoever can insert a row acts as the relay, so it has neither the servers' account nor their key.
+      automountServiceAccountToken: false
+      {{- include "dwell.pod" . | nindent 6 }}
+      containers:
+        - name: outbox
+          {{- include "dwell.container" . | nindent 10 }}
+          args:
+            - outbox
+            - --log-format=json
+          env:
+            - name: DWELL_SERVER
+              value: {{ include "dwell.serviceHost" . }}:7600
+            - name: DWELL_NAMESPACE
+              value: {{ $outbox.namespace | quote }}
+            {{- if $certificate }}
+            {{- include "dwell.tlsEnv" . | trim | nindent 12 }}
+            {{- else if .Values.tls.enabled }}
+            - name: DWELL_TLS_CA
+              value: /etc/dwell/tls/ca.crt
+            {{- end }}
+            {{- with $outbox.passwordSecret }}
+            - name: DWELL_USER
+              value: {{ $outbox.user | quote }}
+            - name: DWELL_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: {{ . | quote }}
+                  key: password
+            {{- end }}
+            - name: DWELL_OUTBOX_DATABASE_URL
+              valueFrom:
+                secretKeyRef:
+                  {{- toYaml $outbox.databaseSecret | nindent 18 }}
+            {{- if $outbox.databaseCaSecret }}
+            - name: DWELL_OUTBOX_DATABASE_CA
+              value: /etc/dwell/database/ca.crt
+            {{- end }}
+            - name: DWELL_OUTBOX_SCHEMA
+              value: {{ $outbox.schema | quote }}
+            - name: DWELL_OUTBOX_METRICS_LISTEN
+              value: {{ printf "%s:7690" .Values.listenAddress | quote }}
+          ports:
+            - name: http
+              containerPort: 7690
+          {{- range list "readinessProbe" "livenessProbe" }}
+          {{ . }}:
+            httpGet:
+              path: /healthz
+              port: http
+            timeoutSeconds: 5
+          {{- end }}
+          resources:
+            {{- toYaml $outbox.resources | nindent 12 }}
+      {{- if or .Values.tls.enabled $outbox.databaseCaSecret }}
+          volumeMounts:
+            {{- include "dwell.tlsMount" . | trim | nindent 12 }}
+            {{- if $outbox.databaseCaSecret }}
+            - name: database
+              mountPath: /etc/dwell/database
+              readOnly: true
+            {{- end }}
+      volumes:
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret:
+            defaultMode: 0440
+            {{- if $certificate }}
+            secretName: {{ $certificate | quote }}
+            {{- else }}
+            secretName: {{ include "dwell.tlsSecret" . }}
+            items: [{key: ca.crt, path: ca.crt}]
+            {{- end }}
+        {{- end }}
+        {{- with $outbox.databaseCaSecret }}
+        - name: database
+          secret:
+            secretName: {{ . | quote }}
+            items: [{key: ca.crt, path: ca.crt}]
+        {{- end }}
+      {{- end }}
+{{- end }}
