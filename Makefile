@@ -56,7 +56,7 @@ fix: setup ## format, and apply Clippy's suggestions
 	cargo fmt --all
 
 reference: server ## regenerate the CLI, configuration, metrics and API reference from the code
-	UPDATE_DOCS=1 $(CARGO) test $(EVERYTHING) --tests reference_is_up_to_date
+	UPDATE_DOCS=1 $(CARGO) test $(EVERYTHING) --tests reference_is_up_to_date -- --include-ignored
 
 book: setup-book ## build docs/ as a website in target/book
 	mdbook build docs --dest-dir $(TARGET)/book

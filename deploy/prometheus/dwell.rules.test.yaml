@@ -1427,3 +1427,66 @@ tests:
         exp_samples:
           - labels: ALERTS{alertname="DwellErasureOverdue", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
+
+  - interval: 1m
+    input_series:
+      - series: 'dwell_push_attempts_total{job="dwell", cluster="fires", instance="1", outcome="timeout"}'
+        values: 0+2x30
+      - series: 'dwell_push_attempts_total{job="dwell", cluster="holds", instance="1", outcome="timeout"}'
+        values: 0+2x30
+      - series: 'dwell_push_attempts_total{job="dwell", cluster="holds", instance="1", outcome="delivered"}'
+        values: 0+20x30
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellPushFails", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellPushFails", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+            value: 1
+
+  - interval: 1m
+    input_series:
+      - series: 'dwell_outbox_active{job="dwell-outbox", cluster="lags", instance="1"}'
+        values: 1+0x10
+      - series: 'dwell_outbox_lag_seconds{job="dwell-outbox", cluster="lags", instance="1"}'
+        values: 0+60x10
+      - series: 'dwell_outbox_active{job="dwell-outbox", cluster="inactive", instance="1"}'
+        values: 0+0x10
+      - series: 'up{job="dwell-outbox", cluster="down", instance="1"}'
+        values: 0+0x10
+      - series: 'dwell_outbox_active{job="dwell-outbox", cluster="holds", instance="1"}'
+        values: 1+0x10
+      - series: 'dwell_outbox_lag_seconds{job="dwell-outbox", cluster="holds", instance="1"}'
+        values: 1+0x10
+      - series: 'dwell_outbox_active{job="dwell-outbox", cluster="holds", instance="2"}'
+        values: 0+0x10
+      - series: 'dwell_outbox_lag_seconds{job="dwell-outbox", cluster="holds", instance="2"}'
+        values: 90+0x10
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellOutboxStalled", alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellOutboxStalled", alertstate="firing", cluster="lags", job="dwell-outbox", severity="critical"}
+            value: 1
+          - labels: ALERTS{alertname="DwellOutboxStalled", alertstate="firing", cluster="inactive", job="dwell-outbox", severity="critical"}
+            value: 1
+          - labels: ALERTS{alertname="DwellOutboxStalled", alertstate="firing", cluster="down", job="dwell-outbox", severity="critical"}
+            value: 1
+
+  - interval: 1m
+    input_series:
+      - series: 'dwell_outbox_rows_total{job="dwell-outbox", cluster="fires", instance="1", outcome="failed"}'
+        values: 0+0x60 1+0x5
+      - series: 'dwell_outbox_rows_total{job="dwell-outbox", cluster="new", instance="1", outcome="failed"}'
+        values: _x60 1+0x5
+      - series: 'dwell_outbox_rows_total{job="dwell-outbox", cluster="holds", instance="1", outcome="failed"}'
+        values: 1+0x65
+      - series: 'dwell_outbox_rows_total{job="dwell-outbox", cluster="holds", instance="1", outcome="applied"}'
+        values: 0+9x65
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellOutboxRowsFailed", alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellOutboxRowsFailed", alertstate="firing", cluster="fires", job="dwell-outbox", severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="DwellOutboxRowsFailed", alertstate="firing", cluster="new", job="dwell-outbox", severity="warning"}
+            value: 1

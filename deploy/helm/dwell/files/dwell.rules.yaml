@@ -2,7 +2,8 @@
 # docs/operations/runbooks.md for the runbooks. `make -C deploy test` tests the rules.
 #
 # All nodes of a cluster must share the `job` label, and the `cluster` label if Prometheus monitors several clusters.
-# Only queries on `up` depend on the job name `dwell`, because nothing else identifies a node that is down.
+# Only queries on `up` depend on the job names `dwell` and `dwell-outbox`, because nothing else identifies a process
+# that is down.
 #
 # Queue counters are replicated. After a restart, a node can report lower values until it has replayed its log, which
 # `increase` would treat as a counter reset. The rules therefore take the maximum across nodes first.
@@ -849,3 +850,44 @@ groups:
           summary: Dwell node {{ $labels.instance }} is losing trace spans
           description: "{{ $value | humanize }} spans did not reach the collector in the last 15 minutes."
           runbook_url: docs/operations/runbooks.md#dwelltraceslost
+
+      - alert: DwellPushFails
+        expr: |
+          sum by (job, cluster) (increase(dwell_push_attempts_total{outcome!="delivered"}[15m])) > 5
+          and sum by (job, cluster) (increase(dwell_push_attempts_total{outcome!="delivered"}[15m]))
+          > 0.25 * sum by (job, cluster) (increase(dwell_push_attempts_total[15m]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell's push requests are failing
+          description: "{{ $value | humanize }} attempts failed in the last 15 minutes, more than a quarter of the total."
+          runbook_url: docs/operations/runbooks.md#dwellpushfails
+
+      # A relay that is down or cannot reach PostgreSQL does not know the lag.
+      - alert: DwellOutboxStalled
+        expr: |
+          max by (job, cluster) (dwell_outbox_lag_seconds and dwell_outbox_active == 1) > 60
+          or max by (job, cluster) (dwell_outbox_active) == 0
+          or max by (job, cluster) (up{job="dwell-outbox"}) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Dwell's outbox is stalled
+          description: No relay is working, or rows wait for more than a minute.
+          runbook_url: docs/operations/runbooks.md#dwelloutboxstalled
+
+      # The second term covers rows that a new relay sets aside before its first scrape.
+      - alert: DwellOutboxRowsFailed
+        expr: |
+          sum by (job, cluster) (
+            increase(dwell_outbox_rows_total{outcome="failed"}[1h]) > 0
+            or (dwell_outbox_rows_total{outcome="failed"} unless dwell_outbox_rows_total offset 1h)
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell's outbox has set rows aside
+          description: In the last hour, {{ $value | humanize }} rows could not be applied.
+          runbook_url: docs/operations/runbooks.md#dwelloutboxrowsfailed

@@ -27,7 +27,7 @@ Every node serves these metrics at `GET /metrics` on its HTTP port, in the Prome
 The `dwell_raft_*` gauges describe the system group, which holds the `default` namespace. Proposal, apply, snapshot,
 publish, schedule firing and stream metrics are totals across the node's replicas. A metric with labels may be absent
 until its first event, and TLS metrics require TLS. Queue limits, overdue messages that await release, and individual
-schedules have no metrics.
+schedules have no metrics. Push metrics require `push_allow`, and `dwell outbox` itself serves `dwell_outbox_*`.
 ";
 
 /// Scraped metrics and the outputs of recording rules, by name.
