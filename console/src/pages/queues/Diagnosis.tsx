@@ -10,7 +10,8 @@ export function Diagnosis({ queue: { name, health, counts, totals, settings } }:
   if (status === "healthy" || (status === "waiting" && !notableCause(health))) return null;
   const messages = (state: string) => href("/messages", { queue: name, state });
   const deadLetterQueue = (!settings.dead_letter?.exchange && settings.dead_letter?.routing_key) || undefined;
-  const hasBusyLeases = counts.leased > 0 && (cause === "concurrency_limit" || cause === "slow_handlers");
+  const hasBusyLeases =
+    counts.leased > 0 && (cause === "concurrency_limit" || cause === "slow_handlers" || cause === "slow_endpoint");
   return (
     <Notice tone={statusTone(health) ?? "info"}>
       <ServerText text={health.explanation} />

@@ -12,6 +12,7 @@ import { Bindings } from "./Bindings";
 import { Consumers } from "./Consumers";
 import { Diagnosis } from "./Diagnosis";
 import { Graphs } from "./Graphs";
+import { Push } from "./Push";
 import { QueueActions } from "./QueueActions";
 import { describeLimits, lateness, QueueStatus } from "./summary";
 
@@ -34,6 +35,7 @@ export function QueuePage({ name }: { name: string }) {
               <Notice tone="info">A message waits for an idle consumer after a crash.</Notice>
             )}
             <Depth queue={queue} />
+            <Push queue={queue} />
             <Graphs queue={name} />
             <Consumers queue={queue} />
             <Bindings queue={name} />

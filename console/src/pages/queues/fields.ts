@@ -9,7 +9,10 @@ type Leaves<T, Prefix extends string = ""> = {
     : { path: `${Prefix}${Name}`; value: NonNullable<T[Name]> };
 }[keyof T & string];
 
-export type Path = Leaves<QueueSettings>["path"];
+/** The form never sends `push`, so that an edit keeps the destination and its write-only secrets. */
+type Editable = Omit<QueueSettings, "push">;
+
+export type Path = Leaves<Editable>["path"];
 
 /** The control for a value. An enum has a label for each option. */
 type Control<Value> = [Value] extends [boolean]
@@ -126,7 +129,7 @@ export const SECTIONS: Record<string, Record<string, SettingField>> = {
   History: HISTORY,
 };
 
-type AllFields = { [Leaf in Leaves<QueueSettings> as Leaf["path"]]: SettingField<Control<Leaf["value"]>> };
+type AllFields = { [Leaf in Leaves<Editable> as Leaf["path"]]: SettingField<Control<Leaf["value"]>> };
 
 export const FIELDS: Record<string, SettingField> = {
   ...RETRIES,

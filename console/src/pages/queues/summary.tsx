@@ -10,7 +10,7 @@ export const statusTone = ({ status }: QueueHealth) => TONES[status ?? "waiting"
 
 /** Returns the cause, unless it is the brief wait for a worker that any busy queue has. */
 export const notableCause = ({ status, cause }: QueueHealth) =>
-  status === "waiting" && cause === "slow_handlers" ? null : cause;
+  status === "waiting" && (cause === "slow_handlers" || cause === "slow_endpoint") ? null : cause;
 
 function statusLabel(health: QueueHealth): string {
   const cause = notableCause(health);
@@ -23,6 +23,7 @@ export function QueueStatus({ queue: { health, settings, warnings } }: { queue: 
     <span>
       <Badge tone={statusTone(health)}>{statusLabel(health)}</Badge>{" "}
       {settings.paused && health.status === "failing" && <Badge tone="warning">Paused</Badge>}{" "}
+      {settings.push && <Badge tone="info">Push</Badge>}{" "}
       {warnings.length > 0 && <Badge tone="danger">{plural(warnings.length, "warning")}</Badge>}
     </span>
   );
