@@ -113,3 +113,40 @@ func RecordHistory(enabled bool) QueueSetting {
 		}
 	}}
 }
+
+// PushSettings describes the HTTP endpoint of a queue.
+type PushSettings struct {
+	URL           string        // must be permitted by the server's push_allow setting
+	Concurrency   uint32        // requests in progress, at most 1,000; defaults to 16
+	Timeout       time.Duration // for each request, from 100 ms to 30 minutes; defaults to 30 seconds
+	Format        pb.PushFormat // defaults to [PushFormatEnvelope] with a secret, and [PushFormatRaw] without
+	RetryAfterMax time.Duration // the limit on Retry-After, at most 7 days; defaults to 1 hour
+
+	// Secret signs the requests. It is "whsec_" followed by 24 to 64 bytes in base64, and cannot be read back. If it is
+	// empty, the queue keeps its secret. Declare applies it only to a new queue or with a higher [Version].
+	Secret string
+	// KeepPreviousSecret makes the replaced secret sign too. Set it to start a rotation, and clear it to end one.
+	KeepPreviousSecret bool
+}
+
+// String returns the URL, so that printing the settings does not reveal the secret.
+func (p PushSettings) String() string { return p.URL }
+
+// The formats of a push request's body.
+const (
+	PushFormatRaw      = pb.PushFormat_PUSH_FORMAT_RAW      // The message's body, unchanged.
+	PushFormatEnvelope = pb.PushFormat_PUSH_FORMAT_ENVELOPE // A JSON object that contains the message.
+)
+
+// Push makes the cluster post each due message to a URL. A 2xx response acknowledges the message, and any other result
+// is a failed attempt. It requires read permission on the queue. The zero value stops pushing and deletes the secrets.
+func Push(p PushSettings) QueueSetting {
+	return QueueSetting{"push", func(d *declaration) {
+		if d.Settings.Push = nil; p != (PushSettings{}) {
+			d.Settings.Push = &pb.PushSettings{
+				Url: p.URL, Concurrency: p.Concurrency, TimeoutMs: millis(p.Timeout), Format: p.Format,
+				RetryAfterMaxMs: millis(p.RetryAfterMax), Secret: p.Secret, KeepPreviousSecret: p.KeepPreviousSecret,
+			}
+		}
+	}}
+}

@@ -1,7 +1,9 @@
 package dwell_test
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"dwell.example/dwell"
 )
@@ -19,4 +21,14 @@ func TestHighestDeclaredVersionApplies(t *testing.T) {
 	wantError(t, jobs.Declare(ctx, dwell.PriorityMax(3), dwell.Version(2)), dwell.ErrFailedPrecondition, "PriorityMax")
 	wantError(t, jobs.Update(ctx, dwell.PriorityMax(3)), dwell.ErrFailedPrecondition, "PriorityMax")
 	wantError(t, jobs.Update(ctx, dwell.Version(2)), dwell.ErrInvalidArgument, "Version")
+}
+
+func TestPushIsSetAndRemoved(t *testing.T) {
+	push := dwell.PushSettings{URL: "http://127.0.0.1/hooks", Timeout: time.Second, Secret: "whsec_" + strings.Repeat("A", 32)}
+	ctx, _, hooks := setup(t, dwell.Push(push))
+	details := must(hooks.Describe(ctx)).Details
+	equal(t, details.Settings.Push.TimeoutMs, 1000)
+	equal(t, details.PushSigned, true)
+	check(t, hooks.Update(ctx, dwell.Push(dwell.PushSettings{})))
+	equal(t, must(hooks.Describe(ctx)).Details.Settings.Push, nil)
 }

@@ -65,6 +65,8 @@ const (
 	ErrorReason_ERROR_REASON_NODE_NOT_FOUND ErrorReason = 5008
 	// The health or reflection service does not know the requested name.
 	ErrorReason_ERROR_REASON_SERVICE_NOT_FOUND ErrorReason = 5009
+	// The user has no durable producer with this ID.
+	ErrorReason_ERROR_REASON_PRODUCER_NOT_FOUND ErrorReason = 5010
 	// The queue was declared with the same version and other settings. Declare it with a higher version to update it.
 	// Metadata: `queue`, `field`, `current`, `requested`, and the queue's `version`.
 	ErrorReason_ERROR_REASON_QUEUE_CONFLICT ErrorReason = 6001
@@ -141,6 +143,8 @@ const (
 	ErrorReason_ERROR_REASON_LOG_INDEX_UNAVAILABLE ErrorReason = 9022
 	// The backup cannot be restored into this cluster.
 	ErrorReason_ERROR_REASON_BACKUP_INCOMPATIBLE ErrorReason = 9023
+	// The producer's position is not the request's `previous_position`.
+	ErrorReason_ERROR_REASON_POSITION_MISMATCH ErrorReason = 9024
 	// Another stream attached with the same consumer ID.
 	ErrorReason_ERROR_REASON_CONSUMER_DISPLACED ErrorReason = 10001
 	// Another change is in progress or came first. Read the current state, and repeat the change.
@@ -184,6 +188,7 @@ var (
 		5007:  "ERROR_REASON_MESSAGE_NOT_FOUND",
 		5008:  "ERROR_REASON_NODE_NOT_FOUND",
 		5009:  "ERROR_REASON_SERVICE_NOT_FOUND",
+		5010:  "ERROR_REASON_PRODUCER_NOT_FOUND",
 		6001:  "ERROR_REASON_QUEUE_CONFLICT",
 		6002:  "ERROR_REASON_EXCHANGE_CONFLICT",
 		6003:  "ERROR_REASON_SCHEDULE_CONFLICT",
@@ -220,6 +225,7 @@ var (
 		9021:  "ERROR_REASON_TIME_ZONES_REFUSED",
 		9022:  "ERROR_REASON_LOG_INDEX_UNAVAILABLE",
 		9023:  "ERROR_REASON_BACKUP_INCOMPATIBLE",
+		9024:  "ERROR_REASON_POSITION_MISMATCH",
 		10001: "ERROR_REASON_CONSUMER_DISPLACED",
 		10002: "ERROR_REASON_CONCURRENT_CHANGE",
 		11001: "ERROR_REASON_REQUEST_TOO_LARGE",
@@ -248,6 +254,7 @@ var (
 		"ERROR_REASON_MESSAGE_NOT_FOUND":         5007,
 		"ERROR_REASON_NODE_NOT_FOUND":            5008,
 		"ERROR_REASON_SERVICE_NOT_FOUND":         5009,
+		"ERROR_REASON_PRODUCER_NOT_FOUND":        5010,
 		"ERROR_REASON_QUEUE_CONFLICT":            6001,
 		"ERROR_REASON_EXCHANGE_CONFLICT":         6002,
 		"ERROR_REASON_SCHEDULE_CONFLICT":         6003,
@@ -284,6 +291,7 @@ var (
 		"ERROR_REASON_TIME_ZONES_REFUSED":        9021,
 		"ERROR_REASON_LOG_INDEX_UNAVAILABLE":     9022,
 		"ERROR_REASON_BACKUP_INCOMPATIBLE":       9023,
+		"ERROR_REASON_POSITION_MISMATCH":         9024,
 		"ERROR_REASON_CONSUMER_DISPLACED":        10001,
 		"ERROR_REASON_CONCURRENT_CHANGE":         10002,
 		"ERROR_REASON_REQUEST_TOO_LARGE":         11001,
@@ -477,7 +485,7 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x83\x11\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xce\x11\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x16ERROR_REASON_CANCELLED\x10\xe9\a\x12\x1f\n" +
@@ -494,7 +502,8 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x1bERROR_REASON_USER_NOT_FOUND\x10\x8e'\x12#\n" +
 	"\x1eERROR_REASON_MESSAGE_NOT_FOUND\x10\x8f'\x12 \n" +
 	"\x1bERROR_REASON_NODE_NOT_FOUND\x10\x90'\x12#\n" +
-	"\x1eERROR_REASON_SERVICE_NOT_FOUND\x10\x91'\x12 \n" +
+	"\x1eERROR_REASON_SERVICE_NOT_FOUND\x10\x91'\x12$\n" +
+	"\x1fERROR_REASON_PRODUCER_NOT_FOUND\x10\x92'\x12 \n" +
 	"\x1bERROR_REASON_QUEUE_CONFLICT\x10\xf1.\x12#\n" +
 	"\x1eERROR_REASON_EXCHANGE_CONFLICT\x10\xf2.\x12#\n" +
 	"\x1eERROR_REASON_SCHEDULE_CONFLICT\x10\xf3.\x12$\n" +
@@ -530,7 +539,8 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x1dERROR_REASON_WRONG_CLOCK_MODE\x10\xbcF\x12$\n" +
 	"\x1fERROR_REASON_TIME_ZONES_REFUSED\x10\xbdF\x12'\n" +
 	"\"ERROR_REASON_LOG_INDEX_UNAVAILABLE\x10\xbeF\x12%\n" +
-	" ERROR_REASON_BACKUP_INCOMPATIBLE\x10\xbfF\x12$\n" +
+	" ERROR_REASON_BACKUP_INCOMPATIBLE\x10\xbfF\x12#\n" +
+	"\x1eERROR_REASON_POSITION_MISMATCH\x10\xc0F\x12$\n" +
 	"\x1fERROR_REASON_CONSUMER_DISPLACED\x10\x91N\x12#\n" +
 	"\x1eERROR_REASON_CONCURRENT_CHANGE\x10\x92N\x12#\n" +
 	"\x1eERROR_REASON_REQUEST_TOO_LARGE\x10\xf9U\x12\x1d\n" +

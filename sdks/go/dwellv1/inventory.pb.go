@@ -3149,6 +3149,238 @@ func (x *BrowseMessagesResponse) GetNextPageToken() []byte {
 	return nil
 }
 
+// Request message for `Inventory.ExportMessages`.
+type ExportMessagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the queue.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The conditions that messages must meet. `states` must be empty.
+	Filter *Filter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	// The `next_page_token` from the previous response, or empty for the first page.
+	PageToken     []byte `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportMessagesRequest) Reset() {
+	*x = ExportMessagesRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportMessagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportMessagesRequest) ProtoMessage() {}
+
+func (x *ExportMessagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportMessagesRequest.ProtoReflect.Descriptor instead.
+func (*ExportMessagesRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *ExportMessagesRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ExportMessagesRequest) GetFilter() *Filter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *ExportMessagesRequest) GetPageToken() []byte {
+	if x != nil {
+		return x.PageToken
+	}
+	return nil
+}
+
+// Response message for `Inventory.ExportMessages`.
+type ExportMessagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 2,000 messages, in no particular order. A page ends early after 2 MiB, and can be empty.
+	Messages []*ExportedMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	// The token for the next page, or empty if this is the last page. If it equals the request's token, a delayed
+	// exchange is in the middle of routing, so wait briefly before the next call.
+	NextPageToken []byte `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportMessagesResponse) Reset() {
+	*x = ExportMessagesResponse{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportMessagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportMessagesResponse) ProtoMessage() {}
+
+func (x *ExportMessagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportMessagesResponse.ProtoReflect.Descriptor instead.
+func (*ExportMessagesResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ExportMessagesResponse) GetMessages() []*ExportedMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *ExportMessagesResponse) GetNextPageToken() []byte {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return nil
+}
+
+// A stored message, prepared for publishing elsewhere.
+type ExportedMessage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The content, the current due time and the publisher's options. `dedupe_id` is set only while the queue enforces it.
+	// `additional_routing_keys` and `on_conflict` are set only in the export of a holding queue.
+	Publish *PublishMessage `protobuf:"bytes,1,opt,name=publish,proto3" json:"publish,omitempty"`
+	// The current state of the message.
+	State MessageState `protobuf:"varint,2,opt,name=state,proto3,enum=dwell.v1.MessageState" json:"state,omitempty"`
+	// The message's `Handle.sequence`.
+	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// The order among messages with the same due time.
+	Rank uint64 `protobuf:"varint,4,opt,name=rank,proto3" json:"rank,omitempty"`
+	// True if the message has been delivered, and the rest of its group waits until it ends.
+	BlocksGroup bool `protobuf:"varint,5,opt,name=blocks_group,json=blocksGroup,proto3" json:"blocks_group,omitempty"`
+	// True if a delayed exchange holds the message for the queue. Such messages precede all others.
+	Held bool `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`
+	// A number that routing preserves, or 0. A message that is not `held` is a repeat if a held message had the same
+	// `origin` or the same `sequence`.
+	Origin uint64 `protobuf:"varint,7,opt,name=origin,proto3" json:"origin,omitempty"`
+	// True if this message of a holding queue was recalled or rescheduled in only some of its destination queues.
+	// Publishing it to the exchange again would undo that.
+	PartlyRecalled bool `protobuf:"varint,8,opt,name=partly_recalled,json=partlyRecalled,proto3" json:"partly_recalled,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ExportedMessage) Reset() {
+	*x = ExportedMessage{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportedMessage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportedMessage) ProtoMessage() {}
+
+func (x *ExportedMessage) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportedMessage.ProtoReflect.Descriptor instead.
+func (*ExportedMessage) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *ExportedMessage) GetPublish() *PublishMessage {
+	if x != nil {
+		return x.Publish
+	}
+	return nil
+}
+
+func (x *ExportedMessage) GetState() MessageState {
+	if x != nil {
+		return x.State
+	}
+	return MessageState_MESSAGE_STATE_UNSPECIFIED
+}
+
+func (x *ExportedMessage) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *ExportedMessage) GetRank() uint64 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *ExportedMessage) GetBlocksGroup() bool {
+	if x != nil {
+		return x.BlocksGroup
+	}
+	return false
+}
+
+func (x *ExportedMessage) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+func (x *ExportedMessage) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *ExportedMessage) GetPartlyRecalled() bool {
+	if x != nil {
+		return x.PartlyRecalled
+	}
+	return false
+}
+
 // Request message for `Inventory.SearchMessages`.
 type SearchMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3165,7 +3397,7 @@ type SearchMessagesRequest struct {
 
 func (x *SearchMessagesRequest) Reset() {
 	*x = SearchMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3409,7 @@ func (x *SearchMessagesRequest) String() string {
 func (*SearchMessagesRequest) ProtoMessage() {}
 
 func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3422,7 @@ func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchMessagesRequest.ProtoReflect.Descriptor instead.
 func (*SearchMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SearchMessagesRequest) GetQueue() string {
@@ -3244,7 +3476,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +3488,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3269,7 +3501,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SearchProgress) GetMessages() []*StoredMessage {
@@ -3355,7 +3587,7 @@ type ForecastRequest struct {
 
 func (x *ForecastRequest) Reset() {
 	*x = ForecastRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3599,7 @@ func (x *ForecastRequest) String() string {
 func (*ForecastRequest) ProtoMessage() {}
 
 func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3612,7 @@ func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastRequest.ProtoReflect.Descriptor instead.
 func (*ForecastRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ForecastRequest) GetQueue() string {
@@ -3412,7 +3644,7 @@ type ForecastResponse struct {
 
 func (x *ForecastResponse) Reset() {
 	*x = ForecastResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3656,7 @@ func (x *ForecastResponse) String() string {
 func (*ForecastResponse) ProtoMessage() {}
 
 func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3669,7 @@ func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastResponse.ProtoReflect.Descriptor instead.
 func (*ForecastResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForecastResponse) GetCounts() *QueueCounts {
@@ -3484,7 +3716,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3728,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3741,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Due) GetHorizonMs() int64 {
@@ -3560,7 +3792,7 @@ type GetTimelineRequest struct {
 
 func (x *GetTimelineRequest) Reset() {
 	*x = GetTimelineRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3804,7 @@ func (x *GetTimelineRequest) String() string {
 func (*GetTimelineRequest) ProtoMessage() {}
 
 func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3817,7 @@ func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineRequest.ProtoReflect.Descriptor instead.
 func (*GetTimelineRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetTimelineRequest) GetQueue() string {
@@ -3650,7 +3882,7 @@ type GetTimelineResponse struct {
 
 func (x *GetTimelineResponse) Reset() {
 	*x = GetTimelineResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3662,7 +3894,7 @@ func (x *GetTimelineResponse) String() string {
 func (*GetTimelineResponse) ProtoMessage() {}
 
 func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3675,7 +3907,7 @@ func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineResponse.ProtoReflect.Descriptor instead.
 func (*GetTimelineResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetTimelineResponse) GetNowMs() int64 {
@@ -3760,7 +3992,7 @@ type TimelineBucket struct {
 
 func (x *TimelineBucket) Reset() {
 	*x = TimelineBucket{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3772,7 +4004,7 @@ func (x *TimelineBucket) String() string {
 func (*TimelineBucket) ProtoMessage() {}
 
 func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +4017,7 @@ func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineBucket.ProtoReflect.Descriptor instead.
 func (*TimelineBucket) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TimelineBucket) GetMessages() uint64 {
@@ -3836,7 +4068,7 @@ type TimelineQueue struct {
 
 func (x *TimelineQueue) Reset() {
 	*x = TimelineQueue{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +4080,7 @@ func (x *TimelineQueue) String() string {
 func (*TimelineQueue) ProtoMessage() {}
 
 func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3861,7 +4093,7 @@ func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineQueue.ProtoReflect.Descriptor instead.
 func (*TimelineQueue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TimelineQueue) GetName() string {
@@ -4109,7 +4341,24 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x06filter\x18\a \x01(\v2\x10.dwell.v1.FilterR\x06filterJ\x04\b\x01\x10\x02\"u\n" +
 	"\x16BrowseMessagesResponse\x123\n" +
 	"\bmessages\x18\x01 \x03(\v2\x17.dwell.v1.StoredMessageR\bmessages\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"m\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"v\n" +
+	"\x15ExportMessagesRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
+	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x03 \x01(\fR\tpageToken\"w\n" +
+	"\x16ExportMessagesResponse\x125\n" +
+	"\bmessages\x18\x01 \x03(\v2\x19.dwell.v1.ExportedMessageR\bmessages\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\x9b\x02\n" +
+	"\x0fExportedMessage\x122\n" +
+	"\apublish\x18\x01 \x01(\v2\x18.dwell.v1.PublishMessageR\apublish\x12,\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x12\n" +
+	"\x04rank\x18\x04 \x01(\x04R\x04rank\x12!\n" +
+	"\fblocks_group\x18\x05 \x01(\bR\vblocksGroup\x12\x12\n" +
+	"\x04held\x18\x06 \x01(\bR\x04held\x12\x16\n" +
+	"\x06origin\x18\a \x01(\x04R\x06origin\x12'\n" +
+	"\x0fpartly_recalled\x18\b \x01(\bR\x0epartlyRecalled\"m\n" +
 	"\x15SearchMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x14\n" +
@@ -4223,7 +4472,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x14CALENDAR_UNIT_MINUTE\x10\x01\x12\x16\n" +
 	"\x12CALENDAR_UNIT_HOUR\x10\x02\x12\x15\n" +
 	"\x11CALENDAR_UNIT_DAY\x10\x03\x12\x17\n" +
-	"\x13CALENDAR_UNIT_MONTH\x10\x042\xf0\t\n" +
+	"\x13CALENDAR_UNIT_MONTH\x10\x042\xc5\n" +
+	"\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
@@ -4240,7 +4490,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\rGetJobHistory\x12\x1e.dwell.v1.GetJobHistoryRequest\x1a\x1f.dwell.v1.GetJobHistoryResponse\x12Y\n" +
 	"\x10ListFinishedJobs\x12!.dwell.v1.ListFinishedJobsRequest\x1a\".dwell.v1.ListFinishedJobsResponse\x12X\n" +
 	"\x0fListErrorGroups\x12 .dwell.v1.ListErrorGroupsRequest\x1a!.dwell.v1.ListErrorGroupsResponse0\x01\x12S\n" +
-	"\x0eBrowseMessages\x12\x1f.dwell.v1.BrowseMessagesRequest\x1a .dwell.v1.BrowseMessagesResponse\x12M\n" +
+	"\x0eBrowseMessages\x12\x1f.dwell.v1.BrowseMessagesRequest\x1a .dwell.v1.BrowseMessagesResponse\x12S\n" +
+	"\x0eExportMessages\x12\x1f.dwell.v1.ExportMessagesRequest\x1a .dwell.v1.ExportMessagesResponse\x12M\n" +
 	"\x0eSearchMessages\x12\x1f.dwell.v1.SearchMessagesRequest\x1a\x18.dwell.v1.SearchProgress0\x01\x12A\n" +
 	"\bForecast\x12\x19.dwell.v1.ForecastRequest\x1a\x1a.dwell.v1.ForecastResponse\x12J\n" +
 	"\vGetTimeline\x12\x1c.dwell.v1.GetTimelineRequest\x1a\x1d.dwell.v1.GetTimelineResponseB|\n" +
@@ -4259,7 +4510,7 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
 	(HistoryGap)(0),                   // 1: dwell.v1.HistoryGap
@@ -4299,118 +4550,128 @@ var file_dwell_v1_inventory_proto_goTypes = []any{
 	(*HistoryEvent)(nil),              // 35: dwell.v1.HistoryEvent
 	(*BrowseMessagesRequest)(nil),     // 36: dwell.v1.BrowseMessagesRequest
 	(*BrowseMessagesResponse)(nil),    // 37: dwell.v1.BrowseMessagesResponse
-	(*SearchMessagesRequest)(nil),     // 38: dwell.v1.SearchMessagesRequest
-	(*SearchProgress)(nil),            // 39: dwell.v1.SearchProgress
-	(*ForecastRequest)(nil),           // 40: dwell.v1.ForecastRequest
-	(*ForecastResponse)(nil),          // 41: dwell.v1.ForecastResponse
-	(*Due)(nil),                       // 42: dwell.v1.Due
-	(*GetTimelineRequest)(nil),        // 43: dwell.v1.GetTimelineRequest
-	(*GetTimelineResponse)(nil),       // 44: dwell.v1.GetTimelineResponse
-	(*TimelineBucket)(nil),            // 45: dwell.v1.TimelineBucket
-	(*TimelineQueue)(nil),             // 46: dwell.v1.TimelineQueue
-	nil,                               // 47: dwell.v1.Filter.HeadersEntry
-	(*Handle)(nil),                    // 48: dwell.v1.Handle
-	(MessageState)(0),                 // 49: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 50: dwell.v1.ProducerSequence
-	(*Message)(nil),                   // 51: dwell.v1.Message
-	(*Death)(nil),                     // 52: dwell.v1.Death
-	(DeathReason)(0),                  // 53: dwell.v1.DeathReason
-	(*QueueCounts)(nil),               // 54: dwell.v1.QueueCounts
+	(*ExportMessagesRequest)(nil),     // 38: dwell.v1.ExportMessagesRequest
+	(*ExportMessagesResponse)(nil),    // 39: dwell.v1.ExportMessagesResponse
+	(*ExportedMessage)(nil),           // 40: dwell.v1.ExportedMessage
+	(*SearchMessagesRequest)(nil),     // 41: dwell.v1.SearchMessagesRequest
+	(*SearchProgress)(nil),            // 42: dwell.v1.SearchProgress
+	(*ForecastRequest)(nil),           // 43: dwell.v1.ForecastRequest
+	(*ForecastResponse)(nil),          // 44: dwell.v1.ForecastResponse
+	(*Due)(nil),                       // 45: dwell.v1.Due
+	(*GetTimelineRequest)(nil),        // 46: dwell.v1.GetTimelineRequest
+	(*GetTimelineResponse)(nil),       // 47: dwell.v1.GetTimelineResponse
+	(*TimelineBucket)(nil),            // 48: dwell.v1.TimelineBucket
+	(*TimelineQueue)(nil),             // 49: dwell.v1.TimelineQueue
+	nil,                               // 50: dwell.v1.Filter.HeadersEntry
+	(*Handle)(nil),                    // 51: dwell.v1.Handle
+	(MessageState)(0),                 // 52: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 53: dwell.v1.ProducerSequence
+	(*Message)(nil),                   // 54: dwell.v1.Message
+	(*Death)(nil),                     // 55: dwell.v1.Death
+	(DeathReason)(0),                  // 56: dwell.v1.DeathReason
+	(*PublishMessage)(nil),            // 57: dwell.v1.PublishMessage
+	(*QueueCounts)(nil),               // 58: dwell.v1.QueueCounts
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
 	8,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	48, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
-	49, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	47, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	51, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
+	52, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	50, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
 	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	50, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	53, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
 	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	50, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	53, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 10: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	50, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	53, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
 	7,  // 12: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
 	9,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
 	7,  // 15: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 16: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
 	18, // 17: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	48, // 18: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	51, // 18: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
 	0,  // 19: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	48, // 20: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	49, // 21: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	51, // 22: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	52, // 23: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	51, // 20: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	52, // 21: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	54, // 22: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	55, // 23: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
 	21, // 24: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
-	53, // 25: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	56, // 25: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
 	20, // 26: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
 	20, // 27: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
 	35, // 28: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
 	28, // 29: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
-	48, // 30: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
-	49, // 31: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	51, // 30: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	52, // 31: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
 	35, // 32: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
 	1,  // 33: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
 	21, // 34: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
 	3,  // 35: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
 	31, // 36: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
 	35, // 37: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
-	49, // 38: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	52, // 38: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
 	34, // 39: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
 	21, // 40: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
 	3,  // 41: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
 	2,  // 42: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	49, // 43: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	52, // 43: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
 	8,  // 44: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
 	20, // 45: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	8,  // 46: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
-	20, // 47: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
-	54, // 48: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
-	54, // 49: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	42, // 50: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	4,  // 51: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
-	45, // 52: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	46, // 53: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	54, // 54: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	4,  // 55: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
-	10, // 56: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	11, // 57: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	12, // 58: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	13, // 59: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	14, // 60: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	15, // 61: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	16, // 62: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
-	22, // 63: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	24, // 64: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	26, // 65: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
-	29, // 66: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
-	32, // 67: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
-	36, // 68: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	38, // 69: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
-	40, // 70: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	43, // 71: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	17, // 72: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	17, // 73: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	17, // 74: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	19, // 75: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	19, // 76: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	19, // 77: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	19, // 78: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
-	23, // 79: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	25, // 80: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	27, // 81: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
-	30, // 82: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
-	33, // 83: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
-	37, // 84: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	39, // 85: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
-	41, // 86: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	44, // 87: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	72, // [72:88] is the sub-list for method output_type
-	56, // [56:72] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	8,  // 46: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
+	40, // 47: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
+	57, // 48: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
+	52, // 49: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
+	8,  // 50: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
+	20, // 51: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
+	58, // 52: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	58, // 53: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	45, // 54: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	4,  // 55: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
+	48, // 56: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	49, // 57: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	58, // 58: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	4,  // 59: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
+	10, // 60: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 61: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 62: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	13, // 63: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	14, // 64: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	15, // 65: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	16, // 66: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
+	22, // 67: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	24, // 68: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	26, // 69: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	29, // 70: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
+	32, // 71: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	36, // 72: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	38, // 73: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
+	41, // 74: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	43, // 75: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	46, // 76: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	17, // 77: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	17, // 78: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	17, // 79: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	19, // 80: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	19, // 81: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	19, // 82: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	19, // 83: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
+	23, // 84: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	25, // 85: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	27, // 86: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	30, // 87: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
+	33, // 88: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	37, // 89: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	39, // 90: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
+	42, // 91: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	44, // 92: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	47, // 93: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	77, // [77:94] is the sub-list for method output_type
+	60, // [60:77] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -4429,14 +4690,14 @@ func file_dwell_v1_inventory_proto_init() {
 		(*NewTime_DelayMs)(nil),
 		(*NewTime_DueAtMs)(nil),
 	}
-	file_dwell_v1_inventory_proto_msgTypes[38].OneofWrappers = []any{}
+	file_dwell_v1_inventory_proto_msgTypes[41].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   43,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

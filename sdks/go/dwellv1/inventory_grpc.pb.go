@@ -34,6 +34,7 @@ const (
 	Inventory_ListFinishedJobs_FullMethodName   = "/dwell.v1.Inventory/ListFinishedJobs"
 	Inventory_ListErrorGroups_FullMethodName    = "/dwell.v1.Inventory/ListErrorGroups"
 	Inventory_BrowseMessages_FullMethodName     = "/dwell.v1.Inventory/BrowseMessages"
+	Inventory_ExportMessages_FullMethodName     = "/dwell.v1.Inventory/ExportMessages"
 	Inventory_SearchMessages_FullMethodName     = "/dwell.v1.Inventory/SearchMessages"
 	Inventory_Forecast_FullMethodName           = "/dwell.v1.Inventory/Forecast"
 	Inventory_GetTimeline_FullMethodName        = "/dwell.v1.Inventory/GetTimeline"
@@ -146,6 +147,17 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	BrowseMessages(ctx context.Context, in *BrowseMessagesRequest, opts ...grpc.CallOption) (*BrowseMessagesResponse, error)
+	// Lists a queue's messages in all states, in the form in which they can be published again. This includes those that
+	// delayed exchanges hold for the queue.
+	//
+	// A message that exists from the first page to the last is never missed, even if it changes state. It is returned
+	// twice only if it is routed in the meantime; see `ExportedMessage.origin`. Other messages may or may not appear.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	ExportMessages(ctx context.Context, in *ExportMessagesRequest, opts ...grpc.CallOption) (*ExportMessagesResponse, error)
 	// Finds all messages that match a filter, in one queue or in all queues that the user may browse. The stream reports
 	// progress about ten times per second. The result is complete only if the last response has `done` set. Cancel the
 	// call to stop the search.
@@ -358,6 +370,16 @@ func (c *inventoryClient) BrowseMessages(ctx context.Context, in *BrowseMessages
 	return out, nil
 }
 
+func (c *inventoryClient) ExportMessages(ctx context.Context, in *ExportMessagesRequest, opts ...grpc.CallOption) (*ExportMessagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExportMessagesResponse)
+	err := c.cc.Invoke(ctx, Inventory_ExportMessages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *inventoryClient) SearchMessages(ctx context.Context, in *SearchMessagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SearchProgress], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[5], Inventory_SearchMessages_FullMethodName, cOpts...)
@@ -504,6 +526,17 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	BrowseMessages(context.Context, *BrowseMessagesRequest) (*BrowseMessagesResponse, error)
+	// Lists a queue's messages in all states, in the form in which they can be published again. This includes those that
+	// delayed exchanges hold for the queue.
+	//
+	// A message that exists from the first page to the last is never missed, even if it changes state. It is returned
+	// twice only if it is routed in the meantime; see `ExportedMessage.origin`. Other messages may or may not appear.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The queue does not exist.
+	// - `INVALID_ARGUMENT`: A field is invalid.
+	ExportMessages(context.Context, *ExportMessagesRequest) (*ExportMessagesResponse, error)
 	// Finds all messages that match a filter, in one queue or in all queues that the user may browse. The stream reports
 	// progress about ten times per second. The result is complete only if the last response has `done` set. Cancel the
 	// call to stop the search.
@@ -579,6 +612,9 @@ func (UnimplementedInventoryServer) ListErrorGroups(*ListErrorGroupsRequest, grp
 }
 func (UnimplementedInventoryServer) BrowseMessages(context.Context, *BrowseMessagesRequest) (*BrowseMessagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BrowseMessages not implemented")
+}
+func (UnimplementedInventoryServer) ExportMessages(context.Context, *ExportMessagesRequest) (*ExportMessagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ExportMessages not implemented")
 }
 func (UnimplementedInventoryServer) SearchMessages(*SearchMessagesRequest, grpc.ServerStreamingServer[SearchProgress]) error {
 	return status.Error(codes.Unimplemented, "method SearchMessages not implemented")
@@ -809,6 +845,24 @@ func _Inventory_BrowseMessages_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Inventory_ExportMessages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExportMessagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InventoryServer).ExportMessages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inventory_ExportMessages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InventoryServer).ExportMessages(ctx, req.(*ExportMessagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Inventory_SearchMessages_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(SearchMessagesRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -894,6 +948,10 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BrowseMessages",
 			Handler:    _Inventory_BrowseMessages_Handler,
+		},
+		{
+			MethodName: "ExportMessages",
+			Handler:    _Inventory_ExportMessages_Handler,
 		},
 		{
 			MethodName: "Forecast",

@@ -655,9 +655,22 @@ type ProducerSequence struct {
 	// a closed producer fail with `FAILED_PRECONDITION` and have no effect, so the client must switch to a new producer
 	// ID. This preserves ordering when requests are pipelined: the client can split and resend the failed request before
 	// any later request is applied.
-	CloseOnError  bool `protobuf:"varint,3,opt,name=close_on_error,json=closeOnError,proto3" json:"close_on_error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CloseOnError bool `protobuf:"varint,3,opt,name=close_on_error,json=closeOnError,proto3" json:"close_on_error,omitempty"`
+	// Optional. The producer's progress in its source, as at most 256 opaque bytes. It is stored atomically with the
+	// request unless the request fails, and `Messages.GetProducer` returns it. A retry must have the same position.
+	//
+	// A position makes the producer durable: it and its last 256 outcomes are kept until `Messages.DeleteProducer`, and it
+	// never skips numbers after a restore. A namespace can have 1,000 durable producers.
+	//
+	// Unary calls with a position can be concurrent, because the server briefly holds one that arrives before its
+	// predecessor. If such a call fails but uses up its number, the error has the metadata `sequence_used`.
+	Position []byte `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
+	// Optional. The position that the producer must have, which requires `position`. If it has another, the request fails
+	// with `ERROR_REASON_POSITION_MISMATCH` and does not use up its number. This stops the requests in flight behind a
+	// failed one without closing the producer.
+	PreviousPosition []byte `protobuf:"bytes,5,opt,name=previous_position,json=previousPosition,proto3" json:"previous_position,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ProducerSequence) Reset() {
@@ -709,6 +722,20 @@ func (x *ProducerSequence) GetCloseOnError() bool {
 		return x.CloseOnError
 	}
 	return false
+}
+
+func (x *ProducerSequence) GetPosition() []byte {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *ProducerSequence) GetPreviousPosition() []byte {
+	if x != nil {
+		return x.PreviousPosition
+	}
+	return nil
 }
 
 // Request message for `Messages.Publish`.
@@ -1721,7 +1748,10 @@ type SettleNack struct {
 	// if `skip_attempt_count` is set. It is truncated to 1 MiB divided by the number of leases.
 	StackTrace string `protobuf:"bytes,14,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
 	// The name of the worker that made the attempt, such as `host:pid`, at most 255 bytes. It is stored with `error`.
-	Worker        string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The minimum delay before redelivery, at most 10 years. It applies if the backoff is shorter. Requires
+	// `default_backoff`, and cannot be combined with `delay_ms`, `reject` or `skip_attempt_count`.
+	DelayMinMs    int64 `protobuf:"varint,16,opt,name=delay_min_ms,json=delayMinMs,proto3" json:"delay_min_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1824,6 +1854,13 @@ func (x *SettleNack) GetWorker() string {
 		return x.Worker
 	}
 	return ""
+}
+
+func (x *SettleNack) GetDelayMinMs() int64 {
+	if x != nil {
+		return x.DelayMinMs
+	}
+	return 0
 }
 
 // A request to extend leases on a `Messages.Consume` stream.
@@ -2863,7 +2900,10 @@ type NackRequest struct {
 	// if `skip_attempt_count` is set. It is truncated to 1 MiB divided by the number of leases.
 	StackTrace string `protobuf:"bytes,14,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
 	// The name of the worker that made the attempt, such as `host:pid`, at most 255 bytes. It is stored with `error`.
-	Worker        string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
+	// The minimum delay before redelivery, at most 10 years. It applies if the backoff is shorter. Requires
+	// `default_backoff`, and cannot be combined with `delay_ms`, `reject` or `skip_attempt_count`.
+	DelayMinMs    int64 `protobuf:"varint,16,opt,name=delay_min_ms,json=delayMinMs,proto3" json:"delay_min_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2966,6 +3006,13 @@ func (x *NackRequest) GetWorker() string {
 		return x.Worker
 	}
 	return ""
+}
+
+func (x *NackRequest) GetDelayMinMs() int64 {
+	if x != nil {
+		return x.DelayMinMs
+	}
+	return 0
 }
 
 // Response message for `Messages.Nack`.
@@ -3174,15 +3221,17 @@ func (x *GetProducerRequest) GetProducerId() string {
 // Response message for `Messages.GetProducer`.
 type GetProducerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The sequence number for the producer's next request. It is 1 if the producer is new or has sent nothing for 24
-	// hours.
+	// The sequence number for the producer's next request. It is 1 if the producer is new, or if it is not durable and
+	// has sent nothing for 24 hours.
 	NextSequence uint64 `protobuf:"varint,1,opt,name=next_sequence,json=nextSequence,proto3" json:"next_sequence,omitempty"`
 	// The oldest sequence number whose outcome is still stored. Equal to `next_sequence` if there is none.
 	OldestSequence uint64 `protobuf:"varint,2,opt,name=oldest_sequence,json=oldestSequence,proto3" json:"oldest_sequence,omitempty"`
 	// The time at which the producer's last request was committed, or 0 if the producer is unknown.
 	LastSeenAtMs int64 `protobuf:"varint,3,opt,name=last_seen_at_ms,json=lastSeenAtMs,proto3" json:"last_seen_at_ms,omitempty"`
 	// Whether the producer is closed to new requests. See `ProducerSequence.close_on_error`.
-	HasEnded      bool `protobuf:"varint,4,opt,name=has_ended,json=hasEnded,proto3" json:"has_ended,omitempty"`
+	HasEnded bool `protobuf:"varint,4,opt,name=has_ended,json=hasEnded,proto3" json:"has_ended,omitempty"`
+	// The last `ProducerSequence.position` that was stored, or empty if there is none.
+	Position      []byte `protobuf:"bytes,5,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3245,6 +3294,270 @@ func (x *GetProducerResponse) GetHasEnded() bool {
 	return false
 }
 
+func (x *GetProducerResponse) GetPosition() []byte {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+// Request message for `Messages.ListProducers`.
+type ListProducersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListProducersRequest) Reset() {
+	*x = ListProducersRequest{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListProducersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListProducersRequest) ProtoMessage() {}
+
+func (x *ListProducersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListProducersRequest.ProtoReflect.Descriptor instead.
+func (*ListProducersRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
+}
+
+// Response message for `Messages.ListProducers`.
+type ListProducersResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The durable producers, sorted by user and ID.
+	Producers     []*DurableProducer `protobuf:"bytes,1,rep,name=producers,proto3" json:"producers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListProducersResponse) Reset() {
+	*x = ListProducersResponse{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListProducersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListProducersResponse) ProtoMessage() {}
+
+func (x *ListProducersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListProducersResponse.ProtoReflect.Descriptor instead.
+func (*ListProducersResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ListProducersResponse) GetProducers() []*DurableProducer {
+	if x != nil {
+		return x.Producers
+	}
+	return nil
+}
+
+// A producer that never expires. See `ProducerSequence.position`.
+type DurableProducer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The producer ID.
+	ProducerId string `protobuf:"bytes,1,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
+	// The user to whom the producer belongs. Empty if it was created without authentication.
+	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	// The sequence number for the producer's next request.
+	NextSequence uint64 `protobuf:"varint,3,opt,name=next_sequence,json=nextSequence,proto3" json:"next_sequence,omitempty"`
+	// The time at which the producer's last request was committed.
+	LastSeenAtMs int64 `protobuf:"varint,4,opt,name=last_seen_at_ms,json=lastSeenAtMs,proto3" json:"last_seen_at_ms,omitempty"`
+	// The last position that was stored, or empty if there is none.
+	Position      []byte `protobuf:"bytes,5,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DurableProducer) Reset() {
+	*x = DurableProducer{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DurableProducer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DurableProducer) ProtoMessage() {}
+
+func (x *DurableProducer) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DurableProducer.ProtoReflect.Descriptor instead.
+func (*DurableProducer) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *DurableProducer) GetProducerId() string {
+	if x != nil {
+		return x.ProducerId
+	}
+	return ""
+}
+
+func (x *DurableProducer) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *DurableProducer) GetNextSequence() uint64 {
+	if x != nil {
+		return x.NextSequence
+	}
+	return 0
+}
+
+func (x *DurableProducer) GetLastSeenAtMs() int64 {
+	if x != nil {
+		return x.LastSeenAtMs
+	}
+	return 0
+}
+
+func (x *DurableProducer) GetPosition() []byte {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+// Request message for `Messages.DeleteProducer`.
+type DeleteProducerRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The producer ID. Must be 1 to 255 bytes.
+	ProducerId string `protobuf:"bytes,1,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
+	// The producer's `DurableProducer.user`. Only an administrator can set it. If unset, it is the caller.
+	User          *string `protobuf:"bytes,2,opt,name=user,proto3,oneof" json:"user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteProducerRequest) Reset() {
+	*x = DeleteProducerRequest{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteProducerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteProducerRequest) ProtoMessage() {}
+
+func (x *DeleteProducerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteProducerRequest.ProtoReflect.Descriptor instead.
+func (*DeleteProducerRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *DeleteProducerRequest) GetProducerId() string {
+	if x != nil {
+		return x.ProducerId
+	}
+	return ""
+}
+
+func (x *DeleteProducerRequest) GetUser() string {
+	if x != nil && x.User != nil {
+		return *x.User
+	}
+	return ""
+}
+
+// Response message for `Messages.DeleteProducer`.
+type DeleteProducerResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteProducerResponse) Reset() {
+	*x = DeleteProducerResponse{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteProducerResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteProducerResponse) ProtoMessage() {}
+
+func (x *DeleteProducerResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteProducerResponse.ProtoReflect.Descriptor instead.
+func (*DeleteProducerResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
+}
+
 // Request message for `Messages.GetQueueCounts`.
 type GetQueueCountsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3256,7 +3569,7 @@ type GetQueueCountsRequest struct {
 
 func (x *GetQueueCountsRequest) Reset() {
 	*x = GetQueueCountsRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3268,7 +3581,7 @@ func (x *GetQueueCountsRequest) String() string {
 func (*GetQueueCountsRequest) ProtoMessage() {}
 
 func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3281,7 +3594,7 @@ func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetQueueCountsRequest) GetQueue() string {
@@ -3302,7 +3615,7 @@ type GetQueueCountsResponse struct {
 
 func (x *GetQueueCountsResponse) Reset() {
 	*x = GetQueueCountsResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3314,7 +3627,7 @@ func (x *GetQueueCountsResponse) String() string {
 func (*GetQueueCountsResponse) ProtoMessage() {}
 
 func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3640,7 @@ func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetQueueCountsResponse) GetCounts() *QueueCounts {
@@ -3359,7 +3672,7 @@ type QueueCounts struct {
 
 func (x *QueueCounts) Reset() {
 	*x = QueueCounts{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3684,7 @@ func (x *QueueCounts) String() string {
 func (*QueueCounts) ProtoMessage() {}
 
 func (x *QueueCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3697,7 @@ func (x *QueueCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCounts.ProtoReflect.Descriptor instead.
 func (*QueueCounts) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *QueueCounts) GetScheduled() uint64 {
@@ -3442,7 +3755,7 @@ type QueueLeases struct {
 
 func (x *QueueLeases) Reset() {
 	*x = QueueLeases{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3454,7 +3767,7 @@ func (x *QueueLeases) String() string {
 func (*QueueLeases) ProtoMessage() {}
 
 func (x *QueueLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3467,7 +3780,7 @@ func (x *QueueLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLeases.ProtoReflect.Descriptor instead.
 func (*QueueLeases) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *QueueLeases) GetQueue() string {
@@ -3489,7 +3802,8 @@ type TransactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The leases to acknowledge: at most 10,000 leases, across at most 100 queues.
 	Acks []*QueueLeases `protobuf:"bytes,2,rep,name=acks,proto3" json:"acks,omitempty"`
-	// The messages to publish, at most 1,000. At least one of `acks` and `messages` must be nonempty.
+	// The messages to publish, at most 1,000. At least one of `acks` and `messages` must be nonempty, unless the
+	// request only stores a `ProducerSequence.position`.
 	Messages []*PublishMessage `protobuf:"bytes,3,rep,name=messages,proto3" json:"messages,omitempty"`
 	// Optional. A producer ID and sequence number, which make the request idempotent.
 	Producer      *ProducerSequence `protobuf:"bytes,4,opt,name=producer,proto3" json:"producer,omitempty"`
@@ -3499,7 +3813,7 @@ type TransactRequest struct {
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3825,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3524,7 +3838,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TransactRequest) GetAcks() []*QueueLeases {
@@ -3559,7 +3873,7 @@ type TransactResponse struct {
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +3885,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +3898,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TransactResponse) GetResults() []*PublishResult {
@@ -3623,12 +3937,14 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x0eConflictResult\x123\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x19.dwell.v1.ConflictOutcomeR\aoutcome\x12\x1a\n" +
 	"\tdue_at_ms\x18\x02 \x01(\x03R\adueAtMs\x12\x16\n" +
-	"\x06capped\x18\x03 \x01(\bR\x06capped\"u\n" +
+	"\x06capped\x18\x03 \x01(\bR\x06capped\"\xbe\x01\n" +
 	"\x10ProducerSequence\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\tR\n" +
 	"producerId\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12$\n" +
-	"\x0eclose_on_error\x18\x03 \x01(\bR\fcloseOnError\"\x84\x01\n" +
+	"\x0eclose_on_error\x18\x03 \x01(\bR\fcloseOnError\x12\x1a\n" +
+	"\bposition\x18\x04 \x01(\fR\bposition\x12+\n" +
+	"\x11previous_position\x18\x05 \x01(\fR\x10previousPosition\"\x84\x01\n" +
 	"\x0ePublishRequest\x124\n" +
 	"\bmessages\x18\x02 \x03(\v2\x18.dwell.v1.PublishMessageR\bmessages\x126\n" +
 	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\xd9\x02\n" +
@@ -3702,7 +4018,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\tSettleAck\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12'\n" +
-	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xdd\x02\n" +
+	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xff\x02\n" +
 	"\n" +
 	"SettleNack\x12\x1d\n" +
 	"\n" +
@@ -3717,7 +4033,9 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x0fdefault_backoff\x18\r \x01(\bR\x0edefaultBackoff\x12\x1f\n" +
 	"\vstack_trace\x18\x0e \x01(\tR\n" +
 	"stackTrace\x12\x16\n" +
-	"\x06worker\x18\x0f \x01(\tR\x06workerB\v\n" +
+	"\x06worker\x18\x0f \x01(\tR\x06worker\x12 \n" +
+	"\fdelay_min_ms\x18\x10 \x01(\x03R\n" +
+	"delayMinMsB\v\n" +
 	"\t_delay_ms\"\x80\x01\n" +
 	"\fSettleExtend\x12\x1d\n" +
 	"\n" +
@@ -3783,7 +4101,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leasesJ\x04\b\x01\x10\x02\"2\n" +
 	"\vAckResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xdb\x02\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xfd\x02\n" +
 	"\vNackRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
@@ -3796,7 +4114,9 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x0fdefault_backoff\x18\r \x01(\bR\x0edefaultBackoff\x12\x1f\n" +
 	"\vstack_trace\x18\x0e \x01(\tR\n" +
 	"stackTrace\x12\x16\n" +
-	"\x06worker\x18\x0f \x01(\tR\x06workerB\v\n" +
+	"\x06worker\x18\x0f \x01(\tR\x06worker\x12 \n" +
+	"\fdelay_min_ms\x18\x10 \x01(\x03R\n" +
+	"delayMinMsB\v\n" +
 	"\t_delay_msJ\x04\b\x01\x10\x02\"3\n" +
 	"\fNackResponse\x12#\n" +
 	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"~\n" +
@@ -3808,12 +4128,29 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\";\n" +
 	"\x12GetProducerRequest\x12\x1f\n" +
 	"\vproducer_id\x18\x02 \x01(\tR\n" +
-	"producerIdJ\x04\b\x01\x10\x02\"\xa7\x01\n" +
+	"producerIdJ\x04\b\x01\x10\x02\"\xc3\x01\n" +
 	"\x13GetProducerResponse\x12#\n" +
 	"\rnext_sequence\x18\x01 \x01(\x04R\fnextSequence\x12'\n" +
 	"\x0foldest_sequence\x18\x02 \x01(\x04R\x0eoldestSequence\x12%\n" +
 	"\x0flast_seen_at_ms\x18\x03 \x01(\x03R\flastSeenAtMs\x12\x1b\n" +
-	"\thas_ended\x18\x04 \x01(\bR\bhasEnded\"3\n" +
+	"\thas_ended\x18\x04 \x01(\bR\bhasEnded\x12\x1a\n" +
+	"\bposition\x18\x05 \x01(\fR\bposition\"\x16\n" +
+	"\x14ListProducersRequest\"P\n" +
+	"\x15ListProducersResponse\x127\n" +
+	"\tproducers\x18\x01 \x03(\v2\x19.dwell.v1.DurableProducerR\tproducers\"\xae\x01\n" +
+	"\x0fDurableProducer\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\tR\n" +
+	"producerId\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12#\n" +
+	"\rnext_sequence\x18\x03 \x01(\x04R\fnextSequence\x12%\n" +
+	"\x0flast_seen_at_ms\x18\x04 \x01(\x03R\flastSeenAtMs\x12\x1a\n" +
+	"\bposition\x18\x05 \x01(\fR\bposition\"Z\n" +
+	"\x15DeleteProducerRequest\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\tR\n" +
+	"producerId\x12\x17\n" +
+	"\x04user\x18\x02 \x01(\tH\x00R\x04user\x88\x01\x01B\a\n" +
+	"\x05_user\"\x18\n" +
+	"\x16DeleteProducerResponse\"3\n" +
 	"\x15GetQueueCountsRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queueJ\x04\b\x01\x10\x02\"G\n" +
 	"\x16GetQueueCountsResponse\x12-\n" +
@@ -3864,7 +4201,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x16REVOKE_REASON_RECALLED\x10\x01\x12\x1d\n" +
 	"\x19REVOKE_REASON_RESCHEDULED\x10\x02\x12\x19\n" +
 	"\x15REVOKE_REASON_EXPIRED\x10\x03\x12\x1b\n" +
-	"\x17REVOKE_REASON_TIMED_OUT\x10\x042\xb0\x05\n" +
+	"\x17REVOKE_REASON_TIMED_OUT\x10\x042\xd7\x06\n" +
 	"\bMessages\x12>\n" +
 	"\aPublish\x12\x18.dwell.v1.PublishRequest\x1a\x19.dwell.v1.PublishResponse\x12T\n" +
 	"\rPublishStream\x12\x1e.dwell.v1.PublishStreamRequest\x1a\x1f.dwell.v1.PublishStreamResponse(\x010\x01\x12B\n" +
@@ -3874,7 +4211,9 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x04Nack\x12\x15.dwell.v1.NackRequest\x1a\x16.dwell.v1.NackResponse\x12;\n" +
 	"\x06Extend\x12\x17.dwell.v1.ExtendRequest\x1a\x18.dwell.v1.ExtendResponse\x12A\n" +
 	"\bTransact\x12\x19.dwell.v1.TransactRequest\x1a\x1a.dwell.v1.TransactResponse\x12J\n" +
-	"\vGetProducer\x12\x1c.dwell.v1.GetProducerRequest\x1a\x1d.dwell.v1.GetProducerResponse\x12S\n" +
+	"\vGetProducer\x12\x1c.dwell.v1.GetProducerRequest\x1a\x1d.dwell.v1.GetProducerResponse\x12P\n" +
+	"\rListProducers\x12\x1e.dwell.v1.ListProducersRequest\x1a\x1f.dwell.v1.ListProducersResponse\x12S\n" +
+	"\x0eDeleteProducer\x12\x1f.dwell.v1.DeleteProducerRequest\x1a .dwell.v1.DeleteProducerResponse\x12S\n" +
 	"\x0eGetQueueCounts\x12\x1f.dwell.v1.GetQueueCountsRequest\x1a .dwell.v1.GetQueueCountsResponseB{\n" +
 	"\fcom.dwell.v1B\rMessagesProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
 
@@ -3891,7 +4230,7 @@ func file_dwell_v1_messages_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_messages_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_dwell_v1_messages_proto_goTypes = []any{
 	(ConflictAction)(0),            // 0: dwell.v1.ConflictAction
 	(ConflictOutcome)(0),           // 1: dwell.v1.ConflictOutcome
@@ -3935,39 +4274,44 @@ var file_dwell_v1_messages_proto_goTypes = []any{
 	(*ExtendResponse)(nil),         // 39: dwell.v1.ExtendResponse
 	(*GetProducerRequest)(nil),     // 40: dwell.v1.GetProducerRequest
 	(*GetProducerResponse)(nil),    // 41: dwell.v1.GetProducerResponse
-	(*GetQueueCountsRequest)(nil),  // 42: dwell.v1.GetQueueCountsRequest
-	(*GetQueueCountsResponse)(nil), // 43: dwell.v1.GetQueueCountsResponse
-	(*QueueCounts)(nil),            // 44: dwell.v1.QueueCounts
-	(*QueueLeases)(nil),            // 45: dwell.v1.QueueLeases
-	(*TransactRequest)(nil),        // 46: dwell.v1.TransactRequest
-	(*TransactResponse)(nil),       // 47: dwell.v1.TransactResponse
-	(*Message)(nil),                // 48: dwell.v1.Message
-	(*Timing)(nil),                 // 49: dwell.v1.Timing
-	(*Handle)(nil),                 // 50: dwell.v1.Handle
-	(*Failure)(nil),                // 51: dwell.v1.Failure
-	(*Lease)(nil),                  // 52: dwell.v1.Lease
-	(*Delivery)(nil),               // 53: dwell.v1.Delivery
+	(*ListProducersRequest)(nil),   // 42: dwell.v1.ListProducersRequest
+	(*ListProducersResponse)(nil),  // 43: dwell.v1.ListProducersResponse
+	(*DurableProducer)(nil),        // 44: dwell.v1.DurableProducer
+	(*DeleteProducerRequest)(nil),  // 45: dwell.v1.DeleteProducerRequest
+	(*DeleteProducerResponse)(nil), // 46: dwell.v1.DeleteProducerResponse
+	(*GetQueueCountsRequest)(nil),  // 47: dwell.v1.GetQueueCountsRequest
+	(*GetQueueCountsResponse)(nil), // 48: dwell.v1.GetQueueCountsResponse
+	(*QueueCounts)(nil),            // 49: dwell.v1.QueueCounts
+	(*QueueLeases)(nil),            // 50: dwell.v1.QueueLeases
+	(*TransactRequest)(nil),        // 51: dwell.v1.TransactRequest
+	(*TransactResponse)(nil),       // 52: dwell.v1.TransactResponse
+	(*Message)(nil),                // 53: dwell.v1.Message
+	(*Timing)(nil),                 // 54: dwell.v1.Timing
+	(*Handle)(nil),                 // 55: dwell.v1.Handle
+	(*Failure)(nil),                // 56: dwell.v1.Failure
+	(*Lease)(nil),                  // 57: dwell.v1.Lease
+	(*Delivery)(nil),               // 58: dwell.v1.Delivery
 }
 var file_dwell_v1_messages_proto_depIdxs = []int32{
-	48, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
-	49, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
+	53, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
+	54, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
 	6,  // 2: dwell.v1.PublishMessage.on_conflict:type_name -> dwell.v1.OnConflict
 	0,  // 3: dwell.v1.OnConflict.action:type_name -> dwell.v1.ConflictAction
 	1,  // 4: dwell.v1.ConflictResult.outcome:type_name -> dwell.v1.ConflictOutcome
 	5,  // 5: dwell.v1.PublishRequest.messages:type_name -> dwell.v1.PublishMessage
 	8,  // 6: dwell.v1.PublishRequest.producer:type_name -> dwell.v1.ProducerSequence
-	50, // 7: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
+	55, // 7: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
 	3,  // 8: dwell.v1.PublishResult.outcome:type_name -> dwell.v1.PublishOutcome
 	11, // 9: dwell.v1.PublishResult.additional:type_name -> dwell.v1.PublishCopy
 	2,  // 10: dwell.v1.PublishResult.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 11: dwell.v1.PublishResult.conflict:type_name -> dwell.v1.ConflictResult
-	50, // 12: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
+	55, // 12: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
 	2,  // 13: dwell.v1.PublishCopy.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 14: dwell.v1.PublishCopy.conflict:type_name -> dwell.v1.ConflictResult
 	10, // 15: dwell.v1.PublishResponse.results:type_name -> dwell.v1.PublishResult
 	9,  // 16: dwell.v1.PublishStreamRequest.publish:type_name -> dwell.v1.PublishRequest
 	12, // 17: dwell.v1.PublishStreamResponse.confirmed:type_name -> dwell.v1.PublishResponse
-	51, // 18: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
+	56, // 18: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
 	16, // 19: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
 	18, // 20: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
 	19, // 21: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
@@ -3976,10 +4320,10 @@ var file_dwell_v1_messages_proto_depIdxs = []int32{
 	22, // 24: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
 	23, // 25: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
 	17, // 26: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
-	52, // 27: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
-	52, // 28: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
-	52, // 29: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
-	52, // 30: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
+	57, // 27: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
+	57, // 28: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
+	57, // 29: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
+	57, // 30: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
 	27, // 31: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
 	30, // 32: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
 	31, // 33: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
@@ -3987,51 +4331,56 @@ var file_dwell_v1_messages_proto_depIdxs = []int32{
 	25, // 35: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
 	28, // 36: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
 	29, // 37: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
-	51, // 38: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
-	52, // 39: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
-	52, // 40: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
+	56, // 38: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
+	57, // 39: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
+	57, // 40: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
 	4,  // 41: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
-	53, // 42: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
-	52, // 43: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
-	51, // 44: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
-	53, // 45: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
-	52, // 46: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
-	52, // 47: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
-	52, // 48: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
-	52, // 49: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
-	52, // 50: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
-	52, // 51: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
-	44, // 52: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
-	52, // 53: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
-	45, // 54: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
-	5,  // 55: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
-	8,  // 56: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
-	10, // 57: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
-	9,  // 58: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
-	13, // 59: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
-	15, // 60: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
-	32, // 61: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
-	34, // 62: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
-	36, // 63: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
-	38, // 64: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
-	46, // 65: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
-	40, // 66: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
-	42, // 67: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
-	12, // 68: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
-	14, // 69: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
-	24, // 70: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
-	33, // 71: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
-	35, // 72: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
-	37, // 73: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
-	39, // 74: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
-	47, // 75: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
-	41, // 76: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
-	43, // 77: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
-	68, // [68:78] is the sub-list for method output_type
-	58, // [58:68] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	58, // 42: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
+	57, // 43: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
+	56, // 44: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
+	58, // 45: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
+	57, // 46: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
+	57, // 47: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
+	57, // 48: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
+	57, // 49: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
+	57, // 50: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
+	57, // 51: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
+	44, // 52: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
+	49, // 53: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
+	57, // 54: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
+	50, // 55: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
+	5,  // 56: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
+	8,  // 57: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
+	10, // 58: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
+	9,  // 59: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
+	13, // 60: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
+	15, // 61: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
+	32, // 62: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
+	34, // 63: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
+	36, // 64: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
+	38, // 65: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
+	51, // 66: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
+	40, // 67: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
+	42, // 68: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
+	45, // 69: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
+	47, // 70: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
+	12, // 71: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
+	14, // 72: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
+	24, // 73: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
+	33, // 74: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
+	35, // 75: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
+	37, // 76: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
+	39, // 77: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
+	52, // 78: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
+	41, // 79: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
+	43, // 80: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
+	46, // 81: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
+	48, // 82: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
+	71, // [71:83] is the sub-list for method output_type
+	59, // [59:71] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_messages_proto_init() }
@@ -4066,13 +4415,14 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeResponse_FlowChanged)(nil),
 	}
 	file_dwell_v1_messages_proto_msgTypes[31].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_messages_proto_rawDesc), len(file_dwell_v1_messages_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   43,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

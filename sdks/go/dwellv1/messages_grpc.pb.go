@@ -30,6 +30,8 @@ const (
 	Messages_Extend_FullMethodName         = "/dwell.v1.Messages/Extend"
 	Messages_Transact_FullMethodName       = "/dwell.v1.Messages/Transact"
 	Messages_GetProducer_FullMethodName    = "/dwell.v1.Messages/GetProducer"
+	Messages_ListProducers_FullMethodName  = "/dwell.v1.Messages/ListProducers"
+	Messages_DeleteProducer_FullMethodName = "/dwell.v1.Messages/DeleteProducer"
 	Messages_GetQueueCounts_FullMethodName = "/dwell.v1.Messages/GetQueueCounts"
 )
 
@@ -143,9 +145,18 @@ type MessagesClient interface {
 	// - `FAILED_PRECONDITION`: A lease is no longer held or is listed twice.
 	// - `RESOURCE_EXHAUSTED`: A queue with `OVERFLOW_REJECT` has no room for the messages.
 	Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error)
-	// Returns a producer's next sequence number. This lets a producer resume after a restart without persisting the
-	// number itself. Reads are linearizable unless the request has the metadata `dwell-consistency: stale`.
+	// Returns a producer's next sequence number and position. This lets a producer resume after a restart without
+	// storing them. Reads are linearizable unless the request has the metadata `dwell-consistency: stale`.
 	GetProducer(ctx context.Context, in *GetProducerRequest, opts ...grpc.CallOption) (*GetProducerResponse, error)
+	// Lists the caller's durable producers, or those of all users for an administrator.
+	ListProducers(ctx context.Context, in *ListProducersRequest, opts ...grpc.CallOption) (*ListProducersResponse, error)
+	// Deletes a durable producer with its position and outcomes. Its ID starts again at sequence number 1, so stop the
+	// producer first.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The user has no durable producer with this ID.
+	DeleteProducer(ctx context.Context, in *DeleteProducerRequest, opts ...grpc.CallOption) (*DeleteProducerResponse, error)
 	// Returns a queue's message counts by state. Reads are linearizable unless the request has the metadata
 	// `dwell-consistency: stale`. A stale read uses the receiving node's local state.
 	GetQueueCounts(ctx context.Context, in *GetQueueCountsRequest, opts ...grpc.CallOption) (*GetQueueCountsResponse, error)
@@ -249,6 +260,26 @@ func (c *messagesClient) GetProducer(ctx context.Context, in *GetProducerRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetProducerResponse)
 	err := c.cc.Invoke(ctx, Messages_GetProducer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messagesClient) ListProducers(ctx context.Context, in *ListProducersRequest, opts ...grpc.CallOption) (*ListProducersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListProducersResponse)
+	err := c.cc.Invoke(ctx, Messages_ListProducers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messagesClient) DeleteProducer(ctx context.Context, in *DeleteProducerRequest, opts ...grpc.CallOption) (*DeleteProducerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteProducerResponse)
+	err := c.cc.Invoke(ctx, Messages_DeleteProducer_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -375,9 +406,18 @@ type MessagesServer interface {
 	// - `FAILED_PRECONDITION`: A lease is no longer held or is listed twice.
 	// - `RESOURCE_EXHAUSTED`: A queue with `OVERFLOW_REJECT` has no room for the messages.
 	Transact(context.Context, *TransactRequest) (*TransactResponse, error)
-	// Returns a producer's next sequence number. This lets a producer resume after a restart without persisting the
-	// number itself. Reads are linearizable unless the request has the metadata `dwell-consistency: stale`.
+	// Returns a producer's next sequence number and position. This lets a producer resume after a restart without
+	// storing them. Reads are linearizable unless the request has the metadata `dwell-consistency: stale`.
 	GetProducer(context.Context, *GetProducerRequest) (*GetProducerResponse, error)
+	// Lists the caller's durable producers, or those of all users for an administrator.
+	ListProducers(context.Context, *ListProducersRequest) (*ListProducersResponse, error)
+	// Deletes a durable producer with its position and outcomes. Its ID starts again at sequence number 1, so stop the
+	// producer first.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The user has no durable producer with this ID.
+	DeleteProducer(context.Context, *DeleteProducerRequest) (*DeleteProducerResponse, error)
 	// Returns a queue's message counts by state. Reads are linearizable unless the request has the metadata
 	// `dwell-consistency: stale`. A stale read uses the receiving node's local state.
 	GetQueueCounts(context.Context, *GetQueueCountsRequest) (*GetQueueCountsResponse, error)
@@ -417,6 +457,12 @@ func (UnimplementedMessagesServer) Transact(context.Context, *TransactRequest) (
 }
 func (UnimplementedMessagesServer) GetProducer(context.Context, *GetProducerRequest) (*GetProducerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetProducer not implemented")
+}
+func (UnimplementedMessagesServer) ListProducers(context.Context, *ListProducersRequest) (*ListProducersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListProducers not implemented")
+}
+func (UnimplementedMessagesServer) DeleteProducer(context.Context, *DeleteProducerRequest) (*DeleteProducerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteProducer not implemented")
 }
 func (UnimplementedMessagesServer) GetQueueCounts(context.Context, *GetQueueCountsRequest) (*GetQueueCountsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetQueueCounts not implemented")
@@ -582,6 +628,42 @@ func _Messages_GetProducer_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Messages_ListProducers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListProducersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagesServer).ListProducers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Messages_ListProducers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagesServer).ListProducers(ctx, req.(*ListProducersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Messages_DeleteProducer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteProducerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagesServer).DeleteProducer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Messages_DeleteProducer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagesServer).DeleteProducer(ctx, req.(*DeleteProducerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Messages_GetQueueCounts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetQueueCountsRequest)
 	if err := dec(in); err != nil {
@@ -634,6 +716,14 @@ var Messages_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetProducer",
 			Handler:    _Messages_GetProducer_Handler,
+		},
+		{
+			MethodName: "ListProducers",
+			Handler:    _Messages_ListProducers_Handler,
+		},
+		{
+			MethodName: "DeleteProducer",
+			Handler:    _Messages_DeleteProducer_Handler,
 		},
 		{
 			MethodName: "GetQueueCounts",

@@ -119,6 +119,11 @@ const (
 	WaitCause_WAIT_CAUSE_AWAITING_EXPIRY WaitCause = 11
 	// The namespace has been restored and not yet resumed. All its queues have this cause, and none is late.
 	WaitCause_WAIT_CAUSE_NAMESPACE_PAUSED WaitCause = 12
+	// The queue has a push URL, but the leader is not pushing, for example because `Queue.push_owner` has lost read
+	// permission.
+	WaitCause_WAIT_CAUSE_PUSH_STOPPED WaitCause = 13
+	// The queue's push requests do not finish fast enough.
+	WaitCause_WAIT_CAUSE_SLOW_ENDPOINT WaitCause = 14
 )
 
 // Enum value maps for WaitCause.
@@ -137,6 +142,8 @@ var (
 		10: "WAIT_CAUSE_DEAD_LETTERS",
 		11: "WAIT_CAUSE_AWAITING_EXPIRY",
 		12: "WAIT_CAUSE_NAMESPACE_PAUSED",
+		13: "WAIT_CAUSE_PUSH_STOPPED",
+		14: "WAIT_CAUSE_SLOW_ENDPOINT",
 	}
 	WaitCause_value = map[string]int32{
 		"WAIT_CAUSE_UNSPECIFIED":       0,
@@ -152,6 +159,8 @@ var (
 		"WAIT_CAUSE_DEAD_LETTERS":      10,
 		"WAIT_CAUSE_AWAITING_EXPIRY":   11,
 		"WAIT_CAUSE_NAMESPACE_PAUSED":  12,
+		"WAIT_CAUSE_PUSH_STOPPED":      13,
+		"WAIT_CAUSE_SLOW_ENDPOINT":     14,
 	}
 )
 
@@ -868,7 +877,7 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x14QUEUE_STATUS_FAILING\x10\x02\x12\x17\n" +
 	"\x13QUEUE_STATUS_PAUSED\x10\x03\x12\x18\n" +
 	"\x14QUEUE_STATUS_WAITING\x10\x04\x12\x18\n" +
-	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\x83\x03\n" +
+	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\xbe\x03\n" +
 	"\tWaitCause\x12\x1a\n" +
 	"\x16WAIT_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17WAIT_CAUSE_NO_CONSUMERS\x10\x01\x12\x15\n" +
@@ -883,7 +892,9 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x17WAIT_CAUSE_DEAD_LETTERS\x10\n" +
 	"\x12\x1e\n" +
 	"\x1aWAIT_CAUSE_AWAITING_EXPIRY\x10\v\x12\x1f\n" +
-	"\x1bWAIT_CAUSE_NAMESPACE_PAUSED\x10\f*\xc1\x01\n" +
+	"\x1bWAIT_CAUSE_NAMESPACE_PAUSED\x10\f\x12\x1b\n" +
+	"\x17WAIT_CAUSE_PUSH_STOPPED\x10\r\x12\x1c\n" +
+	"\x18WAIT_CAUSE_SLOW_ENDPOINT\x10\x0e*\xc1\x01\n" +
 	"\rConsumerState\x12\x1e\n" +
 	"\x1aCONSUMER_STATE_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSUMER_STATE_AVAILABLE\x10\x01\x12\x17\n" +

@@ -23,6 +23,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The format of a push request's body.
+type PushFormat int32
+
+const (
+	// Defaults to `PUSH_FORMAT_ENVELOPE` if the queue has a secret, and otherwise to `PUSH_FORMAT_RAW`.
+	PushFormat_PUSH_FORMAT_UNSPECIFIED PushFormat = 0
+	// The message's body, unchanged.
+	PushFormat_PUSH_FORMAT_RAW PushFormat = 1
+	// A JSON object that contains the message.
+	PushFormat_PUSH_FORMAT_ENVELOPE PushFormat = 2
+)
+
+// Enum value maps for PushFormat.
+var (
+	PushFormat_name = map[int32]string{
+		0: "PUSH_FORMAT_UNSPECIFIED",
+		1: "PUSH_FORMAT_RAW",
+		2: "PUSH_FORMAT_ENVELOPE",
+	}
+	PushFormat_value = map[string]int32{
+		"PUSH_FORMAT_UNSPECIFIED": 0,
+		"PUSH_FORMAT_RAW":         1,
+		"PUSH_FORMAT_ENVELOPE":    2,
+	}
+)
+
+func (x PushFormat) Enum() *PushFormat {
+	p := new(PushFormat)
+	*p = x
+	return p
+}
+
+func (x PushFormat) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PushFormat) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_queues_proto_enumTypes[0].Descriptor()
+}
+
+func (PushFormat) Type() protoreflect.EnumType {
+	return &file_dwell_v1_queues_proto_enumTypes[0]
+}
+
+func (x PushFormat) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PushFormat.Descriptor instead.
+func (PushFormat) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{0}
+}
+
 // The action to take when a dead letter matches no queue, or only queues that would form a dead-letter cycle.
 type DeadLetterStrategy int32
 
@@ -61,11 +114,11 @@ func (x DeadLetterStrategy) String() string {
 }
 
 func (DeadLetterStrategy) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_queues_proto_enumTypes[0].Descriptor()
+	return file_dwell_v1_queues_proto_enumTypes[1].Descriptor()
 }
 
 func (DeadLetterStrategy) Type() protoreflect.EnumType {
-	return &file_dwell_v1_queues_proto_enumTypes[0]
+	return &file_dwell_v1_queues_proto_enumTypes[1]
 }
 
 func (x DeadLetterStrategy) Number() protoreflect.EnumNumber {
@@ -74,7 +127,7 @@ func (x DeadLetterStrategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetterStrategy.Descriptor instead.
 func (DeadLetterStrategy) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{0}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{1}
 }
 
 // A RabbitMQ queue type. The type selects semantics only: all queues are replicated in the same way.
@@ -114,11 +167,11 @@ func (x QueueType) String() string {
 }
 
 func (QueueType) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_queues_proto_enumTypes[1].Descriptor()
+	return file_dwell_v1_queues_proto_enumTypes[2].Descriptor()
 }
 
 func (QueueType) Type() protoreflect.EnumType {
-	return &file_dwell_v1_queues_proto_enumTypes[1]
+	return &file_dwell_v1_queues_proto_enumTypes[2]
 }
 
 func (x QueueType) Number() protoreflect.EnumNumber {
@@ -127,7 +180,7 @@ func (x QueueType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueType.Descriptor instead.
 func (QueueType) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{1}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{2}
 }
 
 // A value of the AMQP queue argument `x-overflow`.
@@ -171,11 +224,11 @@ func (x AmqpOverflow) String() string {
 }
 
 func (AmqpOverflow) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_queues_proto_enumTypes[2].Descriptor()
+	return file_dwell_v1_queues_proto_enumTypes[3].Descriptor()
 }
 
 func (AmqpOverflow) Type() protoreflect.EnumType {
-	return &file_dwell_v1_queues_proto_enumTypes[2]
+	return &file_dwell_v1_queues_proto_enumTypes[3]
 }
 
 func (x AmqpOverflow) Number() protoreflect.EnumNumber {
@@ -184,7 +237,7 @@ func (x AmqpOverflow) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AmqpOverflow.Descriptor instead.
 func (AmqpOverflow) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{2}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{3}
 }
 
 // The action to take when a message arrives at a full queue. Dead letters are never rejected. With `OVERFLOW_REJECT`,
@@ -229,11 +282,11 @@ func (x Overflow) String() string {
 }
 
 func (Overflow) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_queues_proto_enumTypes[3].Descriptor()
+	return file_dwell_v1_queues_proto_enumTypes[4].Descriptor()
 }
 
 func (Overflow) Type() protoreflect.EnumType {
-	return &file_dwell_v1_queues_proto_enumTypes[3]
+	return &file_dwell_v1_queues_proto_enumTypes[4]
 }
 
 func (x Overflow) Number() protoreflect.EnumNumber {
@@ -242,7 +295,7 @@ func (x Overflow) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overflow.Descriptor instead.
 func (Overflow) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{3}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{4}
 }
 
 // The strategy for increasing the retry delay between attempts.
@@ -286,11 +339,11 @@ func (x BackoffKind) String() string {
 }
 
 func (BackoffKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_queues_proto_enumTypes[4].Descriptor()
+	return file_dwell_v1_queues_proto_enumTypes[5].Descriptor()
 }
 
 func (BackoffKind) Type() protoreflect.EnumType {
-	return &file_dwell_v1_queues_proto_enumTypes[4]
+	return &file_dwell_v1_queues_proto_enumTypes[5]
 }
 
 func (x BackoffKind) Number() protoreflect.EnumNumber {
@@ -299,7 +352,7 @@ func (x BackoffKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BackoffKind.Descriptor instead.
 func (BackoffKind) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{4}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{5}
 }
 
 // The state of a queue's exclusive owner. See `Attach.exclusive_owner`.
@@ -339,11 +392,11 @@ func (x ExclusiveOwner) String() string {
 }
 
 func (ExclusiveOwner) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_queues_proto_enumTypes[5].Descriptor()
+	return file_dwell_v1_queues_proto_enumTypes[6].Descriptor()
 }
 
 func (ExclusiveOwner) Type() protoreflect.EnumType {
-	return &file_dwell_v1_queues_proto_enumTypes[5]
+	return &file_dwell_v1_queues_proto_enumTypes[6]
 }
 
 func (x ExclusiveOwner) Number() protoreflect.EnumNumber {
@@ -352,7 +405,7 @@ func (x ExclusiveOwner) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExclusiveOwner.Descriptor instead.
 func (ExclusiveOwner) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{5}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{6}
 }
 
 // The settings of a queue. Unless stated otherwise, a zero or unset value disables the feature.
@@ -457,7 +510,10 @@ type QueueSettings struct {
 	History *HistorySettings `protobuf:"bytes,29,opt,name=history,proto3" json:"history,omitempty"`
 	// The handling of failed messages. Cannot be combined with `dead_letter`. If unset, they are kept with the default
 	// limits, or discarded if `amqp` is set. Defaults are reported as unset.
-	Failed        *FailedSettings `protobuf:"bytes,30,opt,name=failed,proto3" json:"failed,omitempty"`
+	Failed *FailedSettings `protobuf:"bytes,30,opt,name=failed,proto3" json:"failed,omitempty"`
+	// If set, the cluster posts each ready message to a URL. Setting, changing or removing it requires read permission on
+	// the queue. Cannot be combined with `auto_delete`.
+	Push          *PushSettings `protobuf:"bytes,31,opt,name=push,proto3" json:"push,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -695,6 +751,119 @@ func (x *QueueSettings) GetFailed() *FailedSettings {
 	return nil
 }
 
+func (x *QueueSettings) GetPush() *PushSettings {
+	if x != nil {
+		return x.Push
+	}
+	return nil
+}
+
+// The delivery of a queue's messages as HTTP requests. A 2xx response acknowledges the message, and any other result is
+// a failed attempt. Defaults are reported with their values.
+type PushSettings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The `http` or `https` URL, at most 2,048 bytes. The server's `push_allow` setting must permit it. It is
+	// visible to every user who can view the queue.
+	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
+	// The maximum number of requests in progress, at most 1,000. If 0, the default of 16 is used.
+	Concurrency uint32 `protobuf:"varint,2,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
+	// The time limit of each request, from 100 ms to 30 minutes. If 0, the default of 30 seconds is used.
+	TimeoutMs int64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// The format of the request body. By default, it is an envelope if the queue has a secret, and otherwise raw.
+	Format PushFormat `protobuf:"varint,4,opt,name=format,proto3,enum=dwell.v1.PushFormat" json:"format,omitempty"`
+	// The longest delay that a `Retry-After` header can request, at most 7 days. If 0, the default of 1 hour is used.
+	RetryAfterMaxMs int64 `protobuf:"varint,5,opt,name=retry_after_max_ms,json=retryAfterMaxMs,proto3" json:"retry_after_max_ms,omitempty"`
+	// Write-only. The Standard Webhooks signing secret: `whsec_` followed by 24 to 64 bytes in base64. If empty, the
+	// queue keeps its secret. Only removing `push` deletes the secret.
+	//
+	// A declaration never compares it, and applies it only if it creates the queue or raises its version.
+	Secret string `protobuf:"bytes,6,opt,name=secret,proto3" json:"secret,omitempty"`
+	// If true, a secret that is replaced keeps signing requests beside the new one. Set it together with the new
+	// `secret` to start a rotation, and clear it to end the rotation.
+	KeepPreviousSecret bool `protobuf:"varint,7,opt,name=keep_previous_secret,json=keepPreviousSecret,proto3" json:"keep_previous_secret,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *PushSettings) Reset() {
+	*x = PushSettings{}
+	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PushSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PushSettings) ProtoMessage() {}
+
+func (x *PushSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PushSettings.ProtoReflect.Descriptor instead.
+func (*PushSettings) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PushSettings) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *PushSettings) GetConcurrency() uint32 {
+	if x != nil {
+		return x.Concurrency
+	}
+	return 0
+}
+
+func (x *PushSettings) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *PushSettings) GetFormat() PushFormat {
+	if x != nil {
+		return x.Format
+	}
+	return PushFormat_PUSH_FORMAT_UNSPECIFIED
+}
+
+func (x *PushSettings) GetRetryAfterMaxMs() int64 {
+	if x != nil {
+		return x.RetryAfterMaxMs
+	}
+	return 0
+}
+
+func (x *PushSettings) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *PushSettings) GetKeepPreviousSecret() bool {
+	if x != nil {
+		return x.KeepPreviousSecret
+	}
+	return false
+}
+
 // The handling of messages that are rejected or run out of attempts in a queue without a dead-letter destination.
 type FailedSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -712,7 +881,7 @@ type FailedSettings struct {
 
 func (x *FailedSettings) Reset() {
 	*x = FailedSettings{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	mi := &file_dwell_v1_queues_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +893,7 @@ func (x *FailedSettings) String() string {
 func (*FailedSettings) ProtoMessage() {}
 
 func (x *FailedSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[1]
+	mi := &file_dwell_v1_queues_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +906,7 @@ func (x *FailedSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedSettings.ProtoReflect.Descriptor instead.
 func (*FailedSettings) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{1}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *FailedSettings) GetDiscard() bool {
@@ -778,7 +947,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[2]
+	mi := &file_dwell_v1_queues_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -790,7 +959,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[2]
+	mi := &file_dwell_v1_queues_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -803,7 +972,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{2}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RateLimit) GetCount() uint32 {
@@ -845,7 +1014,7 @@ type HistorySettings struct {
 
 func (x *HistorySettings) Reset() {
 	*x = HistorySettings{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[3]
+	mi := &file_dwell_v1_queues_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +1026,7 @@ func (x *HistorySettings) String() string {
 func (*HistorySettings) ProtoMessage() {}
 
 func (x *HistorySettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[3]
+	mi := &file_dwell_v1_queues_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +1039,7 @@ func (x *HistorySettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySettings.ProtoReflect.Descriptor instead.
 func (*HistorySettings) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{3}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HistorySettings) GetDisabled() bool {
@@ -924,7 +1093,7 @@ type AmqpSettings struct {
 
 func (x *AmqpSettings) Reset() {
 	*x = AmqpSettings{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[4]
+	mi := &file_dwell_v1_queues_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1105,7 @@ func (x *AmqpSettings) String() string {
 func (*AmqpSettings) ProtoMessage() {}
 
 func (x *AmqpSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[4]
+	mi := &file_dwell_v1_queues_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1118,7 @@ func (x *AmqpSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmqpSettings.ProtoReflect.Descriptor instead.
 func (*AmqpSettings) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{4}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AmqpSettings) GetQueueType() QueueType {
@@ -1010,7 +1179,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[5]
+	mi := &file_dwell_v1_queues_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1191,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[5]
+	mi := &file_dwell_v1_queues_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1204,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{5}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeadLetter) GetExchange() string {
@@ -1069,7 +1238,7 @@ type Backoff struct {
 
 func (x *Backoff) Reset() {
 	*x = Backoff{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[6]
+	mi := &file_dwell_v1_queues_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1250,7 @@ func (x *Backoff) String() string {
 func (*Backoff) ProtoMessage() {}
 
 func (x *Backoff) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[6]
+	mi := &file_dwell_v1_queues_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1263,7 @@ func (x *Backoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backoff.ProtoReflect.Descriptor instead.
 func (*Backoff) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{6}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Backoff) GetKind() BackoffKind {
@@ -1184,7 +1353,7 @@ type QueueTotals struct {
 
 func (x *QueueTotals) Reset() {
 	*x = QueueTotals{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[7]
+	mi := &file_dwell_v1_queues_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1365,7 @@ func (x *QueueTotals) String() string {
 func (*QueueTotals) ProtoMessage() {}
 
 func (x *QueueTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[7]
+	mi := &file_dwell_v1_queues_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1378,7 @@ func (x *QueueTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueTotals.ProtoReflect.Descriptor instead.
 func (*QueueTotals) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{7}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *QueueTotals) GetPublished() uint64 {
@@ -1414,14 +1583,19 @@ type Queue struct {
 	// The queue's status and its cause.
 	Health *QueueHealth `protobuf:"bytes,37,opt,name=health,proto3" json:"health,omitempty"`
 	// The rates during the last 5 to 10 seconds. Not set in the first seconds after the node has started.
-	Rates         *QueueRates `protobuf:"bytes,38,opt,name=rates,proto3" json:"rates,omitempty"`
+	Rates *QueueRates `protobuf:"bytes,38,opt,name=rates,proto3" json:"rates,omitempty"`
+	// True if the queue has a `PushSettings.secret`.
+	PushSigned bool `protobuf:"varint,39,opt,name=push_signed,json=pushSigned,proto3" json:"push_signed,omitempty"`
+	// The user who last set `QueueSettings.push`, or empty if authentication was disabled. Messages are pushed only while
+	// this user has read permission on the queue.
+	PushOwner     string `protobuf:"bytes,40,opt,name=push_owner,json=pushOwner,proto3" json:"push_owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[8]
+	mi := &file_dwell_v1_queues_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1433,7 +1607,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[8]
+	mi := &file_dwell_v1_queues_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1446,7 +1620,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{8}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Queue) GetName() string {
@@ -1603,6 +1777,20 @@ func (x *Queue) GetRates() *QueueRates {
 	return nil
 }
 
+func (x *Queue) GetPushSigned() bool {
+	if x != nil {
+		return x.PushSigned
+	}
+	return false
+}
+
+func (x *Queue) GetPushOwner() string {
+	if x != nil {
+		return x.PushOwner
+	}
+	return ""
+}
+
 // Request message for `Queues.DeclareQueue`.
 type DeclareQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1626,7 +1814,7 @@ type DeclareQueueRequest struct {
 
 func (x *DeclareQueueRequest) Reset() {
 	*x = DeclareQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[9]
+	mi := &file_dwell_v1_queues_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1826,7 @@ func (x *DeclareQueueRequest) String() string {
 func (*DeclareQueueRequest) ProtoMessage() {}
 
 func (x *DeclareQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[9]
+	mi := &file_dwell_v1_queues_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1839,7 @@ func (x *DeclareQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeclareQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{9}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeclareQueueRequest) GetQueue() string {
@@ -1700,7 +1888,7 @@ type DeclareQueueResponse struct {
 
 func (x *DeclareQueueResponse) Reset() {
 	*x = DeclareQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[10]
+	mi := &file_dwell_v1_queues_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1900,7 @@ func (x *DeclareQueueResponse) String() string {
 func (*DeclareQueueResponse) ProtoMessage() {}
 
 func (x *DeclareQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[10]
+	mi := &file_dwell_v1_queues_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1913,7 @@ func (x *DeclareQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeclareQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeclareQueueResponse) GetCreated() bool {
@@ -1771,7 +1959,7 @@ type UpdateQueueRequest struct {
 
 func (x *UpdateQueueRequest) Reset() {
 	*x = UpdateQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[11]
+	mi := &file_dwell_v1_queues_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1971,7 @@ func (x *UpdateQueueRequest) String() string {
 func (*UpdateQueueRequest) ProtoMessage() {}
 
 func (x *UpdateQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[11]
+	mi := &file_dwell_v1_queues_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1984,7 @@ func (x *UpdateQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateQueueRequest.ProtoReflect.Descriptor instead.
 func (*UpdateQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpdateQueueRequest) GetQueue() string {
@@ -1831,7 +2019,7 @@ type UpdateQueueResponse struct {
 
 func (x *UpdateQueueResponse) Reset() {
 	*x = UpdateQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[12]
+	mi := &file_dwell_v1_queues_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1843,7 +2031,7 @@ func (x *UpdateQueueResponse) String() string {
 func (*UpdateQueueResponse) ProtoMessage() {}
 
 func (x *UpdateQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[12]
+	mi := &file_dwell_v1_queues_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1856,7 +2044,7 @@ func (x *UpdateQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateQueueResponse.ProtoReflect.Descriptor instead.
 func (*UpdateQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpdateQueueResponse) GetWarnings() []string {
@@ -1883,7 +2071,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[13]
+	mi := &file_dwell_v1_queues_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2083,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[13]
+	mi := &file_dwell_v1_queues_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2096,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteQueueRequest) GetQueue() string {
@@ -1950,7 +2138,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[14]
+	mi := &file_dwell_v1_queues_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2150,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[14]
+	mi := &file_dwell_v1_queues_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2163,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteQueueResponse) GetMessages() uint64 {
@@ -2005,7 +2193,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[15]
+	mi := &file_dwell_v1_queues_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2205,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[15]
+	mi := &file_dwell_v1_queues_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2218,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListQueuesRequest) GetPrefix() string {
@@ -2081,7 +2269,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[16]
+	mi := &file_dwell_v1_queues_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2281,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[16]
+	mi := &file_dwell_v1_queues_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2294,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*Queue {
@@ -2137,7 +2325,7 @@ type DescribeQueueRequest struct {
 
 func (x *DescribeQueueRequest) Reset() {
 	*x = DescribeQueueRequest{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[17]
+	mi := &file_dwell_v1_queues_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2149,7 +2337,7 @@ func (x *DescribeQueueRequest) String() string {
 func (*DescribeQueueRequest) ProtoMessage() {}
 
 func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[17]
+	mi := &file_dwell_v1_queues_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,7 +2350,7 @@ func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DescribeQueueRequest) GetQueue() string {
@@ -2190,7 +2378,7 @@ type DescribeQueueResponse struct {
 
 func (x *DescribeQueueResponse) Reset() {
 	*x = DescribeQueueResponse{}
-	mi := &file_dwell_v1_queues_proto_msgTypes[18]
+	mi := &file_dwell_v1_queues_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2390,7 @@ func (x *DescribeQueueResponse) String() string {
 func (*DescribeQueueResponse) ProtoMessage() {}
 
 func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_queues_proto_msgTypes[18]
+	mi := &file_dwell_v1_queues_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2403,7 @@ func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueResponse.ProtoReflect.Descriptor instead.
 func (*DescribeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_queues_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DescribeQueueResponse) GetQueue() *Queue {
@@ -2229,7 +2417,8 @@ var File_dwell_v1_queues_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\xff\t\n" +
+	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\xab\n" +
+	"\n" +
 	"\rQueueSettings\x12(\n" +
 	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12(\n" +
 	"\x10default_delay_ms\x18\x03 \x01(\x03R\x0edefaultDelayMs\x12$\n" +
@@ -2264,8 +2453,18 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\vround_robin\x18\x1c \x01(\bR\n" +
 	"roundRobin\x123\n" +
 	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistory\x120\n" +
-	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failedB\x0f\n" +
-	"\r_priority_maxJ\x04\b\x02\x10\x03\"j\n" +
+	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failed\x12*\n" +
+	"\x04push\x18\x1f \x01(\v2\x16.dwell.v1.PushSettingsR\x04pushB\x0f\n" +
+	"\r_priority_maxJ\x04\b\x02\x10\x03\"\x86\x02\n" +
+	"\fPushSettings\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12 \n" +
+	"\vconcurrency\x18\x02 \x01(\rR\vconcurrency\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x03 \x01(\x03R\ttimeoutMs\x12,\n" +
+	"\x06format\x18\x04 \x01(\x0e2\x14.dwell.v1.PushFormatR\x06format\x12+\n" +
+	"\x12retry_after_max_ms\x18\x05 \x01(\x03R\x0fretryAfterMaxMs\x12\x16\n" +
+	"\x06secret\x18\x06 \x01(\tR\x06secret\x120\n" +
+	"\x14keep_previous_secret\x18\a \x01(\bR\x12keepPreviousSecret\"j\n" +
 	"\x0eFailedSettings\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12!\n" +
 	"\fretention_ms\x18\x02 \x01(\x03R\vretentionMs\x12\x1b\n" +
@@ -2328,7 +2527,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\breplaced\x18\x1a \x01(\x04R\breplaced\x12\x18\n" +
 	"\arevoked\x18\x1b \x01(\x04R\arevoked\x12\x18\n" +
 	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\x12%\n" +
-	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xfd\x06\n" +
+	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xbd\a\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12-\n" +
@@ -2353,7 +2552,11 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"hasSuspect\x12\x18\n" +
 	"\aversion\x18$ \x01(\rR\aversion\x12-\n" +
 	"\x06health\x18% \x01(\v2\x15.dwell.v1.QueueHealthR\x06health\x12*\n" +
-	"\x05rates\x18& \x01(\v2\x14.dwell.v1.QueueRatesR\x05rates\"\xa5\x01\n" +
+	"\x05rates\x18& \x01(\v2\x14.dwell.v1.QueueRatesR\x05rates\x12\x1f\n" +
+	"\vpush_signed\x18' \x01(\bR\n" +
+	"pushSigned\x12\x1d\n" +
+	"\n" +
+	"push_owner\x18( \x01(\tR\tpushOwner\"\xa5\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
@@ -2393,7 +2596,12 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x14\n" +
 	"\x05renew\x18\x03 \x01(\bR\x05renewJ\x04\b\x01\x10\x02\">\n" +
 	"\x15DescribeQueueResponse\x12%\n" +
-	"\x05queue\x18\x01 \x01(\v2\x0f.dwell.v1.QueueR\x05queue*\x89\x01\n" +
+	"\x05queue\x18\x01 \x01(\v2\x0f.dwell.v1.QueueR\x05queue*X\n" +
+	"\n" +
+	"PushFormat\x12\x1b\n" +
+	"\x17PUSH_FORMAT_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fPUSH_FORMAT_RAW\x10\x01\x12\x18\n" +
+	"\x14PUSH_FORMAT_ENVELOPE\x10\x02*\x89\x01\n" +
 	"\x12DeadLetterStrategy\x12$\n" +
 	" DEAD_LETTER_STRATEGY_UNSPECIFIED\x10\x00\x12&\n" +
 	"\"DEAD_LETTER_STRATEGY_AT_LEAST_ONCE\x10\x01\x12%\n" +
@@ -2444,86 +2652,90 @@ func file_dwell_v1_queues_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_queues_proto_rawDescData
 }
 
-var file_dwell_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_dwell_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_dwell_v1_queues_proto_goTypes = []any{
-	(DeadLetterStrategy)(0),         // 0: dwell.v1.DeadLetterStrategy
-	(QueueType)(0),                  // 1: dwell.v1.QueueType
-	(AmqpOverflow)(0),               // 2: dwell.v1.AmqpOverflow
-	(Overflow)(0),                   // 3: dwell.v1.Overflow
-	(BackoffKind)(0),                // 4: dwell.v1.BackoffKind
-	(ExclusiveOwner)(0),             // 5: dwell.v1.ExclusiveOwner
-	(*QueueSettings)(nil),           // 6: dwell.v1.QueueSettings
-	(*FailedSettings)(nil),          // 7: dwell.v1.FailedSettings
-	(*RateLimit)(nil),               // 8: dwell.v1.RateLimit
-	(*HistorySettings)(nil),         // 9: dwell.v1.HistorySettings
-	(*AmqpSettings)(nil),            // 10: dwell.v1.AmqpSettings
-	(*DeadLetter)(nil),              // 11: dwell.v1.DeadLetter
-	(*Backoff)(nil),                 // 12: dwell.v1.Backoff
-	(*QueueTotals)(nil),             // 13: dwell.v1.QueueTotals
-	(*Queue)(nil),                   // 14: dwell.v1.Queue
-	(*DeclareQueueRequest)(nil),     // 15: dwell.v1.DeclareQueueRequest
-	(*DeclareQueueResponse)(nil),    // 16: dwell.v1.DeclareQueueResponse
-	(*UpdateQueueRequest)(nil),      // 17: dwell.v1.UpdateQueueRequest
-	(*UpdateQueueResponse)(nil),     // 18: dwell.v1.UpdateQueueResponse
-	(*DeleteQueueRequest)(nil),      // 19: dwell.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),     // 20: dwell.v1.DeleteQueueResponse
-	(*ListQueuesRequest)(nil),       // 21: dwell.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),      // 22: dwell.v1.ListQueuesResponse
-	(*DescribeQueueRequest)(nil),    // 23: dwell.v1.DescribeQueueRequest
-	(*DescribeQueueResponse)(nil),   // 24: dwell.v1.DescribeQueueResponse
-	(*QueueCounts)(nil),             // 25: dwell.v1.QueueCounts
-	(*QueueHealth)(nil),             // 26: dwell.v1.QueueHealth
-	(*QueueRates)(nil),              // 27: dwell.v1.QueueRates
-	(*ListConsumersRequest)(nil),    // 28: dwell.v1.ListConsumersRequest
-	(*GetQueueSamplesRequest)(nil),  // 29: dwell.v1.GetQueueSamplesRequest
-	(*ListConsumersResponse)(nil),   // 30: dwell.v1.ListConsumersResponse
-	(*GetQueueSamplesResponse)(nil), // 31: dwell.v1.GetQueueSamplesResponse
+	(PushFormat)(0),                 // 0: dwell.v1.PushFormat
+	(DeadLetterStrategy)(0),         // 1: dwell.v1.DeadLetterStrategy
+	(QueueType)(0),                  // 2: dwell.v1.QueueType
+	(AmqpOverflow)(0),               // 3: dwell.v1.AmqpOverflow
+	(Overflow)(0),                   // 4: dwell.v1.Overflow
+	(BackoffKind)(0),                // 5: dwell.v1.BackoffKind
+	(ExclusiveOwner)(0),             // 6: dwell.v1.ExclusiveOwner
+	(*QueueSettings)(nil),           // 7: dwell.v1.QueueSettings
+	(*PushSettings)(nil),            // 8: dwell.v1.PushSettings
+	(*FailedSettings)(nil),          // 9: dwell.v1.FailedSettings
+	(*RateLimit)(nil),               // 10: dwell.v1.RateLimit
+	(*HistorySettings)(nil),         // 11: dwell.v1.HistorySettings
+	(*AmqpSettings)(nil),            // 12: dwell.v1.AmqpSettings
+	(*DeadLetter)(nil),              // 13: dwell.v1.DeadLetter
+	(*Backoff)(nil),                 // 14: dwell.v1.Backoff
+	(*QueueTotals)(nil),             // 15: dwell.v1.QueueTotals
+	(*Queue)(nil),                   // 16: dwell.v1.Queue
+	(*DeclareQueueRequest)(nil),     // 17: dwell.v1.DeclareQueueRequest
+	(*DeclareQueueResponse)(nil),    // 18: dwell.v1.DeclareQueueResponse
+	(*UpdateQueueRequest)(nil),      // 19: dwell.v1.UpdateQueueRequest
+	(*UpdateQueueResponse)(nil),     // 20: dwell.v1.UpdateQueueResponse
+	(*DeleteQueueRequest)(nil),      // 21: dwell.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),     // 22: dwell.v1.DeleteQueueResponse
+	(*ListQueuesRequest)(nil),       // 23: dwell.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),      // 24: dwell.v1.ListQueuesResponse
+	(*DescribeQueueRequest)(nil),    // 25: dwell.v1.DescribeQueueRequest
+	(*DescribeQueueResponse)(nil),   // 26: dwell.v1.DescribeQueueResponse
+	(*QueueCounts)(nil),             // 27: dwell.v1.QueueCounts
+	(*QueueHealth)(nil),             // 28: dwell.v1.QueueHealth
+	(*QueueRates)(nil),              // 29: dwell.v1.QueueRates
+	(*ListConsumersRequest)(nil),    // 30: dwell.v1.ListConsumersRequest
+	(*GetQueueSamplesRequest)(nil),  // 31: dwell.v1.GetQueueSamplesRequest
+	(*ListConsumersResponse)(nil),   // 32: dwell.v1.ListConsumersResponse
+	(*GetQueueSamplesResponse)(nil), // 33: dwell.v1.GetQueueSamplesResponse
 }
 var file_dwell_v1_queues_proto_depIdxs = []int32{
-	3,  // 0: dwell.v1.QueueSettings.overflow:type_name -> dwell.v1.Overflow
-	11, // 1: dwell.v1.QueueSettings.dead_letter:type_name -> dwell.v1.DeadLetter
-	12, // 2: dwell.v1.QueueSettings.backoff:type_name -> dwell.v1.Backoff
-	0,  // 3: dwell.v1.QueueSettings.dead_letter_strategy:type_name -> dwell.v1.DeadLetterStrategy
-	10, // 4: dwell.v1.QueueSettings.amqp:type_name -> dwell.v1.AmqpSettings
-	8,  // 5: dwell.v1.QueueSettings.rate_limit:type_name -> dwell.v1.RateLimit
-	8,  // 6: dwell.v1.QueueSettings.group_rate_limit:type_name -> dwell.v1.RateLimit
-	9,  // 7: dwell.v1.QueueSettings.history:type_name -> dwell.v1.HistorySettings
-	7,  // 8: dwell.v1.QueueSettings.failed:type_name -> dwell.v1.FailedSettings
-	1,  // 9: dwell.v1.AmqpSettings.queue_type:type_name -> dwell.v1.QueueType
-	2,  // 10: dwell.v1.AmqpSettings.overflow:type_name -> dwell.v1.AmqpOverflow
-	4,  // 11: dwell.v1.Backoff.kind:type_name -> dwell.v1.BackoffKind
-	6,  // 12: dwell.v1.Queue.settings:type_name -> dwell.v1.QueueSettings
-	25, // 13: dwell.v1.Queue.counts:type_name -> dwell.v1.QueueCounts
-	13, // 14: dwell.v1.Queue.totals:type_name -> dwell.v1.QueueTotals
-	5,  // 15: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
-	6,  // 16: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
-	6,  // 17: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
-	26, // 18: dwell.v1.Queue.health:type_name -> dwell.v1.QueueHealth
-	27, // 19: dwell.v1.Queue.rates:type_name -> dwell.v1.QueueRates
-	6,  // 20: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	6,  // 21: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	14, // 22: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
-	14, // 23: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
-	15, // 24: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
-	17, // 25: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
-	19, // 26: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
-	21, // 27: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
-	23, // 28: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
-	28, // 29: dwell.v1.Queues.ListConsumers:input_type -> dwell.v1.ListConsumersRequest
-	29, // 30: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
-	16, // 31: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
-	18, // 32: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
-	20, // 33: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
-	22, // 34: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
-	24, // 35: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
-	30, // 36: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
-	31, // 37: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
-	31, // [31:38] is the sub-list for method output_type
-	24, // [24:31] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	4,  // 0: dwell.v1.QueueSettings.overflow:type_name -> dwell.v1.Overflow
+	13, // 1: dwell.v1.QueueSettings.dead_letter:type_name -> dwell.v1.DeadLetter
+	14, // 2: dwell.v1.QueueSettings.backoff:type_name -> dwell.v1.Backoff
+	1,  // 3: dwell.v1.QueueSettings.dead_letter_strategy:type_name -> dwell.v1.DeadLetterStrategy
+	12, // 4: dwell.v1.QueueSettings.amqp:type_name -> dwell.v1.AmqpSettings
+	10, // 5: dwell.v1.QueueSettings.rate_limit:type_name -> dwell.v1.RateLimit
+	10, // 6: dwell.v1.QueueSettings.group_rate_limit:type_name -> dwell.v1.RateLimit
+	11, // 7: dwell.v1.QueueSettings.history:type_name -> dwell.v1.HistorySettings
+	9,  // 8: dwell.v1.QueueSettings.failed:type_name -> dwell.v1.FailedSettings
+	8,  // 9: dwell.v1.QueueSettings.push:type_name -> dwell.v1.PushSettings
+	0,  // 10: dwell.v1.PushSettings.format:type_name -> dwell.v1.PushFormat
+	2,  // 11: dwell.v1.AmqpSettings.queue_type:type_name -> dwell.v1.QueueType
+	3,  // 12: dwell.v1.AmqpSettings.overflow:type_name -> dwell.v1.AmqpOverflow
+	5,  // 13: dwell.v1.Backoff.kind:type_name -> dwell.v1.BackoffKind
+	7,  // 14: dwell.v1.Queue.settings:type_name -> dwell.v1.QueueSettings
+	27, // 15: dwell.v1.Queue.counts:type_name -> dwell.v1.QueueCounts
+	15, // 16: dwell.v1.Queue.totals:type_name -> dwell.v1.QueueTotals
+	6,  // 17: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
+	7,  // 18: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
+	7,  // 19: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
+	28, // 20: dwell.v1.Queue.health:type_name -> dwell.v1.QueueHealth
+	29, // 21: dwell.v1.Queue.rates:type_name -> dwell.v1.QueueRates
+	7,  // 22: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	7,  // 23: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	16, // 24: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
+	16, // 25: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
+	17, // 26: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
+	19, // 27: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
+	21, // 28: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
+	23, // 29: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
+	25, // 30: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
+	30, // 31: dwell.v1.Queues.ListConsumers:input_type -> dwell.v1.ListConsumersRequest
+	31, // 32: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
+	18, // 33: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
+	20, // 34: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
+	22, // 35: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
+	24, // 36: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
+	26, // 37: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
+	32, // 38: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
+	33, // 39: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
+	33, // [33:40] is the sub-list for method output_type
+	26, // [26:33] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_queues_proto_init() }
@@ -2534,14 +2746,14 @@ func file_dwell_v1_queues_proto_init() {
 	file_dwell_v1_messages_proto_init()
 	file_dwell_v1_queue_health_proto_init()
 	file_dwell_v1_queues_proto_msgTypes[0].OneofWrappers = []any{}
-	file_dwell_v1_queues_proto_msgTypes[5].OneofWrappers = []any{}
+	file_dwell_v1_queues_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_queues_proto_rawDesc), len(file_dwell_v1_queues_proto_rawDesc)),
-			NumEnums:      6,
-			NumMessages:   19,
+			NumEnums:      7,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

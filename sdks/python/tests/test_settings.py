@@ -17,3 +17,13 @@ def test_conflict_names_the_option_both_values_and_the_remedy(queue: dwell.Queue
     assert (info.version, info.settings.work_timeout_ms) == (2, 5000)
     with pytest.raises(dwell.FailedPrecondition, match=r"^`priority_max` .* a new queue$"):
         queue.declare(version=3, priority_max=3)
+
+
+def test_push_is_set_and_removed(queue: dwell.Queue) -> None:
+    push = dwell.PushSettings("http://127.0.0.1/hooks", secret="whsec_" + "A" * 32, timeout="1s")
+    assert push.secret not in repr(push)
+    queue.update(push=push)
+    stored = queue.describe().settings.push
+    assert (stored.url, stored.timeout_ms, stored.secret) == (push.url, 1000, "")
+    queue.update(push=None)
+    assert not queue.describe().settings.HasField("push")

@@ -11,7 +11,7 @@ export { type Death, MessageContent } from "./content.js";
 export * from "./errors.js";
 export { type BindOptions, Exchange, type ExchangeOptions, type ExchangePublishOptions } from "./exchange.js";
 export type { ErrorGroup, ErrorGroupOptions, ErrorGroups, JobHistory, JobStage, LastFailure } from "./failures.js";
-export type { Backoff, RateLimit } from "./generated/settings.js";
+export type { Backoff, PushSettings, RateLimit } from "./generated/settings.js";
 export type { History, HistoryEvent, MessageRef, Mutation, Outcome } from "./inventory.js";
 export { type Handlers, Jobs } from "./jobs.js";
 export type { DueTime, Filter, MatchingOptions, Progress } from "./matching.js";

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { InvalidArgument, NotFound, PublishAllError, QueueFull, ResourceExhausted, Unavailable } from "dwell-client";
@@ -161,4 +163,15 @@ test("a conflicting declaration names the option, both values and the version th
   await queue.declare({ workTimeout: "3s" });
   assert.equal((await queue.describe()).version, 1);
   await assert.rejects(queue.update({ priorityMax: 1 }), { reason: "SETTING_IMMUTABLE", message: /^`priorityMax`/ });
+});
+
+test("a push queue posts signed requests", async (t) => {
+  const server = createServer((_, response) => response.end());
+  t.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/hooks`;
+  const { client } = await namespace();
+  const hooks = await client.queue("hooks").declare({ push: { url, secret: `whsec_${"A".repeat(32)}` } });
+  const [[request]] = await Promise.all([once(server, "request"), hooks.publish("x")]);
+  assert.match(request.headers["webhook-signature"], /^v1,/);
 });

@@ -7,7 +7,7 @@ import "strings"
 func Go(name string) (converted string) {
 	for word := range strings.SplitSeq(strings.TrimSuffix(strings.ToLower(name), "_ms"), "_") {
 		capitals := min(len(word), 1)
-		if word == "id" || word == "ttl" {
+		if word == "id" || word == "ttl" || word == "url" {
 			capitals = len(word)
 		}
 		converted += strings.ToUpper(word[:capitals]) + word[capitals:]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -76,6 +77,29 @@ class HistorySettings:
     """If true, messages without an ID are recorded in full. By default, they are from their first failure."""
 
 
+@dataclass(frozen=True, slots=True)
+class PushSettings:
+    """The HTTP endpoint of a queue. A 2xx response acknowledges a message, and any other result is a failed attempt."""
+
+    url: str
+    """The URL, which the server's `push_allow` setting must permit."""
+    secret: str = dataclasses.field(default="", repr=False)
+    """The signing secret: `whsec_` followed by 24 to 64 bytes in base64. If empty, the queue keeps its secret.
+
+    It cannot be read back. `declare` applies it only to a new queue or with a higher version.
+    """
+    keep_previous_secret: bool = False
+    """If true, the replaced secret signs too. Set it to start a rotation, and clear it to end one."""
+    concurrency: int = 0
+    """The maximum number of requests in progress, at most 1,000. 0 means 16."""
+    timeout: Duration = 0
+    """The time limit of each request, from 100 ms to 30 minutes. 0 means 30 seconds."""
+    format: Literal["raw", "envelope"] | None = None
+    """The format of the request body. By default, it is an envelope if the queue has a secret, and otherwise raw."""
+    retry_after_max: Duration = 0
+    """The longest delay that a `Retry-After` header can request, at most 7 days. 0 means 1 hour."""
+
+
 class QueueSettings(ScalarSettings, total=False):
     """The settings of a queue. None selects the default, as does omitting a setting from `declare`.
 
@@ -100,6 +124,8 @@ class QueueSettings(ScalarSettings, total=False):
     """The maximum delivery rate for each `group`. A group that is at its limit does not delay other messages."""
     history: bool | HistorySettings | None
     """The settings for `Queue.history`, or False to disable it. By default, it covers messages that have an ID."""
+    push: PushSettings | None
+    """The endpoint to which the cluster posts each due message. Requires read permission on the queue."""
 
 
 FIELDS = {field.name.removesuffix("_ms"): field for field in queues_pb2.QueueSettings.DESCRIPTOR.fields}
@@ -128,7 +154,9 @@ def setting_to_proto(name: str, value: object, parameter: str) -> Any:
     except InvalidArgument:
         raise
     except (TypeError, ValueError) as error:
-        raise InvalidArgument(f"`{parameter}` cannot be {value!r}; see `dwell.QueueSettings`") from error
+        # A dictionary in place of `PushSettings` may contain a secret.
+        shown = "a dict" if isinstance(value, dict) else repr(value)
+        raise InvalidArgument(f"`{parameter}` cannot be {shown}; see `dwell.QueueSettings`") from error
     return converted
 
 
@@ -136,7 +164,7 @@ def _convert(field: Any, value: Any, parameter: str) -> Any:
     if field.name.endswith("_ms"):
         return milliseconds(value, parameter)
     if field.enum_type:
-        return number(EnumTypeWrapper(field.enum_type), value, parameter)
+        return 0 if value is None else number(EnumTypeWrapper(field.enum_type), value, parameter)
     if not field.message_type:
         if isinstance(value, bool) != (field.type == field.TYPE_BOOL):
             raise TypeError("booleans and integers are not interchangeable")

@@ -1,5 +1,5 @@
 import { randomUUID } from "node:crypto";
-import type { ProducerSequence } from "../generated/dwell/v1/messages.js";
+import { ProducerSequence } from "../generated/dwell/v1/messages.js";
 
 /** Servers forget a producer after 24 idle hours. */
 const IDLE_MAX_MS = 12 * 3_600_000;
@@ -14,7 +14,7 @@ export class Producers {
     const producer =
       idle && Date.now() - idle.since < IDLE_MAX_MS
         ? { ...idle.producer, sequence: idle.producer.sequence + 1n }
-        : { producerId: randomUUID(), sequence: 1n, closeOnError: false };
+        : ProducerSequence.create({ producerId: randomUUID(), sequence: 1n });
     // A failed call may or may not have used its sequence number, so its producer does not return to the pool.
     const result = await call(producer);
     if (this.#idle.length < POOL_SIZE_MAX) this.#idle.push({ producer, since: Date.now() });
