@@ -98,17 +98,21 @@ pub async fn check_page(page: &str) {
 
 /// Runs a page's commands with additional environment variables.
 pub async fn check_page_with(page: &str, variables: &[(&str, &str)]) {
+    check_page_on(&TestCluster::start(&STEADY).await.unwrap(), page, variables).await;
+}
+
+/// Runs a page's commands against a cluster that the caller has configured.
+pub async fn check_page_on(cluster: &TestCluster, page: &str, variables: &[(&str, &str)]) {
     let markdown = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page)).unwrap();
     let examples = parse_examples(&markdown);
     assert!(!examples.is_empty(), "{page} has no console examples");
 
-    let cluster = TestCluster::start(&STEADY).await.unwrap();
     // Make the binary under test available as `dwell`, because its actual file name may differ.
     let directory = TempDir::new().unwrap();
     std::os::unix::fs::symlink(binary().unwrap().canonicalize().unwrap(), directory.path().join("dwell")).unwrap();
 
     for Example { line_number, command, expected } in examples {
-        let output = run(&cluster, directory.path(), &command, variables).await;
+        let output = run(cluster, directory.path(), &command, variables).await;
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         let must_fail = expected.lines().any(|line| line.starts_with("error:"));
         let (code, actual) = if must_fail { (1, format!("{stdout}{stderr}")) } else { (0, stdout.to_string()) };

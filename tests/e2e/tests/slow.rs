@@ -32,6 +32,7 @@ mod outbox;
 mod peer_trust;
 mod placement;
 mod point_in_time;
+mod push;
 mod recall_races;
 mod replica_lifecycle;
 mod rolling_restart;

@@ -1,0 +1,238 @@
+//! Tests HTTP push against an endpoint whose every response the test chooses.
+
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use dwell_client::{Backoff, Client, PublishMessage, PushFormat, PushSettings, QueueSettings, ScheduleDefinition};
+use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, has_metric, until};
+use http::StatusCode;
+use http::request::Parts;
+use ring::hmac;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot};
+
+const ALLOW: (&str, &str) = ("DWELL_PUSH_ALLOW", r#"["127.0.0.1"]"#);
+
+/// A request that has arrived. Dropping it answers 200.
+struct Call {
+    head: Parts,
+    body: Bytes,
+    response: oneshot::Sender<Response>,
+}
+
+impl Call {
+    fn header(&self, name: &str) -> &str {
+        self.head.headers[name].to_str().unwrap()
+    }
+
+    fn is_signed_with(&self, key: u8) -> bool {
+        let mut content = format!("{}.{}.", self.header("webhook-id"), self.header("webhook-timestamp")).into_bytes();
+        content.extend_from_slice(&self.body);
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &[key; 32]), &content);
+        let expected = format!("v1,{}", BASE64_STANDARD.encode(tag));
+        self.header("webhook-signature").split(' ').any(|signature| signature == expected)
+    }
+
+    fn answer(self, response: impl IntoResponse) {
+        assert!(self.response.send(response.into_response()).is_ok());
+    }
+}
+
+struct Endpoint {
+    url: String,
+    calls: mpsc::UnboundedReceiver<Call>,
+}
+
+impl Endpoint {
+    async fn start() -> Endpoint {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/hooks", listener.local_addr().unwrap());
+        let (arrived, calls) = mpsc::unbounded_channel();
+        let router: axum::Router = axum::Router::new().fallback(move |request: Request| async move {
+            let ((head, body), (response, answered)) = (request.into_parts(), oneshot::channel::<Response>());
+            let body = to_bytes(body, usize::MAX).await.unwrap();
+            let _ = arrived.send(Call { head, body, response });
+            answered.await.unwrap_or_default()
+        });
+        tokio::spawn(axum::serve(listener, router).into_future());
+        Endpoint { url, calls }
+    }
+
+    /// Returns settings for raw requests that are signed with key 1, and do not time out during a test.
+    fn settings(&self) -> PushSettings {
+        let format = PushFormat::Raw.into();
+        PushSettings { url: self.url.clone(), format, secret: secret(1), timeout_ms: 600_000, ..Default::default() }
+    }
+
+    async fn next(&mut self) -> Call {
+        tokio::time::timeout(READY_TIMEOUT, self.calls.recv()).await.expect("no request arrived").unwrap()
+    }
+}
+
+fn secret(key: u8) -> String {
+    format!("whsec_{}", BASE64_STANDARD.encode([key; 32]))
+}
+
+fn pushing(push: PushSettings) -> QueueSettings {
+    QueueSettings::default().push(push).backoff(Backoff::fixed(Duration::from_millis(50)))
+}
+
+async fn start(nodes: usize) -> (TestCluster, Client, Endpoint) {
+    // Push must ignore the proxy.
+    let environment = [ALLOW, STEADY[0], STEADY[1], ("ALL_PROXY", "http://127.0.0.1:0"), ("NO_PROXY", "")];
+    let cluster = TestCluster::start_nodes(nodes, &environment).await.unwrap();
+    let client = cluster.client();
+    (cluster, client, Endpoint::start().await)
+}
+
+async fn until_settled(client: &Client, queue: &str, failed: u64) {
+    until("every message is settled", async || {
+        let counts = client.queue_counts(queue).await.unwrap();
+        (counts.scheduled + counts.ready + counts.leased, counts.failed) == (0, failed)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn retries_keep_their_id_and_wait_for_the_backoff_or_retry_after() {
+    let (cluster, client, mut endpoint) = start(1).await;
+    let push = PushSettings { retry_after_max_ms: 1200, ..endpoint.settings() };
+    client.declare_queue("hooks", pushing(push)).await.unwrap();
+    let message = || PublishMessage::new("hooks", "a").message_id("order");
+    client.publish_one(message()).await.unwrap();
+    let mut call = endpoint.next().await;
+    let id = call.header("webhook-id").to_owned();
+    for (retry_after, attempt) in [("0", "2"), ("1", "3"), ("86400", "4")] {
+        call.answer((StatusCode::SERVICE_UNAVAILABLE, [("retry-after", retry_after)], "busy"));
+        call = endpoint.next().await;
+        assert_eq!((call.header("webhook-id"), call.header("dwell-attempt")), (id.as_str(), attempt));
+    }
+    call.answer(StatusCode::ACCEPTED);
+    until_settled(&client, "hooks", 0).await;
+
+    let events = client.history("hooks", "order").await.unwrap().events;
+    let failures = events.iter().filter(|event| event.error == "HTTP 503: busy");
+    assert_eq!(failures.map(|event| event.due_at_ms - event.at_ms).collect::<Vec<_>>(), [50, 1000, 1200]);
+    assert!(has_metric(&cluster.nodes()[0], r#"dwell_push_attempts_total{outcome="error_status"} 3"#).await);
+    client.publish_one(message()).await.unwrap();
+    assert_ne!(endpoint.next().await.header("webhook-id"), id);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_rotation_signs_with_both_secrets_and_interrupts_no_request() {
+    let (_cluster, client, mut endpoint) = start(1).await;
+    client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "held")).await.unwrap();
+    let mut held = Some(endpoint.next().await);
+    for (secret, keep_previous_secret) in [(secret(2), true), (String::new(), false)] {
+        let push = PushSettings { secret, keep_previous_secret, ..endpoint.settings() };
+        client.update_queue("hooks", pushing(push)).await.unwrap();
+        drop(held.take());
+        until("the change applies", async || {
+            client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap();
+            let call = endpoint.next().await;
+            assert_eq!((&call.body[..], call.header("dwell-attempt")), ("a".as_bytes(), "1"));
+            call.is_signed_with(2) && call.is_signed_with(1) == keep_previous_secret
+        })
+        .await;
+    }
+    until_settled(&client, "hooks", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_schedule_adds_a_path_and_headers_and_an_invalid_path_fails_for_good() {
+    let (_cluster, client, mut endpoint) = start(1).await;
+    client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "").header("dwell-push-path", "..")).await.unwrap();
+    until_settled(&client, "hooks", 1).await;
+
+    let message = PublishMessage::new("hooks", "")
+        .header("dwell-push-path", "report?a=1")
+        .header("dwell-push-header-tenant", "b");
+    client
+        .declare_schedule("report", ScheduleDefinition::every(Duration::from_secs(1)).message(message))
+        .await
+        .unwrap();
+    let call = endpoint.next().await;
+    assert_eq!(call.head.uri, "/hooks/report?a=1");
+    assert_eq!((call.header("tenant"), call.header("content-length")), ("b", "0"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn groups_keep_their_order_through_retries_within_the_concurrency_limit() {
+    let (_cluster, client, mut endpoint) = start(1).await;
+    client.declare_queue("hooks", pushing(endpoint.settings()).concurrency_max(2)).await.unwrap();
+    let messages = (0..9_u8).map(|index| PublishMessage::new("hooks", vec![index]).group((index / 3).to_string()));
+    client.publish(messages.collect()).await.unwrap();
+    let mut seen = Vec::new();
+    for _ in 0..18 {
+        let call = endpoint.next().await;
+        assert!(client.queue_counts("hooks").await.unwrap().leased <= 2);
+        seen.push(call.body[0]);
+        if call.header("dwell-attempt") == "1" {
+            call.answer(StatusCode::TOO_MANY_REQUESTS);
+        }
+    }
+    // The sort is stable, so it keeps the order within each group.
+    seen.sort_by_key(|index| index / 3);
+    assert_eq!(seen, (0..18).map(|index| index / 2).collect::<Vec<u8>>());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_new_leader_repeats_an_unanswered_request() {
+    let (cluster, client, mut endpoint) = start(3).await;
+    let push = PushSettings { format: PushFormat::Envelope.into(), ..endpoint.settings() };
+    client.declare_queue("hooks", pushing(push)).await.unwrap();
+    // A body of this size is fetched separately from its delivery.
+    let body = vec![0xff_u8; 200_000];
+    client.publish_one(PublishMessage::new("hooks", body.clone()).group("g")).await.unwrap();
+    let first = endpoint.next().await;
+    let envelope: serde_json::Value = serde_json::from_slice(&first.body).unwrap();
+    assert!(envelope["body_base64"] == BASE64_STANDARD.encode(body) && envelope["group"] == "g");
+
+    cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap().kill().await.unwrap();
+    let second = endpoint.next().await;
+    assert_eq!(second.header("webhook-id"), first.header("webhook-id"));
+    assert!(second.body == first.body && second.is_signed_with(1));
+    second.answer(StatusCode::OK);
+    until_settled(&client, "hooks", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_dead_endpoint_holds_only_its_own_connections() {
+    let ((cluster, client, mut healthy), mut dead) = (start(1).await, Endpoint::start().await);
+    client.declare_queue("dead", pushing(PushSettings { concurrency: 3, ..dead.settings() })).await.unwrap();
+    client.publish((0..50).map(|_| PublishMessage::new("dead", "a")).collect()).await.unwrap();
+    let _unanswered = [dead.next().await, dead.next().await, dead.next().await];
+
+    client.declare_queue("hooks", pushing(healthy.settings())).await.unwrap();
+    client.publish((0..50).map(|_| PublishMessage::new("hooks", "a")).collect()).await.unwrap();
+    for _ in 0..50 {
+        healthy.next().await.answer(StatusCode::OK);
+    }
+    let node = &cluster.nodes()[0];
+    until("idle connections are closed", async || has_metric(node, "dwell_push_connections 3").await).await;
+    assert!(dead.calls.is_empty());
+    client.delete_queue("dead", false, false).await.unwrap();
+    until("the requests are aborted", async || has_metric(node, "dwell_push_connections 0").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn guide_examples_work() {
+    let mut endpoint = Endpoint::start().await;
+    let cluster = TestCluster::start_nodes(1, &[ALLOW]).await.unwrap();
+    crate::docs::check_page_on(&cluster, "docs/guides/push.md", &[("HOOKS_URL", endpoint.url.as_str())]).await;
+    while endpoint.next().await.head.uri != "/hooks/orders/17" {}
+}
