@@ -24,6 +24,11 @@ clients: release-server setup-bench-clients ## compare the Go and TypeScript cli
 	cd $(ROOT) && GOTOOLCHAIN=auto PYTHONPATH=tests/amqp/diff TMPDIR=$(ROOT)/target/bench python3 -B bench/sdk_clients.py \
 		$(RELEASE_SERVER) $(TOOLS_DIR)/rabbitmq $(or $(ROUNDS),5)
 
+push: export FEATURES := full
+push: export PATH := $(TOOLS_DIR)/go/bin:$(PATH)
+push: release-server setup-sdk-go ## compare HTTP push with a Go worker that makes the same requests: ROUNDS (5)
+	GOTOOLCHAIN=auto go -C $(ROOT)/sdks/go/bench run ./push -dwell $(RELEASE_SERVER) -rounds $(or $(ROUNDS),5) $(ARGS)
+
 console: build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)
 	cd $(ROOT) && $(BENCH) console --rounds $(or $(ROUNDS),12) $(ARGS)
 

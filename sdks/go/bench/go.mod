@@ -7,6 +7,7 @@ replace dwell.example/dwell => ../
 require (
 	dwell.example/dwell v0.0.0-00010101000000-000000000000
 	github.com/rabbitmq/amqp091-go v1.17.0
+	github.com/standard-webhooks/standard-webhooks/libraries v1.4.2
 )
 
 require (
