@@ -118,6 +118,14 @@ async fn a_mutation_by_filter_yields_its_steps_and_ends_after_the_last() {
 }
 
 #[tokio::test]
+async fn a_mutation_by_filter_reports_that_it_was_retried() {
+    let (node, client) = start().await;
+    assert!(!client.recall_matching(Selection::all("q")).await.unwrap().was_retried());
+    node.script.lock().unavailable = 1;
+    assert!(client.recall_matching(Selection::all("q")).await.unwrap().was_retried());
+}
+
+#[tokio::test]
 async fn a_browse_goes_through_all_pages() {
     let (node, client) = start().await;
     let client = client.with_consistency(Consistency::Stale);

@@ -105,6 +105,10 @@ async fn run_matching(
     while let Some(progress) = batches.next().await {
         *tally = Tally::from(progress?);
     }
+    // Only requests by ID are deduplicated. A retried scan could report that nothing matched, or hide a revocation.
+    if batches.was_retried() {
+        return Err(Error::Unknown("an earlier attempt may have changed messages that were not counted".into()));
+    }
     Ok(())
 }
 

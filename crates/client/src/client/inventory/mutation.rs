@@ -144,20 +144,20 @@ impl Client {
     /// - [`Error::InvalidArgument`] if the filter is empty and the selection is not `Selection::all`.
     pub async fn recall_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
         let message = v1::RecallMatchingRequest { selection: Some(selection.into_proto()) };
-        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+        BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
 
     /// Changes the due time of all selected messages. See [`Client::recall_matching`] for progress and errors.
     pub async fn reschedule_matching(&self, selection: Selection, time: NewTime) -> Result<BulkMutation, Error> {
         let time = Some(time.into_proto());
         let message = v1::RescheduleMatchingRequest { selection: Some(selection.into_proto()), time };
-        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+        BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
 
     /// Expires all selected messages immediately. See [`Client::recall_matching`] for progress and errors.
     pub async fn expire_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
         let message = v1::ExpireMatchingRequest { selection: Some(selection.into_proto()) };
-        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+        BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
 }
 
@@ -178,7 +178,7 @@ impl Client {
     pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<BulkMutation, Error> {
         let to_queue = to.unwrap_or_default().to_owned();
         let message = v1::RedriveMatchingRequest { selection: Some(selection.into_proto()), to_queue };
-        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+        BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
 }
 
@@ -204,6 +204,7 @@ impl From<v1::MutationResponse> for Mutation {
 pub struct BulkMutation {
     /// The progress stream, or `None` once it has ended.
     steps: Option<MessageStream<v1::MutationProgress>>,
+    was_retried: bool,
 }
 
 impl BulkMutation {
@@ -216,8 +217,14 @@ impl BulkMutation {
         Ok(last)
     }
 
-    fn new(steps: MessageStream<v1::MutationProgress>) -> BulkMutation {
-        BulkMutation { steps: Some(steps) }
+    /// Returns whether the call was retried after an attempt that may have changed messages. If so, the progress does
+    /// not count those messages.
+    pub fn was_retried(&self) -> bool {
+        self.was_retried
+    }
+
+    fn new(call: Outcome<MessageStream<v1::MutationProgress>>) -> Result<BulkMutation, Error> {
+        Ok(BulkMutation { steps: Some(call.result?), was_retried: call.repeated })
     }
 }
 
