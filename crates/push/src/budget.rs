@@ -1,10 +1,12 @@
 //! Fair sharing of a node's connections and memory between push queues.
 //!
 //! Half of the connections are set aside for the first connection of each queue, and are shared between namespaces.
-//! Dead endpoints can thus use up the other half without stopping a healthy queue.
+//! The other half is shared between queues. All queues of a namespace whose last request timed out count as one there,
+//! and get no first connection, so any number of them leave room for healthy queues.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dwell_pools::{DeliveryMemory, Flow, Share, Shares};
@@ -19,14 +21,13 @@ use crate::connection::Connection;
 /// [`message_bytes_max`](dwell_client::ClientOptions::message_bytes_max), so that larger ones are loaded only then.
 pub const INLINE_BYTES_MAX: u64 = 32 * 1024;
 
-/// An idle connection is closed after one to two of these intervals. Many servers close theirs after 5 seconds, and a
-/// request that is sent just then fails.
+/// An idle connection is closed after one to two of these intervals. Many servers close theirs after 5 seconds.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The age at which a busy connection is closed, so that changes of DNS records and of fair shares take effect.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The name of a namespace or a queue that holds part of a pool.
-pub type Holder = Arc<str>;
+type Holder = Arc<str>;
 
 /// The resources of a node. Clones share them.
 #[derive(Debug, Clone)]
@@ -34,17 +35,17 @@ pub struct Budget {
     first_connections: Shares<Holder>,
     further_connections: Shares<Holder>,
     prefetched: DeliveryMemory,
-    large_messages: Shares<Holder>,
+    uploads: DeliveryMemory,
 }
 
 impl Budget {
     pub fn new(config: &Config) -> Budget {
-        let prefetch_bytes = config.memory_bytes_max / 8;
+        let eighth = config.memory_bytes_max / 8;
         Budget {
             first_connections: Shares::new(config.requests_max.div_ceil(2)),
             further_connections: Shares::new(config.requests_max / 2),
-            prefetched: DeliveryMemory::new(prefetch_bytes, 0),
-            large_messages: Shares::new(config.memory_bytes_max - prefetch_bytes),
+            prefetched: DeliveryMemory::new(eighth, 0),
+            uploads: DeliveryMemory::new(eighth * 3, eighth * 4),
         }
     }
 
@@ -53,7 +54,7 @@ impl Budget {
     }
 
     pub fn used_bytes(&self) -> usize {
-        self.prefetched.used_bytes() + self.large_messages.used()
+        self.prefetched.used_bytes() + self.uploads.used_bytes()
     }
 
     pub fn for_queue(&self, namespace: &str, queue: &str) -> QueueBudget {
@@ -62,8 +63,9 @@ impl Budget {
             namespace: namespace.into(),
             queue: format!("{namespace}\0{queue}").into(),
             first: Arc::default(),
+            timed_out: AtomicBool::new(false),
             idle: Mutex::default(),
-            reusable: Notify::new(),
+            changed: Notify::new(),
             expirable: Notify::new(),
         }
     }
@@ -74,7 +76,7 @@ pub struct Slot {
     pub connection: Option<Connection>,
     granted_at: Instant,
     _share: Share<Holder>,
-    _first: Option<OwnedMutexGuard<()>>,
+    first: Option<OwnedMutexGuard<()>>,
 }
 
 /// A queue's access to the [`Budget`], and its idle connections.
@@ -84,9 +86,11 @@ pub struct QueueBudget {
     queue: Holder,
     /// Locked by the slot of the queue's first connection.
     first: Arc<tokio::sync::Mutex<()>>,
+    /// Whether the last request timed out.
+    timed_out: AtomicBool,
     idle: Mutex<Vec<(Slot, Instant)>>,
-    /// Wakes [`QueueBudget::acquire`] when a slot becomes idle.
-    reusable: Notify,
+    /// Wakes [`QueueBudget::acquire`] when a slot becomes idle or `timed_out` changes.
+    changed: Notify,
     /// Wakes [`QueueBudget::close_idle`] when a slot becomes idle.
     expirable: Notify,
 }
@@ -96,13 +100,9 @@ impl QueueBudget {
         self.node.prefetched.flow(&self.queue)
     }
 
-    /// Waits for the memory to hold a message and its base64 encoding. Returns `None` for a small message.
-    pub async fn reserve(&self, message_bytes: usize) -> Option<Share<Holder>> {
-        if message_bytes as u64 <= INLINE_BYTES_MAX {
-            return None;
-        }
-        let pool = &self.node.large_messages;
-        Some(pool.wait_for(self.queue.clone(), (message_bytes * 7 / 3).min(pool.capacity())).await)
+    /// Returns the memory for one request whose message was not prefetched.
+    pub fn upload_memory(&self) -> Flow {
+        self.node.uploads.flow(&self.queue)
     }
 
     /// Waits for an idle connection, or for permission to open one.
@@ -116,22 +116,29 @@ impl QueueBudget {
                 let guard = self.first.clone().lock_owned().await;
                 (self.node.first_connections.wait_for(self.namespace.clone(), 1).await, Some(guard))
             };
+            let timed_out = self.timed_out.load(Ordering::Relaxed);
+            let holder = if timed_out { &self.namespace } else { &self.queue };
             let (share, guard) = tokio::select! {
                 biased;
-                granted = first => granted,
-                share = self.node.further_connections.wait_for(self.queue.clone(), 1) => (share, None),
-                () = self.reusable.notified() => continue,
+                () = self.changed.notified() => continue,
+                granted = first, if !timed_out => granted,
+                share = self.node.further_connections.wait_for(holder.clone(), 1) => (share, None),
             };
-            return Slot { connection: None, granted_at: Instant::now(), _share: share, _first: guard };
+            return Slot { connection: None, granted_at: Instant::now(), _share: share, first: guard };
         }
     }
 
     /// Keeps a reusable connection for the next request, or else returns the slot to the node.
-    pub fn release(&self, slot: Slot) {
-        let now = Instant::now();
-        if slot.connection.is_some() && now < slot.granted_at + AGE_MAX {
+    pub fn release(&self, slot: Slot, timed_out: bool) {
+        if self.timed_out.swap(timed_out, Ordering::Relaxed) != timed_out {
+            self.changed.notify_one();
+        }
+        let (now, shared) = (Instant::now(), &self.node.further_connections);
+        // While the shared half is full, other queues may have no connection at all.
+        let is_wanted = slot.first.is_none() && shared.used() == shared.capacity();
+        if slot.connection.is_some() && !is_wanted && now < slot.granted_at + AGE_MAX {
             self.idle.lock().push((slot, now));
-            self.reusable.notify_one();
+            self.changed.notify_one();
             self.expirable.notify_one();
         }
     }
@@ -168,12 +175,15 @@ mod tests {
     }
 
     #[test]
-    fn only_large_messages_wait_for_memory() {
-        let queue = Budget::new(&Config { memory_bytes_max: 1 << 20, ..Config::default() }).for_queue("a", "b");
-        let oversized = queue.reserve(16 << 20).now_or_never().unwrap();
-        assert!(queue.reserve(1000).now_or_never().is_some());
-        assert!(queue.reserve(100_000).now_or_never().is_none());
-        drop(oversized);
-        assert!(queue.reserve(100_000).now_or_never().is_some());
+    fn queues_that_have_timed_out_count_as_one_until_they_recover() {
+        let budget = Budget::new(&Config { requests_max: 32, ..Config::default() });
+        let dead: Vec<_> = (0..100).map(|queue| budget.for_queue("a", &queue.to_string())).collect();
+        for queue in &dead {
+            queue.release(queue.acquire().now_or_never().unwrap(), true);
+        }
+        let mut held: Vec<_> = dead.iter().flat_map(take_all).collect();
+        assert_eq!((held.len(), take_all(&budget.for_queue("a", "healthy")).len()), (8, 5));
+        dead[0].release(held.remove(0), false);
+        assert_eq!(take_all(&dead[0]).len(), 6);
     }
 }

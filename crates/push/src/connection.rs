@@ -6,9 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Request;
-use http_body_util::Full;
+use http::{Request, Response};
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -22,6 +21,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use crate::allow_list::AllowList;
+use crate::body::Body;
 use crate::config::Config;
 use crate::destination::Destination;
 use crate::error::{Error, Failure};
@@ -33,6 +33,8 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUP_TTL: Duration = Duration::from_secs(5);
 /// The time allowed for a response's body. The status has already decided the outcome.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time within which a request finds out that the endpoint had already closed its connection.
+const STALE_WITHIN: Duration = Duration::from_secs(1);
 /// The size of a connection's buffers, which also limits a response's headers.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
@@ -70,7 +72,7 @@ fn read_authorities(file: &Path) -> Result<RootCertStore, Box<dyn std::error::Er
 
 /// An open connection. Dropping it closes the socket, even if the endpoint has stopped reading.
 pub struct Connection {
-    sender: http1::SendRequest<Full<Bytes>>,
+    sender: http1::SendRequest<Body>,
     driver: AbortHandle,
 }
 
@@ -78,8 +80,19 @@ impl Connection {
     async fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection, Failure> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(BUFFER_BYTES_MAX);
-        let (sender, driver) = builder.handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await?;
+        let (sender, driver) = builder.handshake::<_, Body>(TokioIo::new(stream)).await?;
         Ok(Connection { sender, driver: tokio::spawn(driver).abort_handle() })
+    }
+
+    /// Reads and checks a response. Moves the connection into `kept` if it can take another request.
+    async fn finish(mut self, response: Response<Incoming>, kept: &mut Option<Connection>) -> Result<(), Failure> {
+        let ((head, body), mut excerpt) = (response.into_parts(), Vec::new());
+        // The connection never becomes ready if the endpoint has answered without reading the whole request.
+        let is_reusable = async { response::drain(body, &mut excerpt).await && self.sender.ready().await.is_ok() };
+        if timeout(BODY_TIMEOUT, is_reusable).await == Ok(true) {
+            *kept = Some(self);
+        }
+        response::check(&head, &excerpt)
     }
 }
 
@@ -108,32 +121,34 @@ impl HttpClient {
         HttpClient { destination, trust, timeout, lookup }
     }
 
-    /// Sends a request once, on the connection in `kept` or a new one. Leaves the connection there if it is reusable.
-    pub async fn send(&self, kept: &mut Option<Connection>, request: Request<Bytes>) -> Result<(), Failure> {
-        let previous = kept.take();
-        let exchange = async {
-            let mut connection = self.reuse_or_connect(previous).await?;
-            let response = connection.sender.send_request(request.map(Full::new)).await?;
-            Ok::<_, Failure>((connection, response))
-        };
-        let (connection, response) =
-            timeout(self.timeout, exchange).await.map_err(|_| Failure::Timeout(self.timeout))??;
-        let (head, body) = response.into_parts();
-        let mut excerpt = Vec::new();
-        if timeout(BODY_TIMEOUT, response::drain(body, &mut excerpt)).await == Ok(true) {
-            *kept = Some(connection);
+    /// Sends a request on the connection in `kept` or a new one. Leaves the connection there if it is reusable.
+    ///
+    /// Calls `prepare` only once it is connected, so that an unreachable endpoint holds no memory. The time that this
+    /// call takes does not count towards the timeout.
+    pub async fn send<F>(&self, kept: &mut Option<Connection>, prepare: impl Fn() -> F) -> Result<(), Failure>
+    where
+        F: Future<Output = Result<Request<Body>, Failure>>,
+    {
+        loop {
+            let previous = kept.take().filter(|connection| !connection.sender.is_closed());
+            let (is_reused, started) = (previous.is_some(), Instant::now());
+            let mut connection = match previous {
+                Some(connection) => connection,
+                // The state of a TLS handshake is large, and most requests do not need it.
+                None => timeout(self.timeout, Box::pin(self.connect()))
+                    .await
+                    .map_err(|_| Failure::Timeout(self.timeout))??,
+            };
+            let remaining = self.timeout.saturating_sub(started.elapsed());
+            let (request, sent_at) = (prepare().await?, Instant::now());
+            let result = timeout(remaining, connection.sender.send_request(request)).await;
+            match result.map_err(|_| Failure::Timeout(self.timeout))? {
+                Ok(response) => return connection.finish(response, kept).await,
+                // A server may close an idle connection just as a request is sent. That must not use up an attempt.
+                Err(error) if is_reused && !error.is_parse() && sent_at.elapsed() < STALE_WITHIN => {}
+                Err(error) => return Err(error.into()),
+            }
         }
-        response::check(&head, &excerpt)
-    }
-
-    async fn reuse_or_connect(&self, previous: Option<Connection>) -> Result<Connection, Failure> {
-        if let Some(mut connection) = previous
-            && connection.sender.ready().await.is_ok()
-        {
-            return Ok(connection);
-        }
-        // The state of a TLS handshake is large, and most requests do not need it.
-        Box::pin(self.connect()).await
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {

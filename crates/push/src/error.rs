@@ -45,6 +45,9 @@ pub enum Failure {
     Http(#[from] hyper::Error),
     #[error("{0} has no allowed address; ask an administrator to add one to `push_allow`")]
     NotAllowed(String),
+    /// The node could not read the message, so the attempt does not count.
+    #[error("cannot load the message")]
+    Unreadable,
     /// The message cannot be turned into a request, so a retry would not help.
     #[error("cannot push the message: {0}")]
     InvalidMessage(String),

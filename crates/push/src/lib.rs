@@ -13,6 +13,7 @@ mod allow_list;
 mod destination;
 mod signature;
 mod request;
+mod body;
 mod response;
 mod connection;
 mod budget;

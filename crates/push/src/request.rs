@@ -22,6 +22,7 @@ const HEADER_PREFIX: &str = "dwell-push-header-";
 /// Headers that affect the signature, the framing, or how proxies and frameworks route a request. Each entry also
 /// covers the names that continue it after a hyphen.
 const RESERVED: &[&str] = &[
+    "cf-connecting-ip",
     "connection",
     "content",
     "dwell",
@@ -35,25 +36,28 @@ const RESERVED: &[&str] = &[
     "te",
     "trailer",
     "transfer-encoding",
+    "true-client-ip",
     "upgrade",
     "user-agent",
     "webhook",
+    "x-client-ip",
     "x-envoy",
     "x-forwarded",
     "x-host",
     "x-http",
     "x-method-override",
+    "x-middleware",
     "x-original",
     "x-real-ip",
     "x-rewrite-url",
 ];
 
 /// The content of one delivery attempt.
-#[derive(Default)]
-pub struct Payload {
+#[derive(Clone, Default)]
+pub struct Attempt {
     pub handle: Handle,
     pub message: Message,
-    pub attempt: u32,
+    pub number: u32,
     pub published_at_ms: i64,
     pub routing_key: String,
     pub group: String,
@@ -74,9 +78,9 @@ struct Metadata<'a> {
     headers: BTreeMap<&'a String, &'a String>,
 }
 
-impl Payload {
+impl Attempt {
     /// Builds the request, and signs it with the current time.
-    pub fn into_request(self, to: &Destination, format: Format, signer: &Signer) -> Result<Request<Bytes>, Failure> {
+    pub fn request(&self, to: &Destination, format: Format, signer: &Signer) -> Result<Request<Bytes>, Failure> {
         let target = to.target(self.message.headers.get(PATH_HEADER).map(String::as_str))?;
         let mut headers = custom_headers(&self.message)?;
         let (content_type, body) = match (format, self.message.content_type.as_str()) {
@@ -84,13 +88,14 @@ impl Payload {
             (Format::Raw, "") => ("application/octet-stream", self.message.body.clone()),
             (Format::Raw, content_type) => (content_type, self.message.body.clone()),
         };
-        let (id, timestamp_s) = (webhook_id(&self.handle), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        let (id, timestamp_s) =
+            (webhook_id(&self.handle, self.published_at_ms), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
         headers.insert(HOST, to.authority.clone());
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("dwell/", env!("CARGO_PKG_VERSION"))));
         headers.insert(CONTENT_TYPE, header_value("content_type", content_type)?);
         // hyper omits the length of an empty body, which some servers refuse in a POST.
         headers.insert(CONTENT_LENGTH, body.len().into());
-        headers.insert("dwell-attempt", self.attempt.into());
+        headers.insert("dwell-attempt", self.number.into());
         headers.insert("webhook-id", header_value("webhook-id", &id)?);
         headers.insert("webhook-timestamp", timestamp_s.into());
         if let Some(signature) = signer.sign(&id, timestamp_s, &body) {
@@ -104,7 +109,7 @@ impl Payload {
     }
 
     fn envelope(&self) -> Bytes {
-        let Payload { handle, message, .. } = self;
+        let Attempt { handle, message, .. } = self;
         let metadata = Metadata {
             namespace: &handle.namespace,
             queue: &handle.queue,
@@ -166,7 +171,7 @@ mod tests {
         let mut message = Message { body: Bytes::from_static(b"\xff\0"), ..Message::default() };
         message.headers.insert(header.to_owned(), value.to_owned());
         let destination = Destination::parse("http://a/").unwrap();
-        Payload { message, ..Payload::default() }.into_request(&destination, format, &Signer::new(&[]))
+        Attempt { message, ..Attempt::default() }.request(&destination, format, &Signer::new(&[]))
     }
 
     #[test]

@@ -7,9 +7,11 @@ use ring::{digest, hmac};
 
 /// Returns the `webhook-id` of a message.
 ///
-/// Unlike the publisher's message ID, the handle is never reused. It is hashed because the ID must not contain dots.
-pub fn webhook_id(Handle { namespace, queue, sequence }: &Handle) -> String {
-    let hash = digest::digest(&digest::SHA256, format!("{namespace}\0{queue}\0{sequence}").as_bytes());
+/// Publishers may reuse a message ID, and another cluster may reuse a handle, but not with the same publish time. The
+/// values are hashed because the ID must not contain dots.
+pub fn webhook_id(Handle { namespace, queue, sequence }: &Handle, published_at_ms: i64) -> String {
+    let hash =
+        digest::digest(&digest::SHA256, format!("{namespace}\0{queue}\0{sequence}\0{published_at_ms}").as_bytes());
     format!("msg_{}", BASE64_URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]))
 }
 
@@ -50,13 +52,14 @@ mod tests {
     }
 
     #[test]
-    fn the_id_depends_on_every_part_of_the_handle() {
+    fn the_id_depends_on_every_part_of_the_handle_and_the_publish_time() {
         let ids = [("a", "b.c", 1), ("a", "b.c", 2), ("a", "c", 1), ("b", "c", 1), ("ab", ".c", 1)].map(
             |(namespace, queue, sequence)| {
-                webhook_id(&Handle { namespace: namespace.into(), queue: queue.into(), sequence })
+                webhook_id(&Handle { namespace: namespace.into(), queue: queue.into(), sequence }, 0)
             },
         );
         assert!(ids.iter().all(|id| !id.contains('.')));
         assert_eq!(std::collections::BTreeSet::from(ids).len(), 5);
+        assert_ne!(webhook_id(&Handle::default(), 1), webhook_id(&Handle::default(), 2));
     }
 }

@@ -4,18 +4,22 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use dwell_client::{Client, ConsumeOptions, Consumer, Delivery, Error, FailureReport};
-use dwell_pools::{Share, guarded};
+use dwell_pools::Payload;
+use http::Request;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::budget::{Holder, QueueBudget, Slot};
+use crate::body::Body;
+use crate::budget::{QueueBudget, Slot};
 use crate::config::Endpoint;
 use crate::connection::HttpClient;
 use crate::error::Failure;
 use crate::metrics::Metrics;
-use crate::request::Payload;
+use crate::request::Attempt;
 use crate::signature::Signer;
 
 /// The worker name in consumer lists and histories.
@@ -24,13 +28,8 @@ const NAME: &str = "push";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay for a message whose content could not be read.
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
-
-/// The resources that one request holds.
-struct Resources {
-    slot: Slot,
-    memory: Option<Share<Holder>>,
-    concurrency: OwnedSemaphorePermit,
-}
+/// The time allowed for reading a message, during which it holds memory that other namespaces may need.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state that all requests of a queue share.
 pub struct Worker {
@@ -59,7 +58,7 @@ impl Worker {
         consumer.close().await
     }
 
-    /// Starts a request for each delivery. Keeps a delivery in `waiting` until it has its resources.
+    /// Starts a request for each delivery. Keeps a delivery in `waiting` until it has a connection slot.
     async fn dispatch(
         self: &Arc<Self>,
         consumer: &mut Consumer,
@@ -69,13 +68,11 @@ impl Worker {
         let permits = Arc::new(Semaphore::new(self.endpoint.concurrency as usize));
         // The permit comes first, because rate limits and work timeouts count from when the consumer is polled.
         while let Ok(concurrency) = permits.clone().acquire_owned().await {
-            let delivery = consumer.next().await.ok_or(Error::Closed)??;
-            let bytes = waiting.insert(delivery).message_bytes();
-            let memory = self.budget.reserve(bytes).await;
-            let resources = Resources { slot: self.budget.acquire().await, memory, concurrency };
+            *waiting = Some(consumer.next().await.ok_or(Error::Closed)??);
+            let slot = self.budget.acquire().await;
             let (worker, delivery) = (self.clone(), waiting.take().expect("the delivery should still be waiting"));
             requests.spawn(async move {
-                if let Err(error) = worker.push(delivery, resources).await {
+                if let Err(error) = worker.push(delivery, slot, concurrency).await {
                     tracing::debug!(%error, "cannot settle a pushed message");
                 }
             });
@@ -85,22 +82,34 @@ impl Worker {
     }
 
     /// Makes one attempt and settles the delivery.
-    async fn push(self: &Arc<Self>, mut delivery: Delivery, resources: Resources) -> Result<(), Error> {
-        let Resources { mut slot, memory, concurrency } = resources;
-        let Ok(payload) = self.load(&mut delivery).await else { return delivery.snooze(RELOAD_DELAY).await };
-        let started = Instant::now();
+    async fn push(
+        self: &Arc<Self>,
+        mut delivery: Delivery,
+        mut slot: Slot,
+        concurrency: OwnedSemaphorePermit,
+    ) -> Result<(), Error> {
+        let attempt = Attempt {
+            handle: delivery.handle.clone(),
+            message: take(&mut delivery.message),
+            number: delivery.attempt,
+            published_at_ms: delivery.published_at_ms,
+            routing_key: take(&mut delivery.routing_key),
+            group: take(&mut delivery.group),
+        };
+        let (omitted_bytes, started) = (delivery.omitted_bytes as usize, Instant::now());
         let result = tokio::select! {
             biased;
             () = delivery.cancelled() => return Ok(()),
-            result = self.post(payload, &mut slot, memory) => result,
+            result = self.http.send(&mut slot.connection, || self.prepare(&attempt, omitted_bytes)) => result,
         };
         self.metrics.record(&result, started.elapsed());
-        self.budget.release(slot);
-        drop(concurrency);
+        self.budget.release(slot, matches!(result, Err(Failure::Timeout(_))));
+        drop((attempt, concurrency));
 
         let Err(failure) = result else { return delivery.ack().await };
         let report = FailureReport::from_error(&failure).worker(NAME);
         match failure {
+            Failure::Unreadable => delivery.snooze(RELOAD_DELAY).await,
             Failure::InvalidMessage(_) => delivery.reject_with_error(report).await,
             Failure::Status { retry_after, .. } => {
                 delivery.retry_after(retry_after.min(self.endpoint.retry_after_max), report).await
@@ -109,42 +118,50 @@ impl Worker {
         }
     }
 
-    /// Moves the content out of a delivery, after fetching it if it was omitted to save memory.
-    async fn load(&self, delivery: &mut Delivery) -> Result<Payload, Error> {
-        if delivery.omitted_bytes > 0 {
-            let stored = Box::pin(self.client.get_message(&delivery.handle)).await?;
-            delivery.message = stored.message.unwrap_or_default();
-            delivery.published_at_ms = stored.published_at_ms;
-            delivery.routing_key = stored.routing_key;
-            delivery.group = stored.group;
+    /// Builds a request. If the delivery omitted the message, first waits for memory and loads it.
+    async fn prepare(self: &Arc<Self>, attempt: &Attempt, omitted_bytes: usize) -> Result<Request<Body>, Failure> {
+        if omitted_bytes == 0 {
+            return Ok(self.sign(attempt)?.map(|body| Body::Inline(Some(body))));
         }
-        Ok(Payload {
-            handle: delivery.handle.clone(),
-            message: take(&mut delivery.message),
-            attempt: delivery.attempt,
-            published_at_ms: delivery.published_at_ms,
-            routing_key: take(&mut delivery.routing_key),
-            group: take(&mut delivery.group),
-        })
+        let flow = self.budget.upload_memory();
+        // The message and its base64 encoding are in memory together.
+        let admission = flow.clone().admit(omitted_bytes * 7 / 3).await;
+        let request = Box::pin(self.clone().load(attempt.clone())).await?;
+        let upload = |body| Upload { worker: self.clone(), attempt: attempt.clone(), loaded: Some(body) };
+        Ok(request.map(|body| Body::stream(flow, admission, upload(body))))
     }
 
-    async fn post(
-        self: &Arc<Self>,
-        payload: Payload,
-        slot: &mut Slot,
-        memory: Option<Share<Holder>>,
-    ) -> Result<(), Failure> {
-        let worker = self.clone();
-        let build = move || payload.into_request(&worker.http.destination, worker.endpoint.format, &worker.signer);
-        let request = match memory {
-            None => build()?,
-            // Encoding and signing a large body would stall the runtime. Its memory is released once it is written,
-            // so an endpoint that is slow to answer holds none.
-            Some(memory) => {
-                let building = spawn_blocking(move || build().map(|request| request.map(|body| guarded(body, memory))));
-                building.await.map_err(std::io::Error::from)??
-            }
-        };
-        self.http.send(&mut slot.connection, request).await
+    /// Fetches the content that a delivery omitted, and builds its request.
+    async fn load(self: Arc<Self>, mut attempt: Attempt) -> Result<Request<Bytes>, Failure> {
+        let stored = timeout(LOAD_TIMEOUT, self.client.get_message(&attempt.handle)).await;
+        let stored = stored.ok().and_then(Result::ok).ok_or(Failure::Unreadable)?;
+        attempt.message = stored.message.unwrap_or_default();
+        attempt.published_at_ms = stored.published_at_ms;
+        attempt.routing_key = stored.routing_key;
+        attempt.group = stored.group;
+        // Encoding and signing a large body would stall the runtime.
+        spawn_blocking(move || self.sign(&attempt)).await.map_err(|_| Failure::Unreadable)?
+    }
+
+    fn sign(&self, attempt: &Attempt) -> Result<Request<Bytes>, Failure> {
+        attempt.request(&self.http.destination, self.endpoint.format, &self.signer)
+    }
+}
+
+/// A request body that can be rebuilt from the stored message.
+struct Upload {
+    worker: Arc<Worker>,
+    attempt: Attempt,
+    loaded: Option<Bytes>,
+}
+
+impl Payload for Upload {
+    type Error = Failure;
+
+    async fn load(&mut self) -> Result<Option<Bytes>, Failure> {
+        match self.loaded.take() {
+            Some(body) => Ok(Some(body)),
+            None => Ok(Some(self.worker.clone().load(self.attempt.clone()).await?.into_body())),
+        }
     }
 }

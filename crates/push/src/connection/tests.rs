@@ -13,8 +13,12 @@ fn client(url: &str, allow: &str, ca_file: Option<&Path>) -> HttpClient {
     HttpClient::new(Destination::parse(url).unwrap(), Arc::new(Trust::load(&config).unwrap()), Duration::from_secs(60))
 }
 
+fn empty() -> impl Future<Output = Result<Request<Body>, Failure>> {
+    std::future::ready(Ok(Request::new(Body::Inline(None))))
+}
+
 async fn send(client: &HttpClient) -> Result<(), Failure> {
-    client.send(&mut None, Request::default()).await
+    client.send(&mut None, empty).await
 }
 
 /// Answers requests that have no body, until the client disconnects.
@@ -57,8 +61,26 @@ async fn a_connection_is_reused_unless_it_is_closed_or_its_body_stalls() {
     for (connections, response) in [(1, OK), (2, closing), (2, stalling)] {
         let (client, mut kept) = (serve(connections, response).await, None);
         for _ in 0..2 {
-            client.send(&mut kept, Request::default()).await.unwrap();
+            client.send(&mut kept, empty).await.unwrap();
         }
+    }
+}
+
+#[tokio::test]
+async fn a_request_is_repeated_only_if_a_reused_connection_breaks() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (client, mut kept) = (client(&format!("http://{}", listener.local_addr().unwrap()), "127.0.0.1", None), None);
+    tokio::spawn(async move {
+        for responses in [vec![OK, ""], vec![OK, ""], vec![""], vec![OK]] {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            for response in responses {
+                while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+            }
+        }
+    });
+    for succeeds in [true, true, false] {
+        assert_eq!(client.send(&mut kept, empty).await.is_ok(), succeeds);
     }
 }
 

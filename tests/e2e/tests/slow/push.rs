@@ -13,6 +13,7 @@ use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, has_me
 use http::StatusCode;
 use http::request::Parts;
 use ring::hmac;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
@@ -226,6 +227,28 @@ async fn a_dead_endpoint_holds_only_its_own_connections() {
     assert!(dead.calls.is_empty());
     client.delete_queue("dead", false, false).await.unwrap();
     until("the requests are aborted", async || has_metric(node, "dwell_push_connections 0").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_stalled_upload_yields_its_memory_and_resumes_intact() {
+    let cluster = TestCluster::start_nodes(1, &[ALLOW, ("DWELL_PUSH_MEMORY_BYTES", "4000000")]).await.unwrap();
+    let (client, mut healthy) = (cluster.client(), Endpoint::start().await);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    client.declare_queue("stalled", pushing(PushSettings { url, ..healthy.settings() })).await.unwrap();
+    client.declare_queue("hooks", pushing(healthy.settings())).await.unwrap();
+    // The body exceeds both the push memory and the socket's buffers.
+    let body = (0..251).collect::<Vec<u8>>().repeat(40_000);
+    client.publish_one(PublishMessage::new("stalled", body.clone())).await.unwrap();
+    let mut stalled = BufReader::new(listener.accept().await.unwrap().0).lines();
+    while !stalled.next_line().await.unwrap().unwrap().is_empty() {}
+
+    client.publish_one(PublishMessage::new("hooks", body.clone())).await.unwrap();
+    assert!(healthy.next().await.is_signed_with(1));
+    let mut received = vec![0; body.len()];
+    stalled.get_mut().read_exact(&mut received).await.unwrap();
+    assert!(received == body, "the resumed body differs");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
