@@ -44,6 +44,8 @@ pub const SESSION_TIMEOUT_MS_DEFAULT: u64 = 30_000;
 pub const DELIVERY_LIMIT_MAX: u32 = 2_147_483_647;
 /// Maximum number of queues per namespace. Queue metadata is held in memory.
 pub const QUEUES_MAX: usize = 100_000;
+/// Maximum number of push queues per namespace. The leader runs a consumer for each.
+pub const PUSH_QUEUES_MAX: usize = 1000;
 /// Maximum number of consumers per namespace. Consumers are held in memory.
 pub const CONSUMERS_MAX: usize = 100_000;
 /// Maximum number of consumer sessions to revoke when a user is removed. Any remaining sessions stay open until they

@@ -389,6 +389,8 @@ pub enum Refusal {
     BadRecurrence { reason: String },
     #[error("the namespace has reached its limit of {limit} queues")]
     TooManyQueues { limit: usize },
+    #[error("the namespace has reached its limit of {limit} push queues; share a queue, or use another namespace")]
+    TooManyPushQueues { limit: usize },
     #[error("the namespace has reached its limit of {limit} consumers")]
     TooManyConsumers { limit: usize },
     #[error("the namespace would exceed its limit of {limit} leases (including unused consumer credit)")]

@@ -128,6 +128,10 @@ impl Queues {
         let owner = quotas.account(&row.owner);
         quotas.add(&owner, Resource::Queues, 1);
         let queue = Queue::restore(id, row, owner);
+        if queue.push.is_some() {
+            self.pushed.insert(id);
+            quotas.add(&queue.owner, Resource::PushQueues, 1);
+        }
         if queue.is_behind {
             self.behind.insert(id);
         }
@@ -135,7 +139,6 @@ impl Queues {
             self.cleanups.insert(id);
         } else if !queue.deleted {
             self.by_name.insert(queue.name.clone(), id);
-            self.pushed.extend(queue.push.is_some().then_some(id));
             self.dead_letter_targets.extend(dead_letter_target(&queue));
         }
         self.by_id.insert(id, queue);
@@ -160,11 +163,13 @@ impl Queues {
         &self.pushed
     }
 
-    pub fn set_push_record(&mut self, id: u64, record: Option<PushRecord>) {
-        if record.is_some() {
-            self.pushed.insert(id);
-        } else {
-            self.pushed.remove(&id);
+    /// Replaces a queue's push credentials. While it has any, it counts toward its owner's quota of push queues.
+    pub fn set_push_record(&mut self, quotas: &mut UserQuotas, id: u64, record: Option<PushRecord>) {
+        let owner = &self.by_id[&id].owner;
+        if record.is_some() && self.pushed.insert(id) {
+            quotas.add(owner, Resource::PushQueues, 1);
+        } else if record.is_none() && self.pushed.remove(&id) {
+            quotas.remove(owner, Resource::PushQueues, 1);
         }
         self.modify(id).push = record.map(Box::new);
     }

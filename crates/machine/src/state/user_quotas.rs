@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::limits::{
-    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX, QUEUES_MAX,
-    SCHEDULES_MAX,
+    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX,
+    PUSH_QUEUES_MAX, QUEUES_MAX, SCHEDULES_MAX,
 };
 use crate::reply::Refusal;
 
@@ -23,6 +23,7 @@ pub(crate) enum Resource {
     /// The number of queues. This includes deleted queues that have not been cleaned up yet, because they still use
     /// memory.
     Queues,
+    PushQueues,
     Exchanges,
     Bindings,
     Schedules,
@@ -34,12 +35,13 @@ pub(crate) enum Resource {
     DurableProducers,
 }
 
-const RESOURCES: usize = 8;
+const RESOURCES: usize = 9;
 
 impl Resource {
     fn limit(self) -> usize {
         match self {
             Resource::Queues => QUEUES_MAX,
+            Resource::PushQueues => PUSH_QUEUES_MAX,
             Resource::Exchanges => EXCHANGES_MAX,
             Resource::Bindings => BINDINGS_MAX,
             Resource::Schedules => SCHEDULES_MAX,
@@ -54,6 +56,7 @@ impl Resource {
     fn name(self) -> &'static str {
         match self {
             Resource::Queues => "queues",
+            Resource::PushQueues => "push queues",
             Resource::Exchanges => "exchanges",
             Resource::Bindings => "bindings",
             Resource::Schedules => "schedules",
@@ -69,6 +72,7 @@ impl Resource {
         let limit = self.limit();
         match self {
             Resource::Queues => Refusal::TooManyQueues { limit },
+            Resource::PushQueues => Refusal::TooManyPushQueues { limit },
             Resource::Exchanges => Refusal::TooManyExchanges { limit },
             Resource::Bindings => Refusal::TooManyBindings { limit },
             Resource::Schedules => Refusal::TooManySchedules { limit },

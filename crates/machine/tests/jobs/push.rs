@@ -82,7 +82,7 @@ fn the_owner_is_the_user_who_set_the_url() {
 }
 
 #[test]
-fn a_namespace_has_at_most_1000_push_queues() {
+fn push_queues_are_limited_per_user_and_per_namespace() {
     let (mut node, settings) = (Node::plain(), pushing("u", None, false));
     let create = |number: u32| {
         Command::DeclareQueue(DeclareQueue {
@@ -91,9 +91,14 @@ fn a_namespace_has_at_most_1000_push_queues() {
             ..Default::default()
         })
     };
-    let commands = (0..1001).map(create).chain([update("push", settings.clone())]).collect();
+    let commands = (0..=500).map(|number| create(number).scoped_to_user("ann")).collect();
     let replies = node.machine.apply(&mut node.store, 0, commands).unwrap().replies;
-    assert_eq!(replies.iter().filter(|reply| matches!(reply, Reply::Refused(_))).count(), 2);
+    assert!(matches!(replies[500], Reply::Refused(Refusal::UserQuotaExceeded { has: 500, .. })));
+    node.reopen();
+    let commands = (500..=1000).map(create).chain([update("push", settings.clone())]).collect();
+    let replies = node.machine.apply(&mut node.store, 0, commands).unwrap().replies;
+    let full = Reply::Refused(Refusal::TooManyPushQueues { limit: 1000 });
+    assert_eq!(replies.iter().filter(|reply| **reply == full).count(), 2);
     node.apply(Command::DeleteQueue(DeleteQueue { queue: "0".into(), ..Default::default() }));
     assert!(node.effects.contains(&Effect::PushChanged));
     node.apply(update("push", settings));

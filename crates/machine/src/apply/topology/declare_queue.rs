@@ -43,11 +43,11 @@ fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue, credentials: C
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
     let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
-    if settings.push.is_some() {
-        push::check_room(step)?;
-    }
     let account = step.quotas.account(&owner);
     step.quotas.check(&account, Resource::Queues, 1)?;
+    if settings.push.is_some() {
+        step.quotas.check(&account, Resource::PushQueues, 1)?;
+    }
     let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
     let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
     let row =
@@ -194,7 +194,7 @@ fn replace_settings(
 ) -> ApplyResult {
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
     if settings.push.is_some() && step.queues[id].push_record().is_none() {
-        push::check_room(step)?;
+        step.quotas.check(&step.queues[id].owner, Resource::PushQueues, 1)?;
     }
     if settings.idle_ttl_ms != step.queues[id].own_settings().idle_ttl_ms {
         step.emit(Effect::QueueChanged { queue: id });

@@ -1,12 +1,9 @@
 //! Maintains the owner and the signing secrets of push queues.
 
 use crate::apply::step::Step;
-use crate::command::{InvalidCombination, PushSecret, QueueSettings};
-use crate::reply::{Effect, Refusal};
+use crate::command::{PushSecret, QueueSettings};
+use crate::reply::Effect;
 use crate::store::Store;
-
-/// The maximum number of push queues in a namespace. The leader runs a consumer for each.
-const PUSH_QUEUES_MAX: usize = 1000;
 
 /// A change to a queue's credentials. `None` keeps the current value.
 #[derive(Default)]
@@ -23,15 +20,6 @@ impl Credentials {
     }
 }
 
-/// Checks that the namespace can have one more push queue.
-pub fn check_room(step: &Step<'_, impl Store>) -> Result<(), Refusal> {
-    if step.queues.pushed().len() < PUSH_QUEUES_MAX {
-        return Ok(());
-    }
-    let problem = "is already set on 1,000 queues, which is the limit; share a queue, or use another namespace";
-    Err(Refusal::InvalidCombination(InvalidCombination { field: "settings.push", problem }))
-}
-
 /// Updates a queue's credentials after its settings have been stored.
 pub fn update(step: &mut Step<'_, impl Store>, id: u64, change: Credentials) {
     let queue = &step.queues[id];
@@ -45,14 +33,14 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, change: Credentials) {
         record.secrets.insert(0, secret);
     }
     record.secrets.truncate(if settings.keep_previous_secret { 2 } else { 1 });
-    step.queues.set_push_record(id, Some(record));
+    step.queues.set_push_record(step.quotas, id, Some(record));
     step.emit(Effect::PushChanged);
 }
 
 /// Deletes a queue's credentials, if it has any.
 pub fn remove(step: &mut Step<'_, impl Store>, id: u64) {
     if step.queues[id].push_record().is_some() {
-        step.queues.set_push_record(id, None);
+        step.queues.set_push_record(step.quotas, id, None);
         step.emit(Effect::PushChanged);
     }
 }

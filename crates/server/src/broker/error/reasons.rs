@@ -55,6 +55,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::BadRecurrence { .. } => new(Reason::InvalidRequest),
         Refusal::QueueFull { queue } => new(Reason::QueueFull).with("queue", queue),
         Refusal::TooManyQueues { .. }
+        | Refusal::TooManyPushQueues { .. }
         | Refusal::TooManyExchanges { .. }
         | Refusal::TooManyBindings { .. }
         | Refusal::TooManyPolicies { .. }
