@@ -40,8 +40,11 @@ fn secrets_rotate_without_the_old_one_and_survive_other_changes() {
         (update("push", pushing("v", Some("B"), true)), "BA"),
         (update("push", pushing("w", None, true)), "BA"),
         (update("paused", pushing("w", Some("X"), false)), "BA"),
+        (declare(2, pushing("x", None, false)), "BA"),
         (update("push", pushing("w", None, false)), "B"),
-        (declare(2, pushing("v", Some("C"), false)), "C"),
+        (declare(3, pushing("x", Some("C"), false)), "C"),
+        (declare(4, pushing("x", Some("D"), true)), "DC"),
+        (declare(5, pushing("x", None, false)), "D"),
         (update("push", QueueSettings::default()), ""),
         (update("push", pushing("u", None, true)), ""),
     ] {

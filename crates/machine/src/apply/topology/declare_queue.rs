@@ -121,7 +121,14 @@ fn raise_version(
     for field in declared.differences(&command.settings) {
         declared.copy_field(&command.settings, field);
     }
-    let merged = merge(own, &settings, changed)?;
+    let mut merged = merge(own, &settings, changed)?;
+    // A declaration that says nothing about secrets must not end a rotation that an update has started.
+    if credentials.secret.is_none()
+        && !previous.push.is_some_and(|push| push.keep_previous_secret)
+        && let (Some(push), Some(current)) = (&mut merged.push, &own.push)
+    {
+        push.keep_previous_secret |= current.keep_previous_secret;
+    }
     replace_settings(step, id, merged, credentials)?;
     let kept = compare(step.queues[id].own_settings(), &settings);
     step.queues.modify(id).set_declaration(command.version, declared);
