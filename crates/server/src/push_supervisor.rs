@@ -115,7 +115,7 @@ impl Supervisor {
             stop: stop.clone(),
         };
         if may_read {
-            let guard = stopping.consumer_guard();
+            let guard = stopping.pusher_guard();
             group.spawn(keep_pushing(pusher.clone(), task, problem.clone()).map(move |()| drop(guard)));
         } else {
             let reason = format!(

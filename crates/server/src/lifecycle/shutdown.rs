@@ -8,18 +8,19 @@ use dwell_consensus::leader::error::MembershipError;
 use futures::future::join_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The longest time that push requests delay the transfer of leadership. Meanwhile, no queue starts another request.
+const PUSH_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// The progress of a graceful shutdown. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
     started: CancellationToken,
-    consumers: watch::Sender<()>,
+    gateway_closed: CancellationToken,
+    pushers: watch::Sender<()>,
     draining: CancellationToken,
 }
-
-/// A guard that delays shutdown; see [`Shutdown::consumer_guard`].
-pub type ConsumerGuard = watch::Receiver<()>;
 
 impl Shutdown {
     /// Returns whether shutdown has begun. From then on, the node reports that it is not ready.
@@ -39,9 +40,16 @@ impl Shutdown {
 
     /// Returns a guard that delays shutdown until it is dropped, for up to half of the shutdown timeout.
     ///
-    /// The AMQP gateway and each pusher hold one, because the node must still be running to settle their messages.
-    pub fn consumer_guard(&self) -> ConsumerGuard {
-        self.consumers.subscribe()
+    /// The AMQP gateway holds the guard until its clients have disconnected, because the node must still be running to
+    /// requeue their messages.
+    pub fn gateway_guard(&self) -> DropGuard {
+        self.gateway_closed.clone().drop_guard()
+    }
+
+    /// Returns a guard that delays draining until it is dropped, for up to half of the shutdown timeout. A pusher holds
+    /// it until its requests are settled, which they can also be through the next leader.
+    pub fn pusher_guard(&self) -> watch::Receiver<()> {
+        self.pushers.subscribe()
     }
 
     /// Returns whether the node is draining; see [`Self::draining`].
@@ -66,13 +74,18 @@ impl Shutdown {
         signals.received().await;
         tracing::info!("shutting down: transferring leadership and draining calls");
         self.started.cancel();
+        let halfway = tokio::time::Instant::now() + max_wait / 2;
         let prepared = tokio::time::timeout(max_wait, async {
             // Close AMQP connections before transferring leadership. If a consumer were closed during the transfer, it
             // would keep its leases until its session timed out.
-            if tokio::time::timeout(max_wait / 2, self.consumers.closed()).await.is_err() {
-                tracing::warn!("timed out waiting for AMQP clients and push requests; continuing shutdown");
+            if tokio::time::timeout_at(halfway, self.gateway_closed.cancelled()).await.is_err() {
+                tracing::warn!("timed out waiting for AMQP clients to disconnect; continuing shutdown");
             }
+            let _ = tokio::time::timeout(PUSH_PAUSE_MAX, self.pushers.closed()).await;
             join_all(groups().iter().map(hand_over)).await;
+            if tokio::time::timeout_at(halfway, self.pushers.closed()).await.is_err() {
+                tracing::warn!("timed out waiting for push requests; continuing shutdown");
+            }
             self.draining.cancel();
             // Transfer leadership again, because another node that is shutting down may have made this node a leader in
             // the meantime.

@@ -6,10 +6,11 @@ use dwell_amqp::{Backend, DEFAULT_PORT, Gateway, GatewayOptions, listen_on_loopb
 use dwell_pools::DeliveryMemory;
 use dwell_transport::{Incoming, Transport};
 use prometheus::Registry;
+use tokio_util::sync::DropGuard;
 
 use crate::admission::memory_budget::MemoryBudget;
 use crate::config::Config;
-use crate::lifecycle::shutdown::{ConsumerGuard, Shutdown};
+use crate::lifecycle::shutdown::Shutdown;
 use crate::node::error::ServerError;
 use crate::router::admit::Router;
 use crate::router::node_broker::NodeBroker;
@@ -47,7 +48,7 @@ pub(crate) async fn listen(config: &Config, transport: &dyn Transport) -> Result
 pub(crate) struct AmqpGateway {
     gateway: Gateway,
     incoming: Option<Incoming>,
-    occupied: ConsumerGuard,
+    occupied: DropGuard,
 }
 
 impl AmqpGateway {
@@ -72,7 +73,7 @@ impl AmqpGateway {
         let gateway = Gateway::new(options, registry, stopping.begin_token())?;
         let budget = MemoryBudget::new(config);
         let gateway = gateway.with_publish_limits(budget.amqp).with_unacked_bytes_max(budget.amqp_unacked_bytes());
-        Ok(AmqpGateway { gateway, incoming, occupied: stopping.consumer_guard() })
+        Ok(AmqpGateway { gateway, incoming, occupied: stopping.gateway_guard() })
     }
 
     /// Serves AMQP clients until the node shuts down and all clients have disconnected.

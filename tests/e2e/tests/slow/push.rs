@@ -190,6 +190,29 @@ async fn groups_keep_their_order_through_retries_within_the_concurrency_limit() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_stopping_leader_finishes_its_requests_while_its_successor_pushes() {
+    let environment = [ALLOW, STEADY[0], STEADY[1], ("DWELL_SHUTDOWN_TIMEOUT_MS", "600000")];
+    let cluster = TestCluster::start(&environment).await.unwrap();
+    let (client, mut endpoint) = (cluster.client(), Endpoint::start().await);
+    client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "slow")).await.unwrap();
+    let slow = endpoint.next().await;
+
+    let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
+    let meanwhile = async {
+        until("leadership moves", async || cluster.leader(READY_TIMEOUT).await.unwrap() != leader).await;
+        client.publish_one(PublishMessage::new("hooks", "next")).await.unwrap();
+        assert_eq!(endpoint.next().await.body, "next");
+        slow.answer(StatusCode::OK);
+    };
+    let (stopped, ()) = tokio::join!(cluster.node(leader).unwrap().stop(), meanwhile);
+    stopped.unwrap();
+    until_settled(&client, "hooks", 0).await;
+    assert!(endpoint.calls.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_new_leader_repeats_an_unanswered_request() {
     let (cluster, client, mut endpoint) = start(3).await;
     let push = PushSettings { format: PushFormat::Envelope.into(), ..endpoint.settings() };
