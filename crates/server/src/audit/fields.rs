@@ -49,6 +49,7 @@ fn value(field: &FieldDescriptor, content: &Field) -> Value {
         Field::Bytes(_) => json!(REDACTED),
         Field::Map(_) if field.parent_message().full_name() == "dwell.v1.Message" => json!(REDACTED),
         Field::String(_) if SECRET_WORDS.iter().any(|word| field.name().contains(word)) => json!(REDACTED),
+        Field::String(it) if field.name() == "url" && has_credentials(it) => json!(REDACTED),
         Field::String(it) => json!(text(it)),
         Field::Bool(it) => json!(it),
         Field::I32(it) => json!(it),
@@ -76,6 +77,11 @@ fn value(field: &FieldDescriptor, content: &Field) -> Value {
             Value::Object(shown.into_iter().chain(rest.map(|rest| ("…".to_owned(), rest))).collect())
         }
     }
+}
+
+/// Returns whether a URL has a user or password. Such a URL is refused, so redacting it hides no destination.
+fn has_credentials(url: &str) -> bool {
+    url.split(['/', '?', '#']).nth(2).is_some_and(|authority| authority.contains('@'))
 }
 
 /// Returns the first elements of a collection, and a note that counts the others.
@@ -112,6 +118,9 @@ mod tests {
         let push = v1::PushSettings { secret: "private".into(), ..Default::default() };
         assert_eq!(of(&push), json!({ "secret": REDACTED }));
         assert!(!format!("{push:?}").contains("private"));
+        for (url, logged) in [("https://ada:private@host/", REDACTED), ("https://host?@", "https://host?@")] {
+            assert_eq!(of(&v1::PushSettings { url: url.into(), ..Default::default() }), json!({ "url": logged }));
+        }
         let headers = [("card".into(), "private".into())].into();
         let message = v1::Message { body: "private".into(), headers, message_id: "m".into(), ..Default::default() };
         assert_eq!(of(&message), json!({ "body": REDACTED, "headers": REDACTED, "message_id": "m" }));
