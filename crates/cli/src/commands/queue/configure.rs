@@ -17,15 +17,10 @@ pub async fn declare(
 ) -> anyhow::Result<()> {
     let settings = arguments.settings(&DeclaredQueueSettings::default())?.version(version);
     let already_pushes = arguments.push.needs_current(&PushAction::default()) && pushes(client, queue).await?;
-    let (settings, mut secret) = arguments.push.declare(settings, already_pushes)?;
-    let has_secret = settings.values().push.as_ref().is_some_and(|push| !push.secret.is_empty());
+    let (settings, secret) = arguments.push.declare(settings, already_pushes)?;
     let result = client.declare_queue(queue, settings).await;
-    let mut declared = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
-    if has_secret && !declared.created && !declared.updated {
-        secret = None;
-        let warning = "an existing queue keeps its push secret; to change it, use `dwell queue update`";
-        declared.warnings.push(warning.to_owned());
-    }
+    let declared = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
+    let secret = secret.filter(|_| declared.created || declared.updated);
     let state = if declared.created {
         "created"
     } else if declared.updated {
