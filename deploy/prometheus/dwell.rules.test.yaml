@@ -1490,3 +1490,16 @@ tests:
             value: 1
           - labels: ALERTS{alertname="DwellOutboxRowsFailed", alertstate="firing", cluster="new", job="dwell-outbox", severity="warning"}
             value: 1
+
+  - interval: 1m
+    input_series:
+      - series: 'dwell_push_queues_stopped{job="dwell", cluster="fires", instance="1"}'
+        values: 1+0x7 0 1 1
+      - series: 'dwell_push_queues_stopped{job="dwell", cluster="holds", instance="1"}'
+        values: 0+0x7 1 1 1
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellPushStopped", alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellPushStopped", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+            value: 1

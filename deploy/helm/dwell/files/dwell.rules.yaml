@@ -864,6 +864,17 @@ groups:
           description: "{{ $value | humanize }} attempts failed in the last 15 minutes, more than a quarter of the total."
           runbook_url: docs/operations/runbooks.md#dwellpushfails
 
+      # A pusher that is being restarted does not count as stopped.
+      - alert: DwellPushStopped
+        expr: max by (job, cluster) (max_over_time(dwell_push_queues_stopped[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell has stopped pushing some queues
+          description: At least {{ $value }} queues have a push URL, but send no requests.
+          runbook_url: docs/operations/runbooks.md#dwellpushstopped
+
       # A relay that is down or cannot reach PostgreSQL does not know the lag.
       - alert: DwellOutboxStalled
         expr: |
