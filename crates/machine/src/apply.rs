@@ -51,11 +51,11 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
         if command.changes_routes() {
             retention::request_scan(step.meta);
         }
-        let before = step.budget.publish_cost();
+        let before = step.budget.command_cost();
         let reply = handle(&mut step, command).or_else(ApplyError::into_reply)?;
         follow_up::run(&mut step)?;
         step.applied.replies.push(reply);
-        step.applied.costs.push(step.budget.publish_cost() - before);
+        step.applied.costs.push(step.budget.command_cost() - before);
     }
     Ok(step.applied)
 }

@@ -14,9 +14,9 @@ use crate::record::{
 pub struct Applied {
     /// The reply to each command, in order.
     pub replies: Vec<Reply>,
-    /// The cost of each command, in [cost units](crate::limits::ROUTING_COST_MAX). It covers routing messages and
-    /// copying them to additional queues. Refused commands also have a cost. These values do not affect the stored
-    /// state.
+    /// The cost of each command, in [cost units](crate::limits::ROUTING_COST_MAX). It covers routing messages,
+    /// copying them to additional queues, and mutating them by ID. Refused commands also have a cost. These values do
+    /// not affect the stored state.
     pub costs: Vec<usize>,
     /// The effects for the leader to execute, in order. Followers discard them.
     pub effects: Vec<Effect>,

@@ -270,6 +270,20 @@ fn a_pending_schedule_can_be_changed_and_otherwise_fires_once() {
 }
 
 #[test]
+fn the_cost_of_a_recall_by_id_grows_with_its_matches() {
+    let mut fixture = Fixture::new();
+    fixture.declare("q", QueueSettings::default());
+    let [one, many] = [1, 100].map(|count| {
+        let content = Content { message_id: "m".into(), ..Default::default() };
+        fixture.publish(PublishMessage { routing_key: "q".into(), content, ..Default::default() }, count);
+        let mutation = Some(Mutation::Recall(Default::default()));
+        let recall = MutateById { queue: "q".into(), message_id: "m".into(), mutation, ..Default::default() };
+        fixture.machine.apply(&mut fixture.store, 1, vec![Command::MutateById(recall)]).unwrap().costs[0]
+    });
+    assert!(one > 0 && many == 100 * one, "{one}, {many}");
+}
+
+#[test]
 fn a_refused_command_reports_its_cost() {
     let mut fixture = Fixture::new();
     fixture.fanout("all", 3);

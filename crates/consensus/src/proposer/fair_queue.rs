@@ -6,7 +6,8 @@
 //!
 //! The cost of routing a message is not known in advance, because the message may be copied to one queue or to a
 //! thousand. The highest cost among the user's recent messages therefore serves as an estimate. Each user may have only
-//! a few milliseconds of estimated routing work in flight.
+//! a few milliseconds of estimated routing work in flight. The cost of a mutation by message ID, which can match one
+//! message or a thousand, is estimated in the same way.
 //!
 //! Commands in flight delay all users. When users compete, each may have only one large request in flight, and must
 //! wait for a cooldown after an expensive command. The cooldown limits the user to half of the processing time, or to a
@@ -25,13 +26,13 @@ use super::pending::{FairnessKey, ITEM_WEIGHT, Pending};
 /// The per-user limit on the estimated cost of in-flight commands. At the limit, further routing and scan commands from
 /// that user must wait.
 const COST_IN_FLIGHT_MAX: usize = ROUTING_COST_MAX;
-/// The minimum cost estimate for a command that routes messages. The actual cost of such a command can exceed its
+/// The minimum cost estimate for routing or a mutation by ID. The actual cost of such a command can exceed its
 /// estimate. The minimum bounds the resulting overload by limiting each user to 64 such commands in flight.
 const COST_MIN: usize = COST_IN_FLIGHT_MAX.div_ceil(64);
 /// The factor that converts routing cost to batch weight. It is chosen so that a command with the maximum routing cost
 /// fills a whole batch.
 const WEIGHT_PER_COST_UNIT: usize = 20;
-/// The half-life of a user's recorded peak routing cost.
+/// The half-life of a user's recorded peak cost.
 const HALF_LIFE: Duration = Duration::from_secs(10);
 /// The minimum command cost that triggers a cooldown. The user who submitted such a command is briefly throttled if
 /// other users are active.
@@ -75,6 +76,8 @@ enum Work {
     Plain,
     /// A command that routes the given number of messages to queues.
     Routing(usize),
+    /// A command that mutates the messages with one ID.
+    ById,
     /// A command that scans one batch of messages or schedules. It is assumed to have the maximum cost.
     Step,
 }
@@ -106,9 +109,15 @@ struct Lane {
     served: u64,
     weight_in_flight: usize,
     cost_in_flight: usize,
-    /// The recent peak in the routing cost per message, and the time of that peak.
-    peak_cost: Option<(usize, Instant)>,
+    /// The routing cost per message.
+    routing: Peak,
+    /// The cost per mutation by ID.
+    by_id: Peak,
 }
+
+/// The recent peak of a cost, and the time of that peak.
+#[derive(Default)]
+struct Peak(Option<(usize, Instant)>);
 
 impl FairQueue {
     /// Returns the number of queued commands.
@@ -143,12 +152,12 @@ impl FairQueue {
         let lane = self.lanes.get_mut(&key)?;
         let mut pending = lane.waiting.pop_front()?.pending;
         let (work, weight) = (Work::of(&pending.command), pending.weight);
-        let units = match work {
-            Work::Plain => 0,
-            Work::Step => COST_IN_FLIGHT_MAX,
-            Work::Routing(messages) => {
-                // Assume the maximum cost if this user has not routed any messages yet.
-                let units = lane.cost_per_message().map_or(COST_IN_FLIGHT_MAX, |units| units * messages);
+        let units = match lane.peak_of(work) {
+            None if work == Work::Step => COST_IN_FLIGHT_MAX,
+            None => 0,
+            Some((peak, items)) => {
+                // Assume the maximum cost for a user's first such command.
+                let units = peak.current().map_or(COST_IN_FLIGHT_MAX, |units| units * items);
                 pending.weight += units.min(COST_IN_FLIGHT_MAX) * WEIGHT_PER_COST_UNIT;
                 units.max(COST_MIN)
             }
@@ -191,11 +200,8 @@ impl FairQueue {
         lane.weight_in_flight -= ticket.weight;
         lane.cost_in_flight -= ticket.units;
         self.cost_in_flight -= ticket.units;
-        if let (Work::Routing(messages), Some(cost)) = (ticket.work, cost) {
-            let units = cost.div_ceil(messages);
-            if Some(units) >= lane.cost_per_message() {
-                lane.peak_cost = Some((units, Instant::now()));
-            }
+        if let (Some((peak, items)), Some(cost)) = (lane.peak_of(ticket.work), cost) {
+            peak.record(cost.div_ceil(items));
         }
         self.schedule(ticket.key);
     }
@@ -230,8 +236,25 @@ impl Contention {
 }
 
 impl Lane {
-    fn cost_per_message(&self) -> Option<usize> {
-        let (units, at) = self.peak_cost?;
+    /// Returns the peak cost per item of `work` and the number of items, if its cost is estimated.
+    fn peak_of(&mut self, work: Work) -> Option<(&mut Peak, usize)> {
+        match work {
+            Work::Plain | Work::Step => None,
+            Work::Routing(messages) => Some((&mut self.routing, messages)),
+            Work::ById => Some((&mut self.by_id, 1)),
+        }
+    }
+}
+
+impl Peak {
+    fn record(&mut self, units: usize) {
+        if Some(units) >= self.current() {
+            self.0 = Some((units, Instant::now()));
+        }
+    }
+
+    fn current(&self) -> Option<usize> {
+        let (units, at) = self.0?;
         let halves = at.elapsed().as_secs() / HALF_LIFE.as_secs();
         Some(units.checked_shr(u32::try_from(halves).unwrap_or(u32::MAX)).unwrap_or(0))
     }
@@ -249,6 +272,7 @@ impl Work {
             }
             // The command may fire the schedule, which routes one message.
             Command::ControlSchedule(_) => Work::Routing(1),
+            Command::MutateById(_) => Work::ById,
             Command::MutateMatching(_) | Command::RedriveMatching(_) | Command::FireSchedules(_) => Work::Step,
             _ => Work::Plain,
         }
@@ -257,7 +281,7 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
-    use dwell_machine::{MutateMatching, Publish, PublishMessage, Refusal};
+    use dwell_machine::{MutateById, MutateMatching, Publish, PublishMessage, Refusal};
     use dwell_pools::Shares;
     use tokio::sync::oneshot;
 
@@ -317,6 +341,15 @@ mod tests {
         tokio::time::advance(HALF_LIFE * 3).await;
         assert_eq!(fair_queue.round(Some(1)), 8);
         assert_eq!(fair_queue.cost_in_flight(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn mutations_by_id_run_together_until_one_is_expensive() {
+        let mut fair_queue = FairQueue::default();
+        fair_queue.submit("ann", 1, &publish("", 1));
+        fair_queue.round(None);
+        fair_queue.submit("eve", 1000, &Command::MutateById(MutateById::default()));
+        assert_eq!([100, ROUTING_COST_MAX, 100].map(|cost| fair_queue.round(Some(cost))), [1, 64, 1]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
-use dwell_machine::limits::{MUTATE_HANDLES_MAX, MUTATE_STEP_MAX};
+use dwell_machine::limits::MUTATE_STEP_MAX;
 use dwell_machine::{Ack, Command, Extend, Mutate, PublishMessage, Receive, Reply};
 use tokio::sync::oneshot;
 
@@ -98,7 +98,6 @@ fn weight(command: &Command) -> usize {
         Command::Bind(binding) => (1 + binding.headers.len()) * ITEM_WEIGHT,
         Command::Mutate(Mutate { sequences, .. }) => sequences.len() * ITEM_WEIGHT,
         // The number of matching messages is known only at apply time, so assume the maximum.
-        Command::MutateById(_) => MUTATE_HANDLES_MAX * ITEM_WEIGHT,
         Command::MutateMatching(_) | Command::RedriveMatching(_) => MUTATE_STEP_MAX * ITEM_WEIGHT,
         Command::DeclareSchedule(declare) => weight_of_messages(std::slice::from_ref(&declare.definition.message)),
         _ => ITEM_WEIGHT,

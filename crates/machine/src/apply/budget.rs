@@ -13,6 +13,8 @@ pub(crate) struct Budget {
     pub routing: usize,
     /// The cost of storing the additional copies of messages that are routed to several queues.
     copying: usize,
+    /// The cost of finding and mutating messages by their ID.
+    matching: usize,
     /// The cost of background work, such as dead-lettering messages and firing schedules.
     pub background: usize,
     /// The cost of firing schedules. This is also included in `background`.
@@ -32,10 +34,15 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Returns the total cost of the publishes applied so far in this log entry. This is the sum of
+    /// Returns the total cost of the commands applied so far in this log entry. This is the sum of
     /// [`crate::Applied::costs`].
-    pub fn publish_cost(&self) -> usize {
-        self.routing.saturating_add(self.copying)
+    pub fn command_cost(&self) -> usize {
+        self.routing.saturating_add(self.copying).saturating_add(self.matching)
+    }
+
+    /// Charges the budget for messages that were found by their ID, and for the bytes that were read.
+    pub fn charge_matches(&mut self, messages: usize, bytes: usize) {
+        self.matching += messages * COST_PER_COPY + bytes / BYTES_PER_COST_UNIT;
     }
 
     /// Charges the budget for the additional copies of published messages.

@@ -129,13 +129,13 @@ pub fn store_batch(
             queue.record_event(copy.row.version, &ticket, event);
             continue;
         }
-        let lookups_before = step.budget.publish_cost();
+        let lookups_before = step.budget.command_cost();
         if needs_room(step, *target, &copy)? {
             overflow::admit_forced(step, *target, size, copy.row.priority)?;
         }
         conflict::store(step, *target, copy.addressed_to(*target, targets))?;
         // There is no publisher to charge for the lookups.
-        step.budget.charge_background(step.budget.publish_cost() - lookups_before, 0, 0);
+        step.budget.charge_background(step.budget.command_cost() - lookups_before, 0, 0);
     }
     Ok(remaining.next().and(batch.last().copied()).map_or(Progress::Done, Progress::Reached))
 }

@@ -47,11 +47,12 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
     idempotence::once(step, command.producer, is_publish_reply, |step| {
         let queue_id = step.queues.resolve(&command.queue)?;
         let (mutation, hash) = (command.mutation.ok_or(Refusal::NothingToDo)?, key::hash(&command.message_id));
-        let IdPage { mut sequences, mut held, has_more, is_truncated, .. } = if command.only_failed {
+        let IdPage { mut sequences, mut held, has_more, is_truncated, bytes_read } = if command.only_failed {
             find_failed(step, queue_id, hash, command.after)?
         } else {
             step.upstream(queue_id).find_by_id(step.store, &command.message_id, command.after)?
         };
+        step.budget.charge_matches(sequences.len(), usize::try_from(bytes_read).unwrap_or(usize::MAX));
         let mut outcomes = Vec::with_capacity(sequences.len());
         if is_truncated && sequences.is_empty() {
             return Err(Refusal::TooManyHeldWithId { queue: command.queue.clone() }.into());
@@ -77,6 +78,7 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
                 continue;
             }
             let message = message_records::find(step.store, queue_id, sequence)?;
+            step.budget.charge_matches(0, message.as_ref().map_or(0, |message| message.content.size()));
             if message.is_some_and(|message| message.content.message_id == command.message_id) {
                 outcomes.push((sequence, mutate_one(step, queue_id, sequence, mutation, command.revoke)?));
             }
