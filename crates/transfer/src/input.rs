@@ -53,11 +53,11 @@ impl Destination {
     fn address(&self, mut message: v1::PublishMessage) -> PublishMessage {
         match self {
             Destination::Exchange(name) => (message.exchange, message.mandatory) = (name.clone(), true),
-            Destination::Queue(name) => {
-                message.additional_routing_keys.clear();
-                let field = if message.exchange.is_empty() { &mut message.routing_key } else { &mut message.queue };
-                field.clone_from(name);
+            Destination::Queue(name) if message.exchange.is_empty() => {
+                // The keys would name other queues.
+                (message.routing_key, message.additional_routing_keys) = (name.clone(), Vec::new());
             }
+            Destination::Queue(name) => message.queue.clone_from(name),
         }
         message.into()
     }

@@ -53,6 +53,7 @@ optional_fields! {
         priority: u32,
         group: String,
         ttl: String,
+        zero_ttl: bool,
         expires_at: String,
         dedupe_id: String,
         unique: bool,
@@ -124,6 +125,7 @@ fn timing(line: &Line) -> Result<v1::Timing, LineError> {
     Ok(v1::Timing {
         visible,
         ttl_ms: line.ttl.as_deref().map(|ttl| duration_ms("ttl", ttl)).transpose()?,
+        zero_ttl: line.zero_ttl.unwrap_or_default(),
         expires_at_ms: line.expires_at.as_deref().map(|at| time_ms("expires_at", at)).transpose()?,
         ..Default::default()
     })
@@ -183,14 +185,15 @@ pub fn write(output: &mut impl Write, publish: v1::PublishMessage, due_at_ms: i6
         priority: present(message.priority),
         group: present(publish.group),
         ttl: timing.ttl_ms.map(|ttl_ms| format!("{ttl_ms}ms")),
+        zero_ttl: present(timing.zero_ttl),
         expires_at: timing.expires_at_ms.map(format_time),
         dedupe_id: present(publish.dedupe_id),
         unique: present(publish.unique),
         on_conflict: publish.on_conflict.and_then(|rule| name_of::<v1::ConflictAction>(rule.action)),
-        // Without an exchange, the key is only the name of the exported queue.
+        // Without an exchange, the keys are only the names of queues.
         routing_key: present(publish.routing_key).filter(|_| exchange.is_some()),
+        additional_routing_keys: present(publish.additional_routing_keys).filter(|_| exchange.is_some()),
         exchange,
-        additional_routing_keys: present(publish.additional_routing_keys),
     };
     serde_json::to_writer(&mut *output, &line)?;
     output.write_all(b"\n")

@@ -3273,7 +3273,7 @@ func (x *ExportMessagesResponse) GetNextPageToken() []byte {
 type ExportedMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The content, the current due time and the publisher's options. `dedupe_id` is set only while the queue enforces it.
-	// `additional_routing_keys` and `on_conflict` are set only in the export of a holding queue.
+	// Only a holding queue exports `on_conflict`, and `additional_routing_keys` that the `CC` header does not show.
 	Publish *PublishMessage `protobuf:"bytes,1,opt,name=publish,proto3" json:"publish,omitempty"`
 	// The current state of the message.
 	State MessageState `protobuf:"varint,2,opt,name=state,proto3,enum=dwell.v1.MessageState" json:"state,omitempty"`

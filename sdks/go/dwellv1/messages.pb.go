@@ -370,9 +370,8 @@ type PublishMessage struct {
 	AdditionalRoutingKeys []string `protobuf:"bytes,10,rep,name=additional_routing_keys,json=additionalRoutingKeys,proto3" json:"additional_routing_keys,omitempty"`
 	// If set, the message bypasses routing and goes only to this queue. This is intended for importing messages.
 	//
-	// `exchange` and `routing_key` are still reported to consumers, and `routing_key` is used for dead-lettering. The
-	// exchange does not have to exist. This field cannot be combined with `additional_routing_keys` or used in a
-	// schedule.
+	// `exchange` and `routing_key` are still reported to consumers, and all routing keys are used for dead-lettering. The
+	// exchange does not have to exist. This field cannot be used in a schedule.
 	Queue string `protobuf:"bytes,11,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Optional. The action to take if a destination queue already has a message with the same `Message.message_id`, which
 	// must be set. Cannot be combined with `dedupe_id` or `unique`, or used in a schedule.

@@ -24,6 +24,8 @@ pub struct Exported {
     pub view: MessageView,
     /// Whether the deduplication ID lasts as long as the message.
     pub is_unique: bool,
+    /// Whether the exported queue is a holding queue that has yet to route the message.
+    pub awaits_routing: bool,
     /// The conflict handling that a holding queue has yet to apply.
     pub on_conflict: Option<OnConflict>,
     /// Whether the message occupies its group through its retries.
@@ -171,8 +173,6 @@ impl Scan<'_> {
         if awaits_routing {
             // The due time already includes the delay.
             held::mark_delay_applied(&mut view.record.content);
-        } else {
-            view.record.additional_keys.clear();
         }
         let group: Option<GroupRecord> = match ticket.group {
             0 => None,
@@ -181,6 +181,7 @@ impl Scan<'_> {
         let origin = record.moved_from.as_ref().map_or(record.version_or(at.sequence), |from| from.sequence);
         Ok(Some(Exported {
             is_unique: ticket.dedupe == i32::from(DedupeKind::Unique) && !view.record.dedupe_id.is_empty(),
+            awaits_routing,
             on_conflict: record.on_conflict_in(at.queue).filter(|_| awaits_routing),
             blocks_group: group.is_some_and(|group| group.current == at.sequence),
             is_held,

@@ -103,6 +103,19 @@ async fn a_round_trip_keeps_content_options_and_routing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn an_export_keeps_a_zero_ttl_and_cc_keys_but_hides_bcc_keys() {
+    let node = Node::start().await;
+    let mut message = json!({
+        "due_at": in_hours(1), "body": "", "ttl": "100ms", "zero_ttl": true, "exchange": "later", "routing_key": "k",
+        "headers": { "CC": r#"["cc"]"# }, "header_types": { "CC": "list" }, "additional_routing_keys": ["cc", "bcc"],
+    });
+    node.import("q", std::slice::from_ref(&message)).await.unwrap();
+    message["additional_routing_keys"] = json!(["cc"]);
+    assert_eq!(node.export("q").await, [message]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
 async fn a_group_keeps_its_order_behind_a_retry() {
     let node = Node::start().await;
     let messages = ["a", "b", "c"].map(|body| json!({ "body": body, "group": "g" }));

@@ -172,9 +172,6 @@ fn routing_override(
     }
     if !queue.is_empty() {
         name("queue", &queue)?;
-        if !additional_keys.is_empty() {
-            return invalid("queue", "must be empty if there are `additional_routing_keys`");
-        }
     }
     Ok(Some(Box::new(machine::RoutingOverride { additional_keys, queue })))
 }
@@ -279,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn additional_routing_keys_are_validated_and_conflict_with_queue() {
+    fn additional_routing_keys_are_validated() {
         let with = |exchange: &str, additional: &[&str], queue: &str| {
             let additional_routing_keys = additional.iter().map(|key| (*key).to_owned()).collect();
             let (exchange, queue) = (exchange.to_owned(), queue.to_owned());
@@ -292,9 +289,7 @@ mod tests {
         assert_eq!(problem, "`messages[0].additional_routing_keys[1]` must not be empty");
         let problem = with("logs", &["a"; 65], "").unwrap_err();
         assert_eq!(problem, "`messages[0].additional_routing_keys` must have at most 64 entries (got 65)");
-        assert_eq!(with("logs", &[], "q").unwrap().unwrap().queue, "q");
-        let problem = with("logs", &["a"], "q").unwrap_err();
-        assert_eq!(problem, "`messages[0].queue` must be empty if there are `additional_routing_keys`");
+        assert_eq!(with("logs", &["a"], "q").unwrap().unwrap().queue, "q");
     }
 
     #[test]
