@@ -63,7 +63,7 @@ book: setup-book ## build docs/ as a website in target/book
 
 ## Build
 
-build: setup ## build target/release/dwell for this machine; FEATURES=full adds `dwell import` and `dwell pod`
+build: setup ## build target/release/dwell for this machine; FEATURES=full adds all optional features
 	$(CARGO) build --release --package dwell-cli $(FEATURES:%=--features %)
 
 dist: ## build the archive, Debian package, image, chart, wheels, npm package and SBOM in target/packages: SKIP=image
