@@ -8,6 +8,7 @@ use crate::apply::consume::settle;
 use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::{Ack, Overflow, PublishMessage};
+use crate::limits::DEDUPE_ENTRIES_MAX;
 use crate::reply::{PublishResult, Refusal};
 use crate::state::{Load, Queues};
 use crate::store::Store;
@@ -24,7 +25,12 @@ pub fn run(
     let mut conflicting = BTreeSet::new();
     for (message, route) in messages.iter().zip(route::all(step, &messages)?) {
         for queue_id in route.queues() {
-            if step.queues[queue_id].dedupe.find(step.store, step.clock, &message.dedupe_id)?.is_none() {
+            let queue = &step.queues[queue_id];
+            if queue.dedupe.find(step.store, step.clock, &message.dedupe_id)?.is_none() {
+                // One transaction may exceed the limit by its own IDs.
+                if !message.dedupe_id.is_empty() && queue.dedupe.count() >= DEDUPE_ENTRIES_MAX {
+                    return Err(Refusal::QueueFull { queue: queue.name.clone() }.into());
+                }
                 let size = accept::growth(step, queue_id, message)?.unwrap_or_else(|| Load::from(&message.content));
                 if size.messages == 0 {
                     conflicting.insert(queue_id);
@@ -70,4 +76,31 @@ fn check_acks(queues: &Queues, acks: &[Ack]) -> Result<BTreeMap<u64, Load>, Refu
         }
     }
     Ok(leaving)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Command, DeclareQueue, Publish, Transact};
+    use crate::record::QueueRecord;
+    use crate::reply::Reply;
+    use crate::store::{ReadExt as _, Table, WriteExt as _};
+    use crate::{Machine, MemoryStore};
+
+    #[test]
+    fn a_transaction_cannot_add_to_a_full_dedupe_index() {
+        let mut store = MemoryStore::default();
+        let declare = Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..Default::default() });
+        Machine::open(&store).unwrap().apply(&mut store, 1, vec![declare]).unwrap();
+        let key = store.rows().find(|row| row.0 == Table::Queues).unwrap().1.to_vec();
+        let record: QueueRecord = store.get_record(Table::Queues, &key).unwrap().unwrap();
+        store.put_record(Table::Queues, &key, &QueueRecord { dedupe_entries: DEDUPE_ENTRIES_MAX - 1, ..record });
+
+        let commands = ["last", "last", "", "new"].map(|id| {
+            let messages = vec![PublishMessage { routing_key: "q".into(), dedupe_id: id.into(), ..Default::default() }];
+            Command::Transact(Transact { acks: Vec::new(), publish: Publish { messages, producer: None } })
+        });
+        let replies = Machine::open(&store).unwrap().apply(&mut store, 1, commands.into()).unwrap().replies;
+        assert_eq!(replies.iter().position(|reply| matches!(reply, Reply::Refused(_))), Some(3));
+    }
 }
