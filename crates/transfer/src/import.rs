@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 
 use dwell_client::{
-    Client, Error, ErrorReason, Overflow, Pipeline, ProducerSequence, PublishOutcome, Queue, SequencedOutcome,
-    SequencedRequest,
+    Client, ConflictOutcome, Error, ErrorReason, Overflow, Pipeline, ProducerSequence, PublishOutcome, Queue,
+    SequencedOutcome, SequencedRequest,
 };
 use tokio::sync::mpsc;
 use twox_hash::XxHash3_64;
@@ -25,7 +25,7 @@ const WINDOW: usize = 4;
 pub struct Imported {
     /// The messages that this run published.
     pub imported: u64,
-    /// The messages that the queue discarded because of their `dedupe_id`.
+    /// The messages that the queue discarded because of their `dedupe_id`, or because `on_conflict` is `keep`.
     pub duplicates: u64,
     /// The messages that earlier runs had imported.
     pub skipped: u64,
@@ -147,7 +147,7 @@ impl Sender {
     fn confirm(&mut self, outcomes: &[PublishOutcome]) {
         self.stored = self.end_of(0);
         self.pending.pop_front();
-        let duplicates = outcomes.iter().filter(|outcome| matches!(outcome, PublishOutcome::Duplicate(_))).count();
+        let duplicates = outcomes.iter().filter(|outcome| is_discarded(outcome)).count();
         self.counts.duplicates += duplicates as u64;
         self.counts.imported += (outcomes.len() - duplicates) as u64;
     }
@@ -170,6 +170,11 @@ impl Sender {
         self.pending.insert(1, rest);
         Ok(())
     }
+}
+
+fn is_discarded(outcome: &PublishOutcome) -> bool {
+    let PublishOutcome::Stored(stored) = outcome else { return true };
+    stored.conflict.as_ref().is_some_and(|conflict| conflict.outcome() == ConflictOutcome::Kept)
 }
 
 /// Attributes an error to a line, and gives an invalid field the name that it has there.

@@ -85,7 +85,7 @@ pub async fn import(global: &GlobalArguments, arguments: ImportArguments) -> any
         text += &format!(", skipped {} imported earlier under the same --name", counts.skipped);
     }
     if counts.duplicates > 0 {
-        text += &format!(", discarded {} with a duplicate `dedupe_id`", counts.duplicates);
+        text += &format!(", discarded {}", plural(counts.duplicates, "duplicate"));
     }
     output::print(global.output, text, json_fields! { counts => imported, skipped, duplicates })
 }

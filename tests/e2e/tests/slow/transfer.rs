@@ -37,12 +37,16 @@ impl Node {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    async fn import(&self, arguments: &str, messages: &[Value]) -> Result<(), String> {
+    async fn import(&self, arguments: &str, messages: &[Value]) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, lines(messages)).unwrap();
         let mut command = self.command(&format!("import messages {arguments}"));
         let output = command.stdin(file.reopen().unwrap()).output().await.unwrap();
-        if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(String::from_utf8(output.stderr).unwrap())
+        }
     }
 
     async fn export(&self, queue: &str) -> Vec<Value> {
@@ -186,4 +190,12 @@ async fn messages_that_change_state_between_pages_are_exported_once() {
         let bodies = found.into_iter().map(|it| it.publish.unwrap().message.unwrap().body.to_vec());
         assert_eq!(bodies.collect::<BTreeSet<_>>().len(), 2100, "{source}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn discarded_messages_are_not_counted_as_imported() {
+    let (deduplicated, kept) = (json!({ "dedupe_id": "d" }), json!({ "id": "m", "on_conflict": "keep" }));
+    let report = Node::start().await.import("q", &[deduplicated.clone(), deduplicated, kept.clone(), kept]).await;
+    assert_eq!(report.unwrap(), "imported 2 messages, discarded 2 duplicates\n");
 }
