@@ -37,7 +37,7 @@ DEFAULT_MEMBERS = $(shell cargo tree --depth 0 --prefix none | awk 'NF { printf 
 REMAINING = test(slow::) | package(=dwell-cli) | not ($(DEFAULT_MEMBERS) | package(=dwell-conformance))
 UNAVAILABLE = $(if $(shell [ -w /dev/loop-control ] && echo yes),none(),test(slow::disks::) | test(harness::disk::tests::))
 
-test-cluster: setup setup-faults setup-nextest setup-postgres setup-s3 ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
+test-cluster: setup setup-bullmq setup-faults setup-nextest setup-postgres setup-s3 ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
 	$(CARGO) nextest run $(EVERYTHING) --run-ignored all --filterset '($(REMAINING)) - ($(UNAVAILABLE))' $(ARGS)
 
 test-clients: server ## test the SDKs, the HTTP API, the console, RabbitMQ clients and deploy/; installs their toolchains

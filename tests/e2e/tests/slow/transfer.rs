@@ -1,12 +1,13 @@
 //! Tests `dwell export` and `dwell import messages`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dwell_client::Filter;
-use dwell_test_support::environment::{TestCluster, dwell_command, until};
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, dwell_command, until};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -198,4 +199,84 @@ async fn discarded_messages_are_not_counted_as_imported() {
     let (deduplicated, kept) = (json!({ "dedupe_id": "d" }), json!({ "id": "m", "on_conflict": "keep" }));
     let report = Node::start().await.import("q", &[deduplicated.clone(), deduplicated, kept.clone(), kept]).await;
     assert_eq!(report.unwrap(), "imported 2 messages, discarded 2 duplicates\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn an_import_stops_at_a_quota_and_continues_once_it_is_raised() {
+    let node = Node::start().await;
+    node.run("namespace create shop --messages-max 2").await;
+    node.run("queue declare q --namespace shop").await;
+    // A quota is enforced after a short delay.
+    let mut count = 1;
+    until("the quota stops the import", async || {
+        count += 1;
+        let result = node.import("q --namespace shop", &numbered(count, "1h")).await;
+        result.is_err_and(|error| error.contains(&format!("line {count}:")) && error.contains("quota"))
+    })
+    .await;
+    node.run("namespace update shop --messages-max 0").await;
+    let messages = numbered(count + 1, "1h");
+    until("the import completes", async || node.import("q --namespace shop", &messages).await.is_ok()).await;
+    assert_eq!(bodies(&node.export("q --namespace shop").await), bodies(&messages));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn an_import_survives_a_failover() {
+    let node = Node(TestCluster::start(&[]).await.unwrap());
+    node.run("queue declare q").await;
+    let leader = node.0.node(node.0.leader(READY_TIMEOUT).await.unwrap()).unwrap();
+    let messages = numbered(12_000, "0s");
+    let mut import = node.command("import messages q --timeout 60s").stdin(Stdio::piped()).spawn().unwrap();
+    let mut input = import.stdin.take().unwrap();
+    input.write_all(lines(&messages[..9000]).as_bytes()).await.unwrap();
+    node.wait_ready(1).await;
+    leader.kill().await.unwrap();
+    input.write_all(lines(&messages[9000..]).as_bytes()).await.unwrap();
+    drop(input);
+    assert!(import.wait().await.unwrap().success());
+    assert_eq!(bodies(&node.export("q").await), bodies(&messages));
+}
+
+/// Adds a job for `$DUE_AT`, a postponed job and a job scheduler.
+const BULLMQ_JOBS: &str = r#"
+    import { Queue } from "bullmq";
+    import Redis from "ioredis";
+
+    const queue = new Queue("emails", { connection: new Redis(process.env.REDIS_URL) });
+    await queue.add("welcome", { to: "Zoë" }, { jobId: "a", timestamp: Date.parse(process.env.DUE_AT) - 5, delay: 5 });
+    await (await queue.add("remind", [1], { jobId: "b", delay: 60e3 })).changeDelay(3 * 3600e3);
+    await queue.upsertJobScheduler("yearly", { pattern: "0 0 1 1 *" });
+    process.exit();
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature, Redis and BullMQ: `make test-cluster`"]
+async fn the_guide_converts_the_delayed_jobs_of_bullmq() {
+    let (root, directory) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), tempfile::tempdir().unwrap());
+    let (socket, mut redis) = (directory.path().join("redis"), Command::new("redis-server"));
+    redis.args(["--port", "0", "--unixsocket"]).arg(&socket).current_dir(&directory).stdout(Stdio::null());
+    let _redis = redis.kill_on_drop(true).spawn().expect("run `tools/setup bullmq`");
+    until("Redis listens", async || socket.exists()).await;
+    let due_at = in_hours(1);
+    let run = async |script: &str| {
+        let mut command = Command::new("node");
+        command.args(["--input-type=module", "--eval", script, "delayed.mjs", "emails"]).env("REDIS_URL", &socket);
+        let output =
+            command.env("DUE_AT", &due_at).current_dir(root.join("sdks/typescript/bench")).output().await.unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    run(BULLMQ_JOBS).await;
+    let guide = std::fs::read_to_string(root.join("docs/guides/export-import.md")).unwrap();
+    let converted = run(guide.split("```").find_map(|block| block.strip_prefix("js\n")).unwrap()).await;
+    let jobs: Vec<Value> = converted.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+
+    let node = Node::start().await;
+    node.import("q", &jobs).await.unwrap();
+    let messages = node.export("q").await;
+    assert_eq!(bodies(&messages), [r#"{"to":"Zoë"}"#, "[1]"]);
+    assert_eq!([&messages[0]["id"], &messages[0]["due_at"]], [&json!("a"), &json!(due_at)]);
+    assert!(messages[1]["due_at"].as_str().unwrap() > in_hours(2).as_str());
 }
