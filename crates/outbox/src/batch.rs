@@ -1,6 +1,6 @@
 //! The choice of rows that can be sent together, and their results.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use crate::row::Row;
 
@@ -33,7 +33,8 @@ impl Batch {
     /// Returns the most sequence numbers that the batch can use.
     pub fn requests_max(&self) -> u64 {
         let publishes = self.rows.iter().filter(|row| row.is_publish()).count();
-        (self.rows.iter().filter(|row| row.is_mutation()).count() + publishes.div_ceil(self.request_rows)) as u64
+        let mutations = self.rows.iter().filter(|row| row.is_mutation()).count();
+        (mutations + publishes.div_ceil(self.request_rows).min(PUBLISH_REQUESTS_MAX)) as u64
     }
 }
 
@@ -46,10 +47,31 @@ pub(crate) struct Results {
     pub missed: Vec<(i64, String)>,
     /// The rows to set aside, with their errors.
     pub failed: Vec<(i64, String)>,
-    /// The destinations that had no room.
-    pub full: BTreeSet<String>,
+    /// The destinations that had no room, each with its first waiting row.
+    pub full: BTreeMap<String, i64>,
     /// The size of a publish request that was refused, but of which a part may succeed.
     pub refused_rows: Option<usize>,
+    /// Whether a publish that committed late has returned missed rows to the outbox.
+    pub has_requeued: bool,
+}
+
+impl Results {
+    /// Returns the number of rows that leave the outbox.
+    pub fn removed(&self) -> usize {
+        self.applied.len() + self.missed.len() + self.failed.len()
+    }
+
+    /// Records that a row waits for room in its destination.
+    pub fn defer(&mut self, row: &Row) {
+        self.full.entry(row.destination()).or_insert(row.id);
+    }
+}
+
+/// Returns whether any two publishes share a message ID, a group or a deduplication ID, so that their order matters.
+pub(crate) fn are_related(rows: &[&Row]) -> bool {
+    let mut seen = HashSet::with_capacity(rows.len());
+    let mut keys = rows.iter().flat_map(|row| [(0, &row.message.message_id), (1, &row.group), (2, &row.dedupe_id)]);
+    keys.any(|key| !key.1.is_empty() && !seen.insert(key))
 }
 
 /// Keeps the rows whose order does not depend on the outcome of another kind of request. For each message ID, these are

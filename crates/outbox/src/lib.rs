@@ -21,6 +21,8 @@ mod batch;
 mod database;
 mod tables;
 mod clock;
+mod planner;
+mod refusal;
 mod sender;
 mod relay;
 

@@ -1,18 +1,16 @@
 //! The relay's main loop.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, ErrorReason};
 use tokio::time::{sleep, timeout};
 
-use crate::batch::{self, Batch, Cursor, PUBLISH_REQUESTS_MAX, REQUEST_ROWS_MAX, Results};
-use crate::clock::ClockOffset;
+use crate::batch::{Batch, Cursor, Results};
 use crate::database::Database;
 use crate::error::Error;
 use crate::metrics::Metrics;
-use crate::row::Due;
+use crate::planner::Planner;
 use crate::sender;
 use crate::tables::Tables;
 
@@ -20,11 +18,9 @@ use crate::tables::Tables;
 const TICK: Duration = Duration::from_secs(1);
 /// The time after which an unresponsive connection to PostgreSQL is replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of rows to read after a small batch.
-const READ_ROWS_MIN: usize = 500;
 
-/// A relay from one outbox to one namespace. It holds at most 8 MiB of rows, plus one row of at most 32 MiB. Its
-/// futures can be dropped at any time.
+/// A relay from one outbox to one namespace. It holds two batches, each of at most 8 MiB plus one row of at most
+/// 32 MiB. Its futures can be dropped at any time.
 pub struct Relay {
     database: Database,
     client: Client,
@@ -74,7 +70,7 @@ impl Relay {
         if !tables.try_lock().await? {
             tracing::info!("standing by, because another relay is active");
             while !tables.try_lock().await? {
-                if until_empty && tables.first_rows(&BTreeSet::new(), 1).await?.is_empty() {
+                if until_empty && tables.first_rows(&[], 1).await?.is_empty() {
                     return Ok(());
                 }
                 sleep(TICK).await;
@@ -87,12 +83,14 @@ impl Relay {
         loop {
             if let Some(batch) = planner.next_batch(tables, &self.client).await? {
                 tables.begin(&cursor, &batch).await?;
-                planner.adapt(&batch, self.complete(tables, &mut cursor, &batch).await?);
-            } else if until_empty && planner.full.is_empty() {
+                let (results, ahead) =
+                    tokio::try_join!(self.complete(tables, &mut cursor, &batch), planner.read_ahead(tables, &batch))?;
+                planner.adapt(&batch, results, ahead);
+            } else if until_empty && planner.retry_in().is_none() {
                 return tables.prune_missed().await;
             } else {
                 // The timeout finds room in full queues, and rows that were inserted without the trigger.
-                let _ = timeout(TICK, tables.inserted()).await;
+                let _ = timeout(planner.retry_in().unwrap_or(TICK), tables.inserted()).await;
             }
             if pruned_at.elapsed() >= TICK {
                 tables.prune_missed().await?;
@@ -118,11 +116,11 @@ impl Relay {
 
     /// Sends the journal's batch and removes it.
     async fn complete(&self, tables: &Tables, cursor: &mut Cursor, batch: &Batch) -> Result<Results, Error> {
-        let results = match sender::send(&self.client, cursor, batch).await {
+        let mut results = match sender::send(&self.client, cursor, batch).await {
             Err(error) if error.reason() == Some(ErrorReason::SequenceReused) => return Err(tables.diverged(cursor)),
             result => result?,
         };
-        tables.finish(cursor, &results).await?;
+        results.has_requeued = tables.finish(cursor, &results).await?;
         cursor.next_sequence = results.next_sequence;
         let Results { applied, missed, failed, .. } = &results;
         for (outcome, rows) in [("applied", applied.len()), ("missed", missed.len()), ("failed", failed.len())] {
@@ -131,58 +129,10 @@ impl Relay {
         if let Some((first_id, error)) = failed.first() {
             tracing::warn!(rows = failed.len(), first_id, %error, "moved rows to outbox_failed");
         }
-        if let Some(destination) = results.full.first() {
-            tracing::warn!(%destination, "rows are waiting for a full queue, a quota or disk space");
-        }
         Ok(results)
     }
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| Error::Timeout(RESPONSE_TIMEOUT))?
-}
-
-/// The state that shapes the next batch. Losing it costs only time.
-struct Planner {
-    clock: ClockOffset,
-    /// The size of publish requests. It is halved after a refusal, until the row that caused it is alone.
-    request_rows: usize,
-    /// The number of rows to read. It follows the size of batches, so that few rows are read twice.
-    read_rows: usize,
-    /// The destinations whose rows are left out until `retry_full_at`.
-    full: BTreeSet<String>,
-    retry_full_at: Instant,
-}
-
-impl Planner {
-    fn new() -> Planner {
-        Planner {
-            clock: ClockOffset::default(),
-            request_rows: REQUEST_ROWS_MAX,
-            read_rows: READ_ROWS_MIN,
-            full: BTreeSet::new(),
-            retry_full_at: Instant::now(),
-        }
-    }
-
-    async fn next_batch(&mut self, tables: &Tables, client: &Client) -> Result<Option<Batch>, Error> {
-        if Instant::now() >= self.retry_full_at {
-            self.full.clear();
-        }
-        let rows_max = self.read_rows.min(self.request_rows * PUBLISH_REQUESTS_MAX);
-        let rows = batch::independent(tables.first_rows(&self.full, rows_max).await?);
-        let has_delay = rows.iter().any(|row| matches!(row.due, Some(Due::AfterDelay(_))));
-        let clock_offset_ms = if has_delay { self.clock.measure_ms(tables, client).await? } else { 0 };
-        Ok((!rows.is_empty()).then_some(Batch { rows, request_rows: self.request_rows, clock_offset_ms }))
-    }
-
-    fn adapt(&mut self, batch: &Batch, results: Results) {
-        self.read_rows = READ_ROWS_MIN.max(2 * batch.rows.len());
-        self.request_rows =
-            results.refused_rows.map_or(2 * self.request_rows, |rows| rows / 2).clamp(1, REQUEST_ROWS_MAX);
-        if !results.full.is_empty() {
-            self.full.extend(results.full);
-            self.retry_full_at = Instant::now() + TICK;
-        }
-    }
 }

@@ -41,7 +41,7 @@ pub(crate) enum Invalid {
     TooLarge,
     #[error("`action` must be publish, recall or reschedule")]
     Action,
-    #[error("a publish needs either `queue`, or `exchange` with an optional `routing_key`")]
+    #[error("a publish needs either `queue`, or a nonempty `exchange` with an optional `routing_key`")]
     Destination,
     #[error("a recall or reschedule needs `queue` and `message_id`")]
     Target,
@@ -116,7 +116,9 @@ impl Row {
 
     fn parse_action(&self, name: &str) -> Result<Action, Invalid> {
         match name {
-            "publish" => match (&self.queue, &self.exchange, self.routing_key.as_str()) {
+            "publish" => match (&self.queue, self.exchange.as_deref(), self.routing_key.as_str()) {
+                // The default exchange would make all queues one destination, which waits or is forbidden as a whole.
+                (_, Some(""), _) => Err(Invalid::Destination),
                 (Some(_), None, "") | (None, Some(_), _) => Ok(Action::Publish),
                 _ => Err(Invalid::Destination),
             },
@@ -143,6 +145,16 @@ impl Row {
             Some(exchange) => format!("exchange {exchange}"),
             None => format!("queue {}", self.queue.as_deref().unwrap_or_default()),
         }
+    }
+
+    /// Describes the byte limit that the message would exceed even in an empty queue.
+    pub fn exceeded_limit(&self, settings: &v1::QueueSettings) -> Option<String> {
+        let body = self.message.body.len();
+        let headers: usize = self.message.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let limits =
+            [("bytes_max", settings.bytes_max, body + headers), ("ready_bytes_max", settings.ready_bytes_max, body)];
+        let (name, limit, size) = limits.into_iter().find(|&(_, limit, size)| (1..size as u64).contains(&limit))?;
+        Some(format!("the message has {size} bytes, but the queue's `{name}` is {limit}"))
     }
 
     /// Returns the message of a publish.

@@ -3,13 +3,16 @@
 //! Two relays may send the same batch at once, and must then make the same requests. Whether a request is sent therefore
 //! depends only on outcomes that Dwell has stored.
 
+use std::collections::BTreeMap;
+
 use dwell_client::{
     Client, Error, ErrorReason, Mutation, MutationOutcome, ProducerSequence, PublishOutcome, SequencedOutcome,
     SequencedRequest,
 };
 use dwell_proto::enums::ApiEnum as _;
 
-use crate::batch::{Batch, Cursor, Results};
+use crate::batch::{Batch, Cursor, PUBLISH_REQUESTS_MAX, Results, are_related};
+use crate::refusal::{self, Refusal};
 use crate::row::{Action, Row};
 
 /// Sends a batch. After an error, any part of it may have been applied, so it must be sent again.
@@ -20,9 +23,10 @@ pub(crate) async fn send(client: &Client, cursor: &Cursor, batch: &Batch) -> Res
             results.failed.push((row.id, reason.to_string()));
         }
     }
-    let mut sender = Sender { client, cursor, batch, results };
+    let mut sender = Sender { client, cursor, batch, results, rejected: BTreeMap::new() };
     sender.mutate().await?;
     sender.publish().await?;
+    sender.record_rejected().await;
     Ok(sender.results)
 }
 
@@ -31,9 +35,11 @@ struct Sender<'a> {
     cursor: &'a Cursor,
     batch: &'a Batch,
     results: Results,
+    /// The rows for which a queue had no room, by queue.
+    rejected: BTreeMap<String, Vec<&'a Row>>,
 }
 
-impl Sender<'_> {
+impl<'a> Sender<'a> {
     /// Sends all recalls and reschedules at once, because each concerns a different message.
     async fn mutate(&mut self) -> Result<(), Error> {
         let (batch, mut pipeline, mut sent) = (self.batch, self.client.pipeline(), Vec::new());
@@ -49,7 +55,7 @@ impl Sender<'_> {
                 result = self.client.send_sequenced(producer.clone(), row.to_mutation(batch.clock_offset_ms)).await;
             }
             let outcome = self.make_final(producer, result).await?;
-            self.record(&[row], outcome);
+            self.record(&[row], &[], outcome);
         }
         Ok(())
     }
@@ -58,14 +64,22 @@ impl Sender<'_> {
     async fn publish(&mut self) -> Result<(), Error> {
         let batch = self.batch;
         let publishes: Vec<&Row> = batch.rows.iter().filter(|row| row.is_publish()).collect();
-        for rows in publishes.chunks(batch.request_rows) {
+        let mut unsent = &publishes[..];
+        for rows in publishes.chunks(batch.request_rows).take(PUBLISH_REQUESTS_MAX) {
+            unsent = &unsent[rows.len()..];
             let producer = self.next_number(rows[0]);
             let messages = rows.iter().map(|row| row.to_message(batch.clock_offset_ms)).collect();
-            let result = self.client.send_sequenced(producer.clone(), SequencedRequest::Publish(messages)).await;
+            // Outside a transaction, a queue can reject one message and still store a later, smaller one.
+            let request = if are_related(rows) {
+                SequencedRequest::Transact(messages)
+            } else {
+                SequencedRequest::Publish(messages)
+            };
+            let result = self.client.send_sequenced(producer.clone(), request).await;
             let outcome = self.make_final(producer, result).await?;
             let is_refused = matches!(outcome, SequencedOutcome::Refused(_));
-            self.record(rows, outcome);
-            if is_refused || !self.results.full.is_empty() {
+            self.record(rows, unsent, outcome);
+            if is_refused || !self.rejected.is_empty() {
                 break;
             }
         }
@@ -97,89 +111,61 @@ impl Sender<'_> {
         }
     }
 
-    fn record(&mut self, rows: &[&Row], outcome: SequencedOutcome) {
+    fn record(&mut self, rows: &[&'a Row], unsent: &[&'a Row], outcome: SequencedOutcome) {
         match outcome {
             SequencedOutcome::Published(outcomes) => {
-                for (row, outcome) in rows.iter().zip(outcomes) {
+                for (&row, outcome) in rows.iter().zip(outcomes) {
                     self.record_publish(row, outcome);
                 }
             }
             SequencedOutcome::Mutated(mutation) => self.record_mutation(rows[0], &mutation),
-            SequencedOutcome::Refused(error) => self.record_refusal(rows, &error),
+            SequencedOutcome::Refused(error) => self.record_refusal(rows, unsent, &error),
         }
     }
 
-    fn record_publish(&mut self, row: &Row, outcome: PublishOutcome) {
+    fn record_publish(&mut self, row: &'a Row, outcome: PublishOutcome) {
         match outcome.stored() {
             Ok(_) => self.results.applied.push(row.id),
-            Err(Error::Rejected { .. }) => {
-                self.results.full.insert(row.destination());
-            }
+            Err(Error::Rejected { queue }) => self.rejected.entry(queue).or_default().push(row),
             Err(error) => self.results.failed.push((row.id, error.to_string())),
         }
     }
 
     fn record_mutation(&mut self, row: &Row, mutation: &Mutation) {
+        let is_applied = |outcome| matches!(outcome, MutationOutcome::Done | MutationOutcome::Revoked);
         if mutation.has_more {
             let error = "too many messages have this ID; change the rest with `dwell recall` or `dwell reschedule`";
             self.results.failed.push((row.id, error.into()));
-        } else if let Some(missed) = mutation.mutated.iter().find(|result| result.outcome != MutationOutcome::Done) {
+        } else if let Some(missed) = mutation.mutated.iter().find(|result| !is_applied(result.outcome)) {
             self.results.missed.push((row.id, missed.outcome.public_name().unwrap_or("unknown").into()));
         } else {
             self.results.applied.push(row.id);
         }
     }
 
-    fn record_refusal(&mut self, rows: &[&Row], error: &Error) {
+    fn record_refusal(&mut self, rows: &[&Row], unsent: &[&Row], error: &Error) {
         match Refusal::of(error) {
             Some(Refusal::AlreadySkipped) => {}
-            Some(Refusal::NoRoom) if rows[0].is_publish() => {
-                self.results.full.extend(rows.iter().map(|row| row.destination()));
-                self.results.refused_rows = Some(rows.len());
-            }
+            Some(Refusal::NoRoom) if rows[0].is_publish() => rows.iter().for_each(|row| self.results.defer(row)),
             _ => {
-                let culprits: Vec<_> =
-                    rows.iter().filter(|row| rows.len() == 1 || lacks_destination(row, error)).collect();
+                let culprits = refusal::culprits(error, rows, unsent);
                 self.results.refused_rows = culprits.is_empty().then_some(rows.len());
-                self.results.failed.extend(culprits.iter().map(|row| (row.id, error.to_string())));
+                self.results.failed.extend(culprits.into_iter().map(|id| (id, error.to_string())));
             }
         }
     }
-}
 
-/// A kind of error for which the relay abandons a request, instead of reconnecting and repeating it.
-enum Refusal {
-    BadRow,
-    NoRoom,
-    /// An earlier relay abandoned the request, for a reason that no longer applies.
-    AlreadySkipped,
-}
-
-impl Refusal {
-    fn of(error: &Error) -> Option<Refusal> {
-        match error.reason()? {
-            ErrorReason::InvalidField
-            | ErrorReason::InvalidRequest
-            | ErrorReason::BatchTooLarge
-            | ErrorReason::RequestTooLarge
-            | ErrorReason::QueueNotFound
-            | ErrorReason::QueueOwned
-            | ErrorReason::ExchangeNotFound
-            | ErrorReason::ExchangeInternal
-            | ErrorReason::PermissionDenied => Some(Refusal::BadRow),
-            ErrorReason::QueueFull | ErrorReason::LimitReached | ErrorReason::OutOfSpace => Some(Refusal::NoRoom),
-            ErrorReason::SequenceReused => Some(Refusal::AlreadySkipped),
-            _ => None,
+    /// Lets the rejected rows wait, except for those that can never fit.
+    async fn record_rejected(&mut self) {
+        for (queue, rows) in std::mem::take(&mut self.rejected) {
+            // If the relay cannot see the limits, waiting is the safe choice.
+            let settings = self.client.describe_queue(queue).await.ok().and_then(|queue| queue.settings);
+            for row in rows {
+                match settings.as_ref().and_then(|settings| row.exceeded_limit(settings)) {
+                    Some(error) => self.results.failed.push((row.id, error)),
+                    None => self.results.defer(row),
+                }
+            }
         }
     }
-}
-
-/// Returns whether `error` says that the row's queue or exchange does not exist.
-fn lacks_destination(row: &Row, error: &Error) -> bool {
-    let (key, name) = match error.reason() {
-        Some(ErrorReason::QueueNotFound) => ("queue", &row.queue),
-        Some(ErrorReason::ExchangeNotFound) => ("exchange", &row.exchange),
-        _ => return false,
-    };
-    name.is_some() && error.failure().and_then(|failure| failure.metadata.get(key)) == name.as_ref()
 }

@@ -1,7 +1,5 @@
 //! The relay's SQL statements. Each is its own transaction, so a stalled relay holds no row locks.
 
-use std::collections::BTreeSet;
-
 use tokio_postgres::Statement;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
@@ -12,7 +10,7 @@ use crate::error::Error;
 use crate::row::Row;
 
 const BEGIN: &str = "UPDATE outbox_journal SET row_ids = $3, request_rows = $4, clock_offset_ms = $5
-    WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NULL";
+    WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NULL RETURNING true";
 
 /// A session on the tables of one outbox.
 pub(crate) struct Tables {
@@ -38,7 +36,7 @@ impl Tables {
             result => result?,
         };
         let read = |condition: &str| include_str!("sql/read.sql").replace("{condition}", condition);
-        let read_first = client.prepare(&read("cardinality($1::text[]) = 0")).await?;
+        let read_first = client.prepare(&read("id NOT IN (SELECT unnest($1::bigint[]))")).await?;
         let read_not_waiting = client.prepare(&read(include_str!("sql/not_waiting.sql"))).await?;
         let read_listed = client.prepare(&read("id = ANY($1)")).await?;
         let finish = client.prepare(include_str!("sql/finish.sql")).await?;
@@ -92,10 +90,15 @@ impl Tables {
         Ok((cursor, Some(Batch { rows, request_rows, clock_offset_ms: entry.try_get("clock_offset_ms")? })))
     }
 
-    /// Returns the first rows that do not wait for one of the `full` destinations.
-    pub async fn first_rows(&self, full: &BTreeSet<String>, rows_max: usize) -> Result<Vec<Row>, Error> {
-        let statement = if full.is_empty() { &self.read_first } else { &self.read_not_waiting };
-        self.read(statement, &full.iter().collect::<Vec<_>>(), rows_max).await
+    /// Returns the first rows, other than those that are being `sent`.
+    pub async fn first_rows(&self, sent: &[Row], rows_max: usize) -> Result<Vec<Row>, Error> {
+        let ids: Vec<i64> = sent.iter().map(|row| row.id).collect();
+        self.read(&self.read_first, &ids, rows_max).await
+    }
+
+    /// Returns the first rows that do not wait for one of the `full` destinations. This scans the whole outbox.
+    pub async fn rows_not_waiting(&self, full: Vec<&String>, rows_max: usize) -> Result<Vec<Row>, Error> {
+        self.read(&self.read_not_waiting, &full, rows_max).await
     }
 
     async fn read(&self, statement: &Statement, list: &(dyn ToSql + Sync), rows_max: usize) -> Result<Vec<Row>, Error> {
@@ -106,11 +109,13 @@ impl Tables {
     /// Records a batch in the journal.
     pub async fn begin(&self, cursor: &Cursor, batch: &Batch) -> Result<(), Error> {
         let ids: Vec<i64> = batch.rows.iter().map(|row| row.id).collect();
-        self.update_journal(&self.begin, cursor, &[&ids, &(batch.request_rows as i32), &batch.clock_offset_ms]).await
+        self.update_journal(&self.begin, cursor, &[&ids, &(batch.request_rows as i32), &batch.clock_offset_ms]).await?;
+        Ok(())
     }
 
-    /// Atomically removes the journal's batch and the rows in `results`.
-    pub async fn finish(&self, cursor: &Cursor, results: &Results) -> Result<(), Error> {
+    /// Atomically removes the journal's batch and the rows in `results`. Returns whether any missed rows have returned to
+    /// the outbox.
+    pub async fn finish(&self, cursor: &Cursor, results: &Results) -> Result<bool, Error> {
         let (missed, outcomes): (Vec<i64>, Vec<String>) = results.missed.iter().cloned().unzip();
         let (failed, errors): (Vec<i64>, Vec<String>) = results.failed.iter().cloned().unzip();
         let next = results.next_sequence.cast_signed();
@@ -118,18 +123,18 @@ impl Tables {
             .await
     }
 
-    /// Runs a statement that takes effect only if the journal is still at `cursor`.
+    /// Runs a statement that takes effect only if the journal is still at `cursor`, and returns its one value.
     async fn update_journal(
         &self,
         statement: &Statement,
         cursor: &Cursor,
         values: &[&(dyn ToSql + Sync)],
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let sequence = cursor.next_sequence.cast_signed();
         let mut parameters: Vec<&(dyn ToSql + Sync)> = vec![&cursor.producer_id, &sequence];
         parameters.extend_from_slice(values);
-        let updated = self.connection.client.execute(statement, &parameters).await?;
-        if updated == 1 { Ok(()) } else { Err(Error::Superseded) }
+        let updated = self.connection.client.query_opt(statement, &parameters).await?;
+        Ok(updated.ok_or(Error::Superseded)?.try_get(0)?)
     }
 
     pub fn diverged(&self, cursor: &Cursor) -> Error {

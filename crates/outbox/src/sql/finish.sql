@@ -2,6 +2,8 @@
 WITH journal AS (
     UPDATE outbox_journal SET next_sequence = $3, row_ids = NULL
     WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NOT NULL
+        -- A batch of only invalid rows uses no sequence number, so only its rows identify it.
+        AND ($3 > $2 OR row_ids = $7)
     RETURNING true
 ), applied AS (
     DELETE FROM outbox WHERE id = ANY($4) AND EXISTS (TABLE journal)
@@ -32,6 +34,6 @@ WITH journal AS (
     DELETE FROM outbox_missed WHERE ctid = ANY(ARRAY(SELECT location FROM awaiting WHERE repeats))
     RETURNING id, created_at, action, queue, message_id, delay, due_at
 ), requeue AS (
-    INSERT INTO outbox TABLE repeated
+    INSERT INTO outbox TABLE repeated ON CONFLICT DO NOTHING
 )
-TABLE journal
+SELECT EXISTS (TABLE repeated) FROM journal

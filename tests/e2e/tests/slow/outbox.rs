@@ -88,12 +88,32 @@ async fn a_recall_follows_a_publish_that_commits_late_or_waits_for_room() {
     let settings = QueueSettings::default().messages_max(1).overflow(Overflow::Reject);
     fixture.client.declare_queue("small", settings).await.unwrap();
     fixture.sql(&insert("small", "publish first, publish second, recall second, publish third"));
-    fixture.sql(&insert("q", "recall kept, publish other"));
+    fixture.sql(&insert("q", "recall kept, publish third"));
     fixture.until_count("dwell.outbox", 3).await;
-    assert_eq!(fixture.ids("q").await, ["b", "c", "other"]);
+    assert_eq!(fixture.ids("q").await, ["b", "c", "third"], "the same ID in another queue must not wait");
     fixture.sql(&insert("small", "recall first"));
     fixture.until_count("dwell.outbox", 0).await;
     assert_eq!(fixture.ids("small").await, ["third"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_group_keeps_its_order_under_a_byte_limit() {
+    let mut fixture = Fixture::start().await;
+    let settings = QueueSettings::default().bytes_max(1000).overflow(Overflow::Reject);
+    fixture.client.declare_queue("small", settings).await.unwrap();
+    fixture.sql(
+        "INSERT INTO dwell.outbox (queue, delay, group_key, message_id, body)
+        SELECT 'small', '1 hour', 'g', size, repeat('x', size)::bytea FROM unnest(ARRAY[1001, 500, 600, 7]) AS size",
+    );
+    fixture.sql(&insert("q", "publish other"));
+    let _relay = fixture.relay();
+    fixture.until_count("dwell.outbox WHERE queue = 'q'", 0).await;
+    assert_eq!(fixture.ids("small").await, ["500"]);
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%bytes_max%'"), ["1001"]);
+    fixture.sql(&insert("small", "recall 500"));
+    fixture.until_count("dwell.outbox", 0).await;
+    assert_eq!(fixture.ids("small").await, ["600", "7"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,6 +124,7 @@ async fn invalid_rows_are_set_aside_and_the_others_keep_their_order() {
         ("queue", "'missing'", "missing"),
         ("exchange", "'absent'", "absent"),
         ("body", "'x'", "needs either"),
+        ("exchange, routing_key", "'', 'q'", "nonempty"),
         ("queue, action", "'q', 'cancel'", "`action`"),
         ("queue, action", "'q', 'recall'", "`message_id`"),
         ("queue, action, message_id", "'q', 'reschedule', 'x'", "needs `delay`"),
