@@ -2,8 +2,10 @@
 
 mod fixture;
 
-use dwell_client::{Overflow, QueueSettings};
+use dwell_client::{Client, ExchangeSettings, Overflow, Permission, QueueSettings};
 use dwell_test_support::certificates::Authority;
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, patient};
+use dwell_test_support::login::known;
 use rustix::process::Signal;
 
 use self::fixture::{BEGIN, FINISH, Fixture};
@@ -50,6 +52,54 @@ async fn rows_apply_once_through_kills_at_each_step_and_restarts() {
     fixture.cluster.start_all().unwrap();
     assert_applied_once(&mut fixture, 5).await;
     relay.until_metric("dwell_outbox_rows_total{outcome=\"applied\"}", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_batch_is_not_repeated_on_a_new_leader() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let mut fixture = Fixture::around(cluster.client(), cluster).await;
+    insert_round(&mut fixture, 1);
+    let _relay = fixture.relay_held_at(FINISH).await;
+    let leader = fixture.cluster.leader(READY_TIMEOUT).await.unwrap();
+    fixture.cluster.node(leader).unwrap().kill().await.unwrap();
+    fixture.release(false).await;
+    insert_round(&mut fixture, 2);
+    assert_applied_once(&mut fixture, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_change_of_permissions_neither_repeats_a_row_nor_sets_an_applied_one_aside() {
+    const PASSWORD: &str = "the-relay-password";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, PASSWORD).unwrap();
+    let environment =
+        [("DWELL_AUTHENTICATION", "true"), ("DWELL_INITIAL_PASSWORD_FILE", file.path().to_str().unwrap())];
+    let cluster = TestCluster::start_nodes(1, &environment).await.unwrap();
+    let admin = Client::connect_with(cluster.client_addresses(), patient().login("admin", PASSWORD)).unwrap();
+    known(&admin).await;
+    let mut fixture = Fixture::around(admin.clone(), cluster).await;
+    fixture.environment = vec![("DWELL_USER", "admin"), ("DWELL_PASSWORD", PASSWORD)];
+    let allow = async |queue: &str| {
+        let permission = Permission { read: ".*".into(), write: queue.into(), ..Default::default() };
+        admin.set_permission("admin", permission).await.unwrap();
+    };
+
+    fixture.sql(&insert("q", "publish a"));
+    fixture.relay_held_at(FINISH).await.process.kill().await.unwrap();
+    fixture.release(false).await;
+    allow("other").await;
+    let error = fixture.run(&["--until-empty"]).await.unwrap_err();
+    assert!(error.contains("lacks"), "{error}");
+
+    allow("q").await;
+    fixture.sql(&insert("other", "publish x, recall y, publish z"));
+    fixture.sql(&insert("q", "publish b"));
+    fixture.drain().await;
+    assert_eq!(fixture.ids("q").await, ["a", "b"]);
+    let failed = fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%lacks%' ORDER BY id");
+    assert_eq!(failed, ["x", "y", "z"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -152,6 +202,23 @@ async fn invalid_rows_are_set_aside_and_the_others_keep_their_order() {
     let mut stored = fixture.scheduled("q").await;
     stored.sort_by_key(|it| it.handle.as_ref().unwrap().sequence);
     assert_eq!(stored.into_iter().map(|it| it.message.unwrap().message_id).collect::<Vec<_>>(), valid);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_backlog_is_published_rescheduled_and_recalled_in_a_delayed_exchange() {
+    let mut fixture = Fixture::start().await;
+    fixture.client.declare_exchange("later", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
+    fixture.sql(
+        "INSERT INTO dwell.outbox (exchange, delay, message_id) SELECT 'later', '1 day', generate_series(1, 2000)",
+    );
+    fixture.sql(&insert("later@delayed", "reschedule 2000, recall 1"));
+    fixture.drain().await;
+    let held = fixture.scheduled("later@delayed").await.into_iter().map(|it| it.message.unwrap().message_id);
+    let mut held: Vec<u32> = held.map(|id| id.parse().unwrap()).collect();
+    assert_eq!(held[0], 2000);
+    held.sort_unstable();
+    assert_eq!(held, Vec::from_iter(2..=2000));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,15 +21,23 @@ pub struct Fixture {
     pub cluster: TestCluster,
     pub client: Client,
     pub postgres: Postgres,
+    /// Additional environment variables for relays.
+    pub environment: Vec<(&'static str, &'static str)>,
     session: Session,
 }
 
 impl Fixture {
     /// Starts both servers, and creates the outbox and the queue `q`.
     pub async fn start() -> Fixture {
-        let postgres = Postgres::start().unwrap();
         let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-        let fixture = Fixture { client: cluster.client(), session: postgres.session().unwrap(), cluster, postgres };
+        Fixture::around(cluster.client(), cluster).await
+    }
+
+    /// Like [`Fixture::start`], but with a running cluster.
+    pub async fn around(client: Client, cluster: TestCluster) -> Fixture {
+        let postgres = Postgres::start().unwrap();
+        let session = postgres.session().unwrap();
+        let fixture = Fixture { client, session, cluster, postgres, environment: Vec::new() };
         fixture.client.declare_queue("q", QueueSettings::default()).await.unwrap();
         fixture.run(&["init", "--apply"]).await.unwrap();
         fixture
@@ -37,7 +45,7 @@ impl Fixture {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::from(dwell_command().unwrap());
-        command.env("DWELL_SERVER", self.cluster.client_addresses().join(","));
+        command.env("DWELL_SERVER", self.cluster.client_addresses().join(",")).envs(self.environment.clone());
         command.env("DWELL_OUTBOX_DATABASE_URL", self.postgres.url()).arg("outbox").args(arguments).kill_on_drop(true);
         command
     }
