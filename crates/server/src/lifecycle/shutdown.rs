@@ -83,7 +83,7 @@ impl Shutdown {
             }
             let _ = tokio::time::timeout(PUSH_PAUSE_MAX, self.pushers.closed()).await;
             join_all(groups().iter().map(hand_over)).await;
-            if tokio::time::timeout_at(halfway, self.pushers.closed()).await.is_err() {
+            if tokio::time::timeout_at(halfway, self.pushers_done(&groups())).await.is_err() {
                 tracing::warn!("timed out waiting for push requests; continuing shutdown");
             }
             self.draining.cancel();
@@ -97,6 +97,19 @@ impl Shutdown {
             () = signals.repeated() => tracing::warn!("received a second shutdown signal; exiting immediately"),
         }
     }
+
+    /// Waits until the pushers have settled their messages, or no leader is left, as when all nodes stop together.
+    async fn pushers_done(&self, groups: &[Group]) {
+        tokio::select! {
+            () = self.pushers.closed() => {}
+            _ = join_all(groups.iter().map(leaderless)) => {}
+        }
+    }
+}
+
+async fn leaderless(group: &Group) {
+    let mut leadership = group.leadership.clone();
+    let _ = leadership.wait_for(|leadership| leadership.leader.is_none()).await;
 }
 
 async fn hand_over(group: &Group) {
