@@ -153,11 +153,12 @@ async fn keep_pushing(pusher: Arc<dyn Pusher>, task: PushTask, problem: PushProb
             Ok(Err(error)) => error.to_string(),
             Ok(Ok(())) | Err(_) => "the pusher ended unexpectedly".to_owned(),
         };
-        if previous.as_ref() != Some(&reason) {
+        *problem.lock() = Some(reason.clone());
+        // The pusher of a deleted queue fails just before it is stopped, which deserves no warning.
+        let is_stopped = tokio::time::timeout(RETRY_AFTER, task.stop.cancelled()).await.is_ok();
+        if !is_stopped && previous.as_ref() != Some(&reason) {
             warn(&task, &reason);
         }
-        *problem.lock() = Some(reason);
-        let _ = tokio::time::timeout(RETRY_AFTER, task.stop.cancelled()).await;
     }
 }
 
