@@ -67,7 +67,8 @@ pub struct MemoryBudget {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the memory limit is {limit_mib} MiB, but this configuration needs at least {needed_mib} MiB: raise the limit, or \
-     lower `state_memory_bytes`, `publish_bytes_in_flight_max`, `request_bytes_max` or `body_bytes_max`"
+     lower `state_memory_bytes`, `publish_bytes_in_flight_max`, `push_memory_bytes`, `request_bytes_max` or \
+     `body_bytes_max`"
 )]
 struct LimitTooSmall {
     limit_mib: usize,
@@ -112,7 +113,7 @@ impl MemorySettings {
             log_queue_bytes: part(24, log.queue_bytes_max),
             delivery_buffer_bytes: part(16, 1024 * MIB),
             delivery_transfer_bytes: part(16, 256 * MIB).max(message),
-            push_bytes: self.push.unwrap_or(part(16, 256 * MIB)),
+            push_bytes: self.push.unwrap_or(part(if self.limit < 1024 * MIB { 32 } else { 16 }, 256 * MIB)),
         }
     }
 
@@ -235,6 +236,13 @@ mod tests {
         for limit_mib in 0..20_000 {
             let needed_mib = settings(limit_mib).check().err().map(|error| error.needed_mib);
             assert_eq!(needed_mib, (limit_mib < 375).then_some(375), "{limit_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn push_fits_every_limit_from_512_mib() {
+        for limit_mib in 512..20_000 {
+            MemorySettings { push: None, ..settings(limit_mib) }.check().unwrap();
         }
     }
 

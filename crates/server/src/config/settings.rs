@@ -290,7 +290,7 @@ settings! {
     /// A PEM file of certificate authorities that push requests trust in addition to the system's.
     push_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-ca.pem""#;
     /// The memory for push requests, if `push_allow` is set. Each 256 KiB allows one connection, up to a sixteenth of
-    /// the open file limit. If 0, the node uses one sixteenth of the memory limit, up to 256 MiB.
+    /// the open file limit. If 0, the node uses 1/16 of the memory limit (1/32 below 1 GiB), up to 256 MiB.
     push_memory_bytes: u64 = 0, limits = 0..=TIB;
     /// The address of the OpenTelemetry collector, as `http://HOST:PORT` or `https://HOST:PORT`. Message traces are
     /// exported with OTLP over gRPC. If unset or empty, tracing is disabled. See docs/operations/monitoring.md.
