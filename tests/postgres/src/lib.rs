@@ -146,6 +146,8 @@ fn hand_over(path: &Path) -> std::io::Result<()> {
 fn find_programs() -> anyhow::Result<PathBuf> {
     let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|it| it.path().join("bin"));
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).chain(debian).find(|directory| directory.join("initdb").exists());
+    // A directory on `PATH` may have links to only some of the programs.
+    let initdb = std::env::split_paths(&path).chain(debian).find_map(|it| it.join("initdb").canonicalize().ok());
+    let found = initdb.as_deref().and_then(Path::parent).map(Path::to_owned);
     found.context("cannot find `initdb`; install PostgreSQL with `tools/setup postgres`")
 }
