@@ -1,6 +1,6 @@
 //! Runs a channel's [recalls and reschedules](crate::mutation), and sends their replies.
 
-use dwell_client::Error;
+use dwell_client::{Error, Transaction};
 
 use super::state::Channel;
 use super::transaction::{PendingMutation, mutation_not_alone};
@@ -78,8 +78,10 @@ impl Channel {
         }
         let message = inbound::message("", &reply_to, Vec::new(), reply, &self.context.account.user)?;
         let message = message.client_address(self.client_address.as_str());
-        let confirm = self.context.account.publisher.submit_one(message).await?;
-        match confirm.await {
+        // Unlike a publish, a transaction does not wait at a quota or watermark. Waiting could take forever, because
+        // the acks and recalls that would make room are queued behind this request.
+        let client = self.context.client();
+        match client.transact(Transaction::new().publish(message)).await {
             // The queue is missing if the requester has stopped waiting.
             Ok(_) | Err(Error::Unroutable(_)) => Ok(()),
             Err(error) => Err(error.into()),

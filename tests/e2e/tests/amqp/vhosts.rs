@@ -9,7 +9,9 @@ use lapin::options::{BasicConsumeOptions, ConfirmSelectOptions, QueueDeclareOpti
 use lapin::types::FieldTable;
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
 
-use super::{consume, declare, publish, ready, take};
+use super::jobs::job;
+use super::mutations::{RECALL, id};
+use super::{consume, declare, publish, publish_to, ready, take};
 
 const GUEST: &str = "guest:guest";
 
@@ -78,4 +80,27 @@ async fn vhosts_enforce_permissions_and_connection_limits() {
     assert_refused(open(node, ada, "%2fshop").await, "connection limit (1) is reached");
     first.close(200, "".into()).await.unwrap();
     open(node, ada, "shop").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_reply_to_a_recall_does_not_wait_at_a_quota() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    cluster.client().create_namespace("shop", NamespaceSettings::default().messages_max(1)).await.unwrap();
+    let (_connection, channel) = open(&cluster.nodes()[0], GUEST, "shop").await.unwrap();
+    declare(&channel, "orders", &[]).await;
+    let request = |reply_to: &str| job("", &[id("a")]).with_reply_to(reply_to.into());
+    assert!(publish_to(&channel, RECALL, "orders", "", request("deleted")).await);
+    // The replies themselves fill the quota, which takes effect after a moment.
+    let send = async || {
+        channel.basic_publish(RECALL.into(), "orders".into(), Default::default(), b"", request("orders")).await?.await
+    };
+    let first_error = async {
+        loop {
+            if let Err(error) = send().await {
+                break error.to_string();
+            }
+        }
+    };
+    let error = tokio::time::timeout(READY_TIMEOUT, first_error).await.unwrap();
+    assert!(error.contains("the outcome 'unknown'"), "{error}");
 }
