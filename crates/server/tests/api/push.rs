@@ -93,6 +93,8 @@ async fn only_the_leader_pushes_and_it_follows_the_settings() {
     assert_eq!((queue.push_signed, queue.settings.unwrap().push.unwrap().secret), (true, String::new()));
     let refused = client.queues.update_queue(update("http://other/")).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
+    let holding = v1::UpdateQueueRequest { queue: "later@delayed".into(), ..update(URL) };
+    assert_eq!(client.queues.update_queue(holding).await.unwrap_err().code(), Code::InvalidArgument);
 
     client.queues.update_queue(update("http://allowed/v2")).await.unwrap();
     stopped(first).await;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, QueueSettings, QueueView,
-    Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
+    Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, HOLDING_QUEUE_SUFFIX, Inspector,
+    QueueSettings, QueueView, Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
 };
 use dwell_proto::v1;
 
@@ -59,7 +59,7 @@ impl QueuesHandler {
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
         let declare = validate::declare_queue(request)?;
-        self.check_push_url(&declare.settings)?;
+        self.check_push(&declare.queue, &declare.settings)?;
         let lacking = redeclaration::forbidden(&declare, |need| call.caller.meets(need));
         let denial = |action: DeclareAction| {
             lacking.iter().find(|(of, _)| *of == action).map(|(_, need)| RequestError::from(call.caller.deny(need)))
@@ -106,7 +106,7 @@ impl QueuesHandler {
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
         let command = validate::update_queue(request)?;
-        self.check_push_url(&command.settings)?;
+        self.check_push(&command.queue, &command.settings)?;
         let queue = command.queue.clone();
         self.executor.execute(scoped_to(&call.principal, Command::UpdateQueue(command))).await?;
         Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
@@ -153,8 +153,13 @@ impl QueuesHandler {
         Ok(v1::GetQueueCountsResponse { counts: Some(counts_to_proto(queue.counts)) })
     }
 
-    fn check_push_url(&self, settings: &QueueSettings) -> Result<(), Invalid> {
-        let checked = settings.push.as_ref().map_or(Ok(()), |push| self.pusher.check(&push.url));
+    fn check_push(&self, queue: &str, settings: &QueueSettings) -> Result<(), Invalid> {
+        let Some(push) = &settings.push else { return Ok(()) };
+        if let Some(exchange) = queue.strip_suffix(HOLDING_QUEUE_SUFFIX) {
+            let problem = format!("cannot be set on a holding queue; set it on a queue that is bound to `{exchange}`");
+            return Err(Invalid { field: "settings.push".into(), problem });
+        }
+        let checked = self.pusher.check(&push.url);
         checked.map_err(|error| Invalid { field: "settings.push.url".into(), problem: format!("is refused: {error}") })
     }
 
