@@ -43,6 +43,9 @@ pub async fn report(
             unprinted = Some(text);
         }
     }
+    if steps.was_retried() && !dry_run {
+        output::notice(format, "warning: the request was retried, so the counts omit what an earlier attempt changed");
+    }
     Ok(last)
 }
 
