@@ -416,7 +416,8 @@ fn the_permission_table_covers_every_rpc() {
 
 #[test]
 fn a_viewer_may_call_only_reads() {
-    let reads = ["/Get", "/List", "/Describe", "/Browse", "/Search", "/Preview", "/Forecast", "ExternalScaler/"];
+    let reads =
+        ["/Get", "/List", "/Describe", "/Browse", "/Export", "/Search", "/Preview", "/Forecast", "ExternalScaler/"];
     for (call, _, needed) in table() {
         let is_allowed = needed.chars().all(|need| "vb".contains(need));
         assert!(!is_allowed || reads.iter().any(|verb| call.contains(verb)), "{call}");
