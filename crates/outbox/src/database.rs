@@ -105,7 +105,7 @@ impl Database {
         Ok(Connection { client, inserted, _driver: driver })
     }
 
-    /// Reads the trusted certificates anew, so that a rotation needs no restart.
+    /// Reads the trusted certificates on each call, so that a rotation needs no restart.
     fn tls(&self) -> Result<MakeRustlsConnect, Error> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.authority {
