@@ -7,8 +7,10 @@
 //!   it advances with the monotonic clock.
 //! - Cluster time jumps only after a full cluster shutdown, when the first leader starts to timestamp log entries. It
 //!   jumps from the time of the last entry to the time that the clocks agree on, and never backward. Even that jump is
-//!   skipped if the leader's monotonic clock contradicts the apparent downtime. If the clocks were wrong at startup and
-//!   are corrected within a few minutes, the leader proposes a command that moves cluster time forward.
+//!   skipped if the leader's monotonic clock contradicts the apparent downtime. If the clocks do not agree yet, time
+//!   resumes provisionally from the last entry, and the jump happens when they first agree.
+//! - After that, only an administrator can make cluster time jump. A clock correction looks the same as a clock fault,
+//!   and following either with a jump would end running delays early.
 //! - A new leader continues from the previous leader's time, regardless of its own wall clock.
 //! - A namespace leader timestamps entries with the time obtained from the cluster leader. While the cluster leader is
 //!   unreachable, the namespace leader keeps time by these same rules.
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use dwell_machine::{SetClusterTime, Stamp};
+use dwell_machine::Stamp;
 use dwell_proto::peer as wire;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -303,19 +305,6 @@ impl ClusterClock {
         let now_us = self.monotonic_us();
         let offset_us = self.state.lock().agreed_offset_us?;
         Some((now_us + offset_us).unsigned_abs() / 1000)
-    }
-
-    /// Returns a command that moves cluster time forward, or `None` if no correction is needed. A correction is needed
-    /// if the nodes' clocks were far behind when the cluster restarted and have since been fixed. The command preserves
-    /// the time remaining on leases and monotonic timers.
-    pub(crate) fn catch_up(&self) -> Option<SetClusterTime> {
-        let state = self.state.lock();
-        let (agreed_us, cluster_us) = state.caught_up_us.filter(|_| self.manual.is_none())?;
-        Some(SetClusterTime {
-            at_ms: agreed_us.unsigned_abs() / 1000,
-            expected_now_ms: cluster_us.unsigned_abs() / 1000,
-            expected_epoch: state.settings,
-        })
     }
 
     async fn begin(&self) {

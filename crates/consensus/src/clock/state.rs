@@ -16,12 +16,6 @@ use crate::types::NodeId;
 const FOLLOWED_US: i64 = 200_000;
 /// The cluster time error above which a warning is logged, in microseconds.
 const LOGGED_ERROR_US: i64 = 500_000;
-/// The grace period after a full cluster restart, in microseconds. If clocks that were wrong at boot are corrected
-/// during this period, cluster time may jump forward to match them.
-const CORRECTED_US: i64 = 600_000_000;
-/// How far cluster time must lag behind the clocks before it jumps forward, in microseconds. Such jumps happen only
-/// shortly after a full cluster restart. Correcting this much lag gradually would take more than half an hour.
-const CAUGHT_UP_US_MIN: i64 = 60_000_000;
 /// The minimum cluster downtime that triggers a warning, in microseconds. What looks like downtime may really be a
 /// clock error, which would cause messages to be delivered early by the same amount.
 const LONG_STOP_US: i64 = 3_600_000_000;
@@ -88,13 +82,8 @@ pub(super) struct State {
     pub applied_in_namespace: (u64, i64),
     /// The clock checkpoint that this node saved before it restarted.
     pub checkpoint: Option<Checkpoint>,
-    /// The monotonic time at which cluster time resumed after a restart. Set only if the downtime had to be estimated
-    /// from wall clocks alone.
-    guessed_at_us: Option<i64>,
     /// The size of the last jump in cluster time, in microseconds.
     pub jumped_us: i64,
-    /// A pending forward jump of cluster time, as `(target time, current time)`.
-    pub caught_up_us: Option<(i64, i64)>,
     agreement: Option<Agreement>,
     /// The time according to a majority of the clocks, expressed as an offset from the local monotonic clock.
     pub agreed_offset_us: Option<i64>,
@@ -250,9 +239,6 @@ impl State {
         let is_followed = error_us.abs() <= FOLLOWED_US || is_settled;
         let slew_ppm = if is_followed { slew_for(error_us) } else { 0 };
         model.set_rate(now_us, self.drift.drift_ppm(), slew_ppm);
-        let may_be_corrected = self.guessed_at_us.is_some_and(|guessed_us| now_us - guessed_us < CORRECTED_US);
-        let is_caught_up = may_be_corrected && is_settled && error_us > CAUGHT_UP_US_MIN;
-        self.caught_up_us = agreed_us.filter(|_| is_caught_up).map(|agreed_us| (agreed_us, model.at(now_us)));
     }
 
     /// Returns the clock checkpoint that was saved before the node restarted. Returns `None` if there is no checkpoint,
@@ -275,7 +261,6 @@ impl State {
             return saved_us.max(self.applied_us);
         }
         if saved.is_none() {
-            self.guess(now_us);
             self.record_downtime(agreed_us - self.applied_us);
         }
         agreed_us.max(self.applied_us)
@@ -309,9 +294,6 @@ impl State {
         );
         self.model = Some(LinearModel::through(now_us, from_us));
         self.is_provisional = saved.is_none_or(|(_, is_provisional)| is_provisional);
-        if self.is_provisional {
-            self.guess(now_us);
-        }
     }
 
     /// Returns the timestamp of the latest log entry in any Raft group. The system group's last entry is not enough,
@@ -319,12 +301,6 @@ impl State {
     fn last_entry_us(&self) -> i64 {
         let (settings, cluster_us) = self.applied_in_namespace;
         if settings == self.settings { self.applied_us.max(cluster_us) } else { self.applied_us }
-    }
-
-    /// Records that the cluster's downtime was estimated rather than measured. Does not apply to a new cluster, which
-    /// has had no downtime.
-    fn guess(&mut self, now_us: i64) {
-        self.guessed_at_us = Some(now_us).filter(|_| self.applied_us > 0);
     }
 
     fn record_downtime(&mut self, stopped_us: i64) {

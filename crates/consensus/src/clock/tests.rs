@@ -294,30 +294,14 @@ fn after_a_power_cut(count: u64) -> Cluster {
 }
 
 #[test]
-fn clocks_corrected_soon_after_startup_are_adopted_once_settled() {
-    for (count, standing) in [(1, 60), (3, 10)] {
+fn clocks_corrected_after_a_reboot_are_followed_by_slewing() {
+    for count in [1, 3] {
         let mut cluster = after_a_power_cut(count);
+        let before = cluster.error();
         cluster.sources.values().for_each(|source| source.set_wall(8 * 3600 * SECOND));
-        cluster.run((standing - 2) * SECOND);
-        assert_eq!(cluster.nodes[&1].catch_up(), None, "the clocks must settle first");
-        cluster.run(4 * SECOND);
-        let set = cluster.nodes[&1].catch_up().expect("a lag of eight hours should trigger a step");
-        assert_eq!(set.expected_epoch, 0);
-        cluster.nodes.values().for_each(|node| node.applied(set.at_ms, 1));
-        assert!(cluster.error().abs() < SECOND, "{}", cluster.error());
-        assert!(cluster.nodes[&1].status().jumped_us > 7 * 3600 * SECOND);
-    }
-}
-
-#[test]
-fn large_clock_steps_are_slewed_outside_the_restart_window() {
-    let mut long_after = after_a_power_cut(3);
-    long_after.run(600 * SECOND);
-    for mut cluster in [long_after, Cluster::started(3)] {
-        cluster.sources.values().for_each(|source| source.set_wall(8 * 3600 * SECOND));
-        cluster.run(20 * SECOND);
-        assert_eq!(cluster.nodes[&1].catch_up(), None);
-        assert!(cluster.nodes[&1].status().slew_ppm > 0);
+        cluster.run(100 * SECOND);
+        let gained = cluster.error() - before;
+        assert!((SECOND / 2..=3 * SECOND).contains(&gained), "{count} nodes: {gained}");
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dwell_machine::{Command, Identify, Reply};
+use dwell_machine::{Command, Identify};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
 
@@ -67,7 +67,6 @@ impl ClusterMonitor {
                 let proposing = async {
                     self.identify(cluster_id, &holders).await;
                     self.tzdb.update().await;
-                    self.catch_up().await;
                 };
                 // Keep polling the other nodes while proposing. A proposal may wait for the clocks to agree, and that
                 // requires new clock samples.
@@ -127,20 +126,6 @@ impl ClusterMonitor {
         match self.proposer.submit(command, Batching::Linger).await.wait().await {
             Ok(_) => self.announcements.record_applied(adopted),
             Err(error) => tracing::debug!(%error, "failed to commit the cluster ID, data holders or command format"),
-        }
-    }
-
-    /// Advances cluster time if the nodes' system clocks were corrected soon after a full cluster restart.
-    async fn catch_up(&self) {
-        let Some(set) = self.clock.catch_up() else { return };
-        match self.proposer.submit(Command::SetClusterTime(set), Batching::Linger).await.wait().await {
-            Ok(Reply::ClusterTimeSet(done)) => tracing::warn!(
-                before_ms = done.before_ms,
-                after_ms = done.after_ms,
-                "node clocks were corrected after startup; advanced cluster time to match"
-            ),
-            Ok(reply) => tracing::debug!(?reply, "cluster time was not set forward yet"),
-            Err(error) => tracing::debug!(%error, "cluster time was not set forward yet"),
         }
     }
 }

@@ -223,7 +223,7 @@ async fn a_single_node_restarted_with_a_future_clock_delivers_nothing_early() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs libfaketime: `make test-cluster`"]
-async fn correcting_clocks_after_a_full_restart_releases_overdue_messages() {
+async fn a_clock_step_after_a_reboot_ends_no_delay_until_the_time_is_set() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
     let client = cluster.client();
@@ -237,10 +237,20 @@ async fn correcting_clocks_after_a_full_restart_releases_overdue_messages() {
     }
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-    nothing_far_is_due(&client).await;
+    let clock = async || leader_status(&client).await.clock.unwrap();
+    until("the clocks agree", async || clock().await.error_us.is_some()).await;
     join_all((1..=3).map(|id| clocks.set(id, 8 * 3_600_000))).await;
+    let is_slewing = async || {
+        let clock = clock().await;
+        clock.error_us() > 3_600_000_000 && clock.slew_ppm > 0
+    };
+    until("cluster time slews toward the clocks", is_slewing).await;
+    delayed(&client).await;
+    nothing_far_is_due(&client).await;
+
+    client.set_cluster_time(None, &clock().await).await.unwrap();
     until("the overdue message is ready", async || client.queue_counts(FAR).await.unwrap().ready == 1).await;
-    assert_eq!(leader_status(&client).await.clock.unwrap().epoch, 1);
+    assert_eq!(clock().await.epoch, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
