@@ -33,8 +33,8 @@ impl Delay {
     ///
     /// # Errors
     ///
-    /// Returns `PRECONDITION_FAILED` if a header is invalid, except that an invalid `x-delay` means no delay, as in
-    /// RabbitMQ.
+    /// Returns `PRECONDITION_FAILED` if a header is invalid. That includes `x-delay` on any exchange, because the
+    /// message may reach a delayed exchange later, when it can no longer be refused.
     pub fn requested_by(headers: &Table) -> Result<Option<Delay>, Failure> {
         let (mut after_ms, mut at_ms, mut x_delay) = (None, None, None);
         for entry in headers.entries() {
@@ -44,14 +44,14 @@ impl Delay {
             } else if let Some(name) = named(DUE_TIMES) {
                 at_ms = at_ms.max(absolute_ms(name, &entry.value)?);
             } else if entry.name == X_DELAY {
-                x_delay.get_or_insert(entry.value);
+                x_delay.get_or_insert(relative_ms(X_DELAY, &entry.value)?);
             }
         }
         Ok(match (after_ms, at_ms) {
             (Some(after_ms), Some(at_ms)) if at_ms > now_ms() + after_ms => Some(Delay::Until(at_ms)),
             (Some(after_ms), _) => Some(Delay::After(after_ms)),
             (None, Some(at_ms)) => Some(Delay::Until(at_ms)),
-            (None, None) => x_delay.as_ref().and_then(valid_x_delay_ms).map(Delay::AtDelayedExchange),
+            (None, None) => x_delay.flatten().map(Delay::AtDelayedExchange),
         })
     }
 
@@ -80,14 +80,10 @@ impl Delay {
 
 /// Returns the delay in `x-delay`, or `None` if the header is missing, invalid or out of range.
 pub fn x_delay_ms(headers: &Table) -> Option<i64> {
-    valid_x_delay_ms(&headers.get(X_DELAY)?)
+    relative_ms(X_DELAY, &headers.get(X_DELAY)?).ok()?
 }
 
-fn valid_x_delay_ms(value: &Value) -> Option<i64> {
-    number(value).filter(|delay_ms| (1..=DURATION_MS_MAX).contains(delay_ms))
-}
-
-/// Parses one of [`DELAYS`]. A negative delay has already elapsed.
+/// Parses [`X_DELAY`] or one of [`DELAYS`]. A negative delay has already elapsed.
 pub fn relative_ms(name: &str, value: &Value) -> Result<Option<i64>, Failure> {
     match rounded_up(name, value)? {
         ..=0 => Ok(None),
@@ -114,7 +110,7 @@ fn absolute_ms(name: &str, value: &Value) -> Result<Option<i64>, Failure> {
 }
 
 /// Converts a header to whole milliseconds. A header without a value counts as 0.
-fn rounded_up(name: &str, value: &Value) -> Result<i64, Failure> {
+pub fn rounded_up(name: &str, value: &Value) -> Result<i64, Failure> {
     let number = match value {
         Value::Nothing => return Ok(0),
         Value::Integer(number) => return Ok(*number),
@@ -122,27 +118,14 @@ fn rounded_up(name: &str, value: &Value) -> Result<i64, Failure> {
         Value::Text(text) | Value::Bytes(text) => std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()),
         _ => None,
     };
-    number.filter(|number| number.is_finite()).map(|it| it.ceil() as i64).ok_or_else(|| not_a_number(name, value))
+    number.filter(|number| number.is_finite()).map(|it| it.ceil() as i64).ok_or_else(|| {
+        let got = value.as_text().map_or_else(|| value.type_name().to_owned(), |text| format!("'{text}'"));
+        Failure::precondition(format!("invalid header '{name}': must be a number of milliseconds (got {got})"))
+    })
 }
 
 fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
-}
-
-/// Converts a numeric header, or a string that holds an integer, to a number.
-pub fn number(value: &Value) -> Option<i64> {
-    match value {
-        Value::Integer(number) => Some(*number),
-        Value::Float(number) if number.is_finite() => Some(*number as i64),
-        Value::Text(text) | Value::Bytes(text) => std::str::from_utf8(text).ok()?.parse().ok(),
-        _ => None,
-    }
-}
-
-/// Returns the error for a header that should hold a number of milliseconds.
-pub fn not_a_number(name: &str, value: &Value) -> Failure {
-    let got = value.as_text().map_or_else(|| value.type_name().to_owned(), |text| format!("'{text}'"));
-    Failure::precondition(format!("invalid header '{name}': must be a number of milliseconds (got {got})"))
 }
 
 #[cfg(test)]
@@ -160,10 +143,11 @@ mod tests {
 
     #[test]
     fn x_delay_accepts_positive_numbers_and_numeric_strings() {
-        for value in [Value::Integer(500), Value::Float(500.9), Value::Text("500".into()), Value::Bytes("500".into())] {
+        for value in [Value::Integer(500), Value::Float(499.1), Value::Text("499.5".into()), Value::Bytes("500".into())]
+        {
             assert_eq!(requested(&[(X_DELAY, value)]), Ok(Some(Delay::AtDelayedExchange(500))));
         }
-        for value in [Value::Integer(-500), Value::Bool(true), Value::Integer(DURATION_MS_MAX + 1)] {
+        for value in [Value::Integer(-500), Value::Integer(0), Value::Nothing] {
             assert_eq!(requested(&[(X_DELAY, value)]), Ok(None));
         }
     }
@@ -218,7 +202,7 @@ mod tests {
             [Value::Text("5s".into()), Value::Bool(true), Value::Float(f64::NAN), Value::Integer(i64::MAX)];
         let wrong_units =
             [Value::Integer(now_ms() / 1000), Value::Integer(5000), Value::Timestamp(now_ms().cast_unsigned())];
-        let cases = DELAYS.map(|name| (name, everywhere.to_vec())).into_iter();
+        let cases = [X_DELAY, DELAYS[0], DELAYS[1]].map(|name| (name, everywhere.to_vec())).into_iter();
         for (name, values) in cases.chain(DUE_TIMES.map(|name| (name, [&everywhere[..], &wrong_units].concat()))) {
             for value in values {
                 let reason = requested(&[(DELAYS[0], Value::Integer(1)), (name, value)]).unwrap_err();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dwell_client::{ConflictAction, PublishMessage};
 
-use super::delay::{Delay, not_a_number, number};
+use super::delay::{Delay, rounded_up};
 use crate::arguments::reader::DURATION_MS_MAX;
 use crate::codec::{Properties, TableWriter, Value};
 use crate::error::Failure;
@@ -100,7 +100,7 @@ fn action(value: &Value, properties: &Properties) -> Result<ConflictAction, Fail
 }
 
 fn max_wait(value: &Value, action: Option<ConflictAction>, delay: Option<Delay>) -> Result<Duration, Failure> {
-    let wait_ms = number(value).ok_or_else(|| not_a_number(MAX_WAIT, value))?;
+    let wait_ms = rounded_up(MAX_WAIT, value)?;
     if !(1..=DURATION_MS_MAX).contains(&wait_ms) {
         return Err(invalid_header(MAX_WAIT, &format!("must be between 1 and {DURATION_MS_MAX} ms (got {wait_ms})")));
     }
