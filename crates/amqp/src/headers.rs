@@ -9,20 +9,33 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use dwell_client::HeaderType;
+use siphasher::sip128::SipHasher13;
 
-use crate::codec::{Entry, Value};
+use crate::codec::Value;
 use crate::error::Failure;
 
-/// The maximum size, including the name, of an array-valued or table-valued AMQP header that is copied to a Dwell
-/// header. Larger values are not useful for routing, and copying them would store the data twice.
-pub const COMPOUND_BYTES_MAX: usize = 1024;
+/// The maximum size, as JSON, of an array or table that is copied to a Dwell header. A copy stores the data twice.
+const COMPOUND_BYTES_MAX: usize = 1024;
+/// The maximum size of any other value that is copied. Spring republishes failed messages with a stack trace of up to
+/// about 110 KB, which must leave room for the other headers.
+const SCALAR_BYTES_MAX: usize = 48 * 1024;
 /// The dead-letter reasons that RabbitMQ names differently, as (Dwell, RabbitMQ) pairs.
 const REASONS: [(&str, &str); 2] = [("exhausted", "delivery_limit"), ("overflow", "maxlen")];
 
-/// Converts a table entry to a header type and value. Returns `None` for an oversized array or table.
-pub fn entry_to_header(entry: &Entry) -> Option<(HeaderType, String)> {
-    let is_compound = matches!(entry.value, Value::List(_) | Value::Table(_));
-    (!is_compound || entry.bytes() <= COMPOUND_BYTES_MAX).then(|| typed_text(&entry.value))
+/// Converts a value to a header type and value. A large value is replaced by its digest. Messages, bindings and filters
+/// must all use this conversion, so that equal values match regardless of their size. Digests are stored, so they must
+/// not change between Dwell versions.
+pub fn to_header(value: &Value) -> (HeaderType, String) {
+    let (kind, text) = typed_text(value);
+    let bytes_max = match kind {
+        HeaderType::List | HeaderType::Table => COMPOUND_BYTES_MAX,
+        _ => SCALAR_BYTES_MAX,
+    };
+    if text.len() <= bytes_max {
+        return (kind, text);
+    }
+    let digest = SipHasher13::new_with_keys(kind as u64, 0).hash(text.as_bytes());
+    (HeaderType::Text, format!("digest:{:032x}", digest.as_u128()))
 }
 
 /// Converts a value of any size to a header type and value.
@@ -97,12 +110,6 @@ mod tests {
     use super::*;
     use crate::codec::TableWriter;
 
-    fn of(value: &Value) -> Option<(HeaderType, String)> {
-        let mut table = TableWriter::default();
-        table.value("h", value);
-        entry_to_header(&table.finish().entries().next().unwrap())
-    }
-
     #[test]
     fn scalar_values_round_trip() {
         let values = [
@@ -115,7 +122,7 @@ mod tests {
             Value::Nothing,
         ];
         for value in values {
-            let (kind, text) = of(&value).unwrap();
+            let (kind, text) = to_header(&value);
             assert_eq!(to_field_value(kind, &text), value);
         }
         assert_eq!(to_field_value(HeaderType::Integer, "five"), Value::Text("five".into()));
@@ -123,18 +130,17 @@ mod tests {
 
     #[test]
     fn header_equality_depends_on_the_type() {
-        assert_eq!(of(&Value::Bytes("5".into())), of(&Value::Text("5".into())));
-        assert_ne!(of(&Value::Integer(5)), of(&Value::Text("5".into())));
-        assert_ne!(of(&Value::Integer(5)), of(&Value::Float(5.0)));
+        assert_eq!(to_header(&Value::Bytes("5".into())), to_header(&Value::Text("5".into())));
+        assert_ne!(to_header(&Value::Integer(5)), to_header(&Value::Text("5".into())));
+        assert_ne!(to_header(&Value::Integer(5)), to_header(&Value::Float(5.0)));
     }
 
     #[test]
-    fn lists_and_tables_are_json_unless_they_are_large() {
+    fn lists_and_tables_are_json() {
         let mut table = TableWriter::default();
         table.texts("b", ["x"]);
         table.integer("a", 1);
         let list = Value::List(vec![Value::Table(table.finish()), Value::Nothing]);
-        assert_eq!(of(&list), Some((HeaderType::List, r#"[{"a":1,"b":["x"]},null]"#.to_owned())));
-        assert_eq!(of(&Value::List(vec![Value::Nothing; COMPOUND_BYTES_MAX])), None);
+        assert_eq!(to_header(&list), (HeaderType::List, r#"[{"a":1,"b":["x"]},null]"#.to_owned()));
     }
 }

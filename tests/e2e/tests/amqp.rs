@@ -365,7 +365,9 @@ async fn headers_may_fill_a_frame_and_if_empty_ignores_unacked_messages() {
     };
     let client = cluster.client();
     let error = client.browse("errors", MessageState::Ready, BrowseOptions::default()).next().await.unwrap().unwrap();
-    assert_eq!(error.message.unwrap().headers, [("z".to_owned(), "order".to_owned())].into());
+    let stored = error.message.unwrap().headers;
+    assert_eq!(stored["z"], "order");
+    assert!(stored["x-exception-stacktrace"].starts_with("digest:"));
     let got = channel.basic_get("errors".into(), BasicGetOptions::default()).await.unwrap().unwrap();
     assert_eq!(got.properties.headers().as_ref().unwrap().inner()["x-exception-stacktrace"], trace);
     delete().await.unwrap();

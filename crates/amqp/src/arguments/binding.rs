@@ -8,7 +8,7 @@ use siphasher::sip::SipHasher13;
 use super::reader::text_argument;
 use crate::codec::{Table, Value};
 use crate::error::Failure;
-use crate::headers::{COMPOUND_BYTES_MAX, entry_to_header, stored_reason, typed_text};
+use crate::headers::{stored_reason, to_header, typed_text};
 
 /// Returns a digest of a binding's arguments, regardless of their order. In RabbitMQ, all arguments are part of a
 /// binding's identity, even those that do not affect routing. The digest is stored, so it must not change between Dwell
@@ -49,13 +49,7 @@ pub fn binding_with_arguments(binding: Binding, routing_key: String, arguments: 
         if name == "x-match" || name.starts_with("x-") && !with_x {
             continue;
         }
-        let Some((kind, text)) = entry_to_header(&entry) else {
-            let reason = format!(
-                "binding argument '{name}' is {} bytes; the limit for an array or table is {COMPOUND_BYTES_MAX} bytes",
-                entry.bytes()
-            );
-            return Err(Failure::precondition(reason));
-        };
+        let (kind, text) = to_header(&entry.value);
         let text = if name.ends_with("-death-reason") { stored_reason(&text) } else { &text };
         binding = binding.typed_header(name, kind, text);
     }

@@ -12,14 +12,16 @@ use crate::arguments::reader::{DURATION_MS_MAX, ZERO_TTL};
 use crate::codec::{Properties, Table, TableWriter, Value};
 use crate::connection::Content;
 use crate::error::{Code, Failure};
-use crate::headers::entry_to_header;
+use crate::headers::to_header;
 
-/// The Dwell API's limits on the number and total size of headers. Headers beyond these limits are preserved in the raw
-/// AMQP properties, but are not copied to Dwell headers.
+/// The Dwell API's limits on the number and total size of headers.
 const HEADERS_MAX: usize = 256;
 const HEADERS_BYTES_MAX: usize = 64 * 1024;
-/// The maximum length of a queue or exchange name.
+/// The maximum length of a queue, exchange or header name.
 const NAME_BYTES_MAX: usize = 255;
+
+/// The values of a message's Dwell headers, and the types of those that are not text.
+type NativeHeaders = (BTreeMap<String, String>, BTreeMap<String, i32>);
 
 /// Converts AMQP content published by `user` to a Dwell message.
 ///
@@ -92,7 +94,7 @@ const BCC: &str = "BCC";
 ///
 /// # Errors
 ///
-/// Fails if the encoded `properties` or the due time are invalid.
+/// Fails if the encoded `properties` or the due time are invalid, or if the headers exceed their limits.
 pub fn imported_message(
     queue: &str,
     (exchange, routing_key): (&str, &str),
@@ -111,7 +113,7 @@ pub fn imported_message(
 fn publication(routing_key: &str, content: Content, delay: Option<Delay>) -> Result<PublishMessage, Failure> {
     let Content { properties, body } = content;
     let (headers, header_types) =
-        properties.headers.as_ref().map(|headers| native_headers(headers, delay)).unwrap_or_default();
+        properties.headers.as_ref().map(|headers| native_headers(headers, delay)).transpose()?.unwrap_or_default();
     let ttl = properties.expiration.as_deref().map(expiration).transpose()?;
     let mut written = BytesMut::new();
     properties.write(&mut written);
@@ -143,34 +145,46 @@ fn text(bytes: &Option<Bytes>) -> String {
     bytes.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok()).unwrap_or_default().to_owned()
 }
 
-/// Converts AMQP headers to two maps: the header values, and the types of the non-text headers. If a name occurs more
-/// than once, the first value is used.
-fn native_headers(headers: &Table, delay: Option<Delay>) -> (BTreeMap<String, String>, BTreeMap<String, i32>) {
-    let (mut texts, mut types, mut bytes) = (BTreeMap::new(), BTreeMap::new(), 0);
-    // Delayed exchanges read this header, so it must never be omitted for lack of space. It is negated if the message
-    // gets this delay regardless of its route, which prevents a second delay.
+/// Converts AMQP headers to Dwell headers. If a name occurs more than once, the first value is used.
+///
+/// Fails if they do not all fit, because a binding or a recall may depend on any of them.
+fn native_headers(headers: &Table, delay: Option<Delay>) -> Result<NativeHeaders, Failure> {
+    let (mut texts, mut types) = NativeHeaders::default();
+    // Delayed exchanges read this header. It is negated if the message gets this delay regardless of its route, which
+    // prevents a second delay.
     if let Some(delay_ms) = x_delay_ms(headers) {
         let is_pending = delay != Some(Delay::After(delay_ms));
         let text = if is_pending { delay_ms } else { -delay_ms }.to_string();
-        bytes += X_DELAY.len() + text.len();
         texts.insert(X_DELAY.to_owned(), text);
         if !matches!(headers.get(X_DELAY), Some(Value::Text(_))) {
             types.insert(X_DELAY.to_owned(), HeaderType::Integer.into());
         }
     }
-    for entry in headers.entries().take(HEADERS_MAX - texts.len()) {
-        let Some(name) = std::str::from_utf8(&entry.name).ok().filter(|name| !name.is_empty()) else { continue };
-        let Some((kind, text)) = entry_to_header(&entry) else { continue };
-        if bytes + name.len() + text.len() > HEADERS_BYTES_MAX || texts.contains_key(name) {
+    for (index, entry) in headers.entries().enumerate() {
+        if index == HEADERS_MAX {
+            return Err(Failure::precondition(format!(
+                "a message is limited to {HEADERS_MAX} headers (got {}); move data to the body",
+                headers.entries().count()
+            )));
+        }
+        let name = String::from_utf8_lossy(&entry.name).into_owned();
+        // No binding or filter can refer to a name of an invalid length.
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) || texts.contains_key(&name) {
             continue;
         }
-        bytes += name.len() + text.len();
-        texts.insert(name.to_owned(), text);
+        let (kind, text) = to_header(&entry.value);
         if kind != HeaderType::Text {
-            types.insert(name.to_owned(), kind.into());
+            types.insert(name.clone(), kind.into());
         }
+        texts.insert(name, text);
     }
-    (texts, types)
+    let bytes: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
+    if bytes > HEADERS_BYTES_MAX {
+        return Err(Failure::precondition(format!(
+            "a message is limited to {HEADERS_BYTES_MAX} bytes of headers (got {bytes}); move data to the body"
+        )));
+    }
+    Ok((texts, types))
 }
 
 /// Parses the `expiration` property, a decimal number of milliseconds.
@@ -203,7 +217,10 @@ pub fn with_reply_to(content: Content, reply_to: String) -> Content {
 
 #[cfg(test)]
 mod tests {
+    use dwell_client::Binding;
+
     use super::*;
+    use crate::arguments::binding::binding_with_arguments;
     use crate::codec::TableWriter;
 
     fn of(properties: Properties) -> Result<PublishMessage, String> {
@@ -242,6 +259,31 @@ mod tests {
         let types = [("list", HeaderType::List), ("size", HeaderType::Integer)];
         assert_eq!(carried.header_types, types.map(|(name, kind)| (name.into(), kind.into())).into());
         assert_eq!(carried.properties, written.freeze());
+    }
+
+    #[test]
+    fn headers_that_do_not_fit_fail_the_publish() {
+        let stored = |count: usize, bytes: usize| {
+            let value = "x".repeat(bytes - 3);
+            let properties = headers(|table| (0..count).for_each(|n| table.text(&format!("{n:03}"), &value)));
+            of(properties).ok().map(|message| message.message().headers.len())
+        };
+        assert_eq!([stored(256, 256), stored(257, 3), stored(256, 257)], [Some(256), None, None]);
+    }
+
+    #[test]
+    fn a_large_header_matches_only_a_binding_with_the_same_value() {
+        let list = |number| Value::List(vec![Value::Integer(number); 1000]);
+        let trace = |line: &str| Value::Text(line.repeat(110_000).into());
+        let all = [list(1), list(2), trace("a"), trace("b")].map(|value| headers(|table| table.value("h", &value)));
+        for published in &all {
+            let message = of(published.clone()).unwrap();
+            for bound in &all {
+                let arguments = bound.headers.as_ref().unwrap();
+                let binding = binding_with_arguments(Binding::to_queue("x", "q"), String::new(), arguments).unwrap();
+                assert_eq!(message.message().headers["h"] == binding.headers["h"], published == bound);
+            }
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::outcome::{Outcome, Tally};
 use crate::arguments::reader::is_extension;
 use crate::codec::{Table, Value};
 use crate::error::Failure;
-use crate::headers::{invalid_header, typed_text};
+use crate::headers::{invalid_header, to_header, typed_text};
 use crate::message::delay::{DELAYS, DUE_TIMES, Delay, X_DELAY};
 
 /// The ID to select. This is not the `message_id` property, because frameworks generate one for every publish.
@@ -142,7 +142,7 @@ fn messages(queue: &str, headers: &Table) -> Result<Messages, Failure> {
         }
         (None, Some(Value::Table(wanted))) if !wanted.is_empty() => {
             let filter = wanted.entries().fold(Filter::new(), |filter, entry| {
-                filter.header(String::from_utf8_lossy(&entry.name), typed_text(&entry.value).1)
+                filter.header(String::from_utf8_lossy(&entry.name), to_header(&entry.value).1)
             });
             let selection = Selection::matching(queue, filter);
             Ok(Messages::Matching(Box::new(if revoke { selection.revoke() } else { selection })))
