@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use super::confirms::PublishInfo;
 use super::queues::DIRECT_REPLY_TO;
 use super::state::{Channel, CloseReason};
-use super::transaction::{PendingMutation, Transaction, commit_atomically, mutation_not_alone, split_atomic_acks};
+use super::transaction::{PendingMutation, Transaction, commit_atomically, split_acks};
 use crate::codec::{MethodId, Reply};
 use crate::connection::Content;
 use crate::error::{Code, Failure};
@@ -169,9 +169,8 @@ impl Channel {
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), Failure> {
-        if self.transaction.as_ref().is_some_and(Transaction::is_mixed) {
-            return Err(mutation_not_alone());
-        }
+        // A refused transaction stays in place, so that closing the channel requeues its deliveries.
+        self.transaction.as_ref().map_or(Ok(()), Transaction::check_atomic)?;
         let Some(transaction) = self.transaction.replace(Transaction::default()) else { return Err(no_transaction()) };
         let Transaction { publications, settled, mutation, reservations: _reservations, .. } = transaction;
         if let Some(mutation) = mutation {
@@ -180,7 +179,7 @@ impl Channel {
         let (publications, stray): (Vec<_>, Vec<_>) =
             publications.into_iter().partition(|(info, _)| info.has_valid_destination);
         let (published, messages): (Vec<_>, Vec<_>) = publications.into_iter().unzip();
-        let (acked, others) = split_atomic_acks(settled);
+        let (acked, others) = split_acks(settled);
         let committed = commit_atomically(&self.context.client(), &messages, &acked).await;
         // Unroutable messages are dropped or returned, just as they would be without a transaction.
         let outcomes = match committed {

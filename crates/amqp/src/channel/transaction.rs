@@ -74,9 +74,21 @@ impl Transaction {
         self.settled.extend(deliveries.into_iter().map(|held| (held, settlement)));
     }
 
-    /// Returns whether the transaction combines a recall or reschedule with other operations.
-    pub fn is_mixed(&self) -> bool {
-        self.mutation.is_some() && (!self.publications.is_empty() || !self.settled.is_empty())
+    /// Checks that the cluster can commit the transaction in one atomic request.
+    pub fn check_atomic(&self) -> Result<(), Failure> {
+        if self.mutation.is_some() && (!self.publications.is_empty() || !self.settled.is_empty()) {
+            return Err(mutation_not_alone());
+        }
+        let acks = self.settled.iter().filter(|(_, settlement)| *settlement == Settlement::Ack);
+        let queues = acks.clone().map(|(held, _)| &held.source.name).collect::<BTreeSet<_>>().len();
+        let acks = acks.count();
+        if acks > ACKS_MAX || queues > ACK_QUEUES_MAX {
+            return Err(Failure::precondition(format!(
+                "a transaction is limited to {ACKS_MAX} acknowledgements from {ACK_QUEUES_MAX} queues (got {acks} from \
+                 {queues}); commit more often"
+            )));
+        }
+        Ok(())
     }
 
     /// Reserves memory for one more message, or fails if none is available. This method does not wait, because only a
@@ -114,17 +126,14 @@ pub(super) fn mutation_not_alone() -> Failure {
     )
 }
 
-/// Separates the acks that fit into one atomic request from the remaining acks, nacks and rejects. The latter are
-/// returned in order, as batches of the same kind.
-pub(super) fn split_atomic_acks(
+/// Separates the acks from the nacks and rejects. The latter are returned in order, as batches of the same kind.
+pub(super) fn split_acks(
     settled: Vec<(UnackedDelivery, Settlement)>,
 ) -> (Vec<UnackedDelivery>, Vec<(Vec<UnackedDelivery>, Settlement)>) {
-    let (mut acks, mut queues) = (Vec::new(), BTreeSet::new());
+    let mut acks = Vec::new();
     let mut batches: Vec<(Vec<UnackedDelivery>, Settlement)> = Vec::new();
     for (held, settlement) in settled {
-        let fits = acks.len() < ACKS_MAX && (queues.len() < ACK_QUEUES_MAX || queues.contains(&held.source.name));
-        if settlement == Settlement::Ack && fits {
-            queues.insert(held.source.name.clone());
+        if settlement == Settlement::Ack {
             acks.push(held);
             continue;
         }

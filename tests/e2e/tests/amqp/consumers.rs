@@ -153,6 +153,24 @@ async fn a_consumer_timeout_closes_the_channel() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_cannot_be_atomic_changes_nothing() {
+    let (cluster, connection, channel) = start().await;
+    let client = cluster.client();
+    declare(&channel, "work", &[]).await;
+    declare(&channel, "results", &[]).await;
+    fill(&channel, "work", 10_001).await;
+    let worker = connection.create_channel().await.unwrap();
+    worker.tx_select().await.unwrap();
+    let mut consumer = consume(&worker, "work", Default::default()).await;
+    receive(&mut consumer, 10_001).await.ack(BasicAckOptions { multiple: true }).await.unwrap();
+    fill(&worker, "results", 1).await;
+    let refused = worker.tx_commit().await.unwrap_err();
+    assert!(refused.to_string().contains("got 10001 from 1"), "{refused}");
+    until("the deliveries are requeued", async || client.queue_counts("work").await.unwrap().ready == 10_001).await;
+    assert_eq!(ready(&channel, "results").await.unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_skips_acks_for_deleted_queues() {
     let (cluster, connection, channel) = start().await;
     let worker = connection.create_channel().await.unwrap();
