@@ -117,7 +117,7 @@ impl FiringRecord {
         use FiringProblem as Problem;
         match self.problem() {
             Problem::Overlapped => FiringOutcome::Overlapped,
-            _ if self.skipped => FiringOutcome::Skipped,
+            Problem::None if self.skipped => FiringOutcome::Skipped,
             Problem::None if self.sequences.is_empty() => FiringOutcome::Duplicate,
             Problem::None => FiringOutcome::Stored,
             Problem::Unroutable | Problem::QueueNotFound | Problem::ExchangeNotFound => FiringOutcome::Unroutable,
@@ -169,7 +169,7 @@ pub enum FiringOutcome {
     Duplicate,
     /// The message matched no queue, or the target queue or exchange does not exist.
     Unroutable,
-    /// The message was rejected because a queue was full or a limit was reached.
+    /// The message was rejected because a queue was full, a limit was reached, or the schedule's owner was removed.
     Rejected,
     /// The schedule missed its due time and skipped the firing.
     Skipped,
