@@ -7,6 +7,11 @@
 //!
 //! Terminating pods are ordered by the time of their deletion, and each treats its predecessors as already stopped. Two
 //! pods therefore never both stop in reliance on each other.
+//!
+//! # Scaling to zero
+//!
+//! Scaling to zero stops the cluster and keeps its members, however many pods return. Only the hook of a pod that a
+//! scale-down deleted removes other pods' members, and only after their replicas have moved.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -111,7 +116,12 @@ struct Hook<'a> {
 impl Hook<'_> {
     /// Waits until the node may stop. Every error is retried, because Kubernetes stops the node if the hook fails.
     async fn wait(&self, withdrawal: Duration) {
-        sleep(withdrawal.max(TIMESTAMP_RESOLUTION)).await;
+        let withdrawal = withdrawal.max(TIMESTAMP_RESOLUTION);
+        // Read the replica count at once. If it rose from zero during the withdrawal, it would look like a scale-down.
+        let (at_deletion, ()) = tokio::join!(timeout(withdrawal, self.state()), sleep(withdrawal));
+        if matches!(at_deletion, Ok(Ok(StatefulSetState { replicas: 0, .. }))) {
+            return;
+        }
         let mut state = timeout(API_TIMEOUT, self.state()).await.unwrap_or(Err(NoState::NoAccess));
         while let Err(NoState::NoAccess) = self.wait_with_api(state).await
             && let Ok(Some(current)) = timeout(WITHOUT_API_TIMEOUT, self.wait_without_api()).await
@@ -312,7 +322,11 @@ fn outlasting(state: &StatefulSetState, ordinal: u32) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
+    use axum::routing::get;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -326,6 +340,59 @@ mod tests {
             pod
         });
         StatefulSetState { replicas, selector: Default::default(), pods: pods.collect() }
+    }
+
+    struct Silent;
+
+    impl Report for Silent {
+        fn result(&self, _: &str, _: Value) -> anyhow::Result<()> {
+            Ok(())
+        }
+
+        fn notice(&self, _: &str) {}
+    }
+
+    /// Runs the hook of pod 4, which was deleted by scaling to `replicas`. The count becomes 3 during the withdrawal.
+    /// Returns whether the hook tries to reach the cluster in order to leave it.
+    async fn tries_to_leave(replicas: u32) -> bool {
+        let (deleted_at, withdrawal) = (Instant::now(), Duration::from_secs(4));
+        let stateful_set = async move || {
+            let replicas = if deleted_at.elapsed() < withdrawal / 2 { replicas } else { 3 };
+            json!({ "metadata": {}, "spec": { "replicas": replicas, "selector": {}, "template": {} } }).to_string()
+        };
+        let pods = async || {
+            let pod = json!({ "metadata": { "name": "dwell-4", "deletionTimestamp": "9000-01-01T00:00:00Z" } });
+            json!({ "apiVersion": "v1", "kind": "PodList", "metadata": {}, "items": [pod] }).to_string()
+        };
+        let server = axum::Router::new()
+            .route("/apis/apps/v1/namespaces/n/statefulsets/dwell", get(stateful_set))
+            .route("/api/v1/namespaces/n", get(async || r#"{"metadata":{}}"#))
+            .route("/api/v1/namespaces/n/pods", get(pods));
+        let has_tried = Cell::new(false);
+        let options = || {
+            has_tried.set(true);
+            Err(dwell_client::Error::Unknown("no credentials".to_owned()))
+        };
+        let pod = Termination {
+            pod_name: "dwell-4".to_owned(),
+            hosts: "dwell-{ordinal}.p".parse().unwrap(),
+            client_port: 0,
+            http_port: 0,
+            servers: &[],
+            options: &options,
+            drain_timeout: None,
+            report: &Silent,
+        };
+        let hook = Hook { api: StatefulSetApi::new(kube::Client::new(server, "n"), "dwell-4"), ordinal: 4, pod };
+        let has_returned = timeout(withdrawal * 2, hook.wait(withdrawal)).await.is_ok();
+        assert_ne!(has_returned, has_tried.get(), "a pod stops at once, or stays until it has left");
+        has_tried.get()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scaling_to_zero_and_back_to_fewer_pods_is_not_a_scale_down() {
+        assert!(!tries_to_leave(0).await);
+        assert!(tries_to_leave(3).await);
     }
 
     #[test]
