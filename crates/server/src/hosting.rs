@@ -23,6 +23,7 @@ pub use self::context::HostingContext;
 pub use self::metrics::HostingMetrics;
 pub use self::replica_manager::ReplicaManager;
 use crate::config::Config;
+use crate::namespaces::majority;
 
 /// Runs the background tasks of this module until the node stops.
 pub async fn maintain(context: HostingContext, config: Config) {
@@ -31,6 +32,7 @@ pub async fn maintain(context: HostingContext, config: Config) {
         () = context.cluster_view.system().poll_reports() => {}
         () = handover::run(&context) => {}
         () = maintain_namespaces(&context, &config) => {}
+        () = majority::log_outages(&context.cluster_view) => {}
     }
 }
 

@@ -8,6 +8,7 @@
 //! | `status` | gRPC statuses that several layers return |
 //! | `lifecycle` | graceful shutdown and pause detection |
 //! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
+//! | `forced_scale_down` | recognizing members whose Kubernetes pods are gone |
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
 //! | `archive` | continuous upload of the log to object storage |
 //! | `queue_health` | samples of queue statistics, and the status of queues |
@@ -29,6 +30,7 @@ mod config;
 mod status;
 mod lifecycle;
 mod admission;
+mod forced_scale_down;
 mod namespaces;
 mod archive;
 mod queue_health;
@@ -57,6 +59,7 @@ pub use config::{
     Config, ConfigError, ConfigOverrides, EffectiveSetting, GroupGrant, Member, MemberError, NotLocal, Problem,
     check_local_path, example, is_secure_url,
 };
+pub use forced_scale_down::ForcedScaleDown;
 pub use node::Node;
 pub use node::cluster_id_file::check_bootstrap;
 pub use node::environment::{Environment, Extensions};

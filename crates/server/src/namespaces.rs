@@ -3,6 +3,7 @@
 pub mod cluster_view;
 pub mod completeness;
 pub mod eraser;
+pub mod majority;
 pub mod namespace;
 pub mod readiness;
 pub mod recovery;

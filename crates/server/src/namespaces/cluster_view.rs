@@ -11,6 +11,8 @@ use dwell_machine::Catalog;
 use dwell_placement::{GroupPlacement, Node, NodeState};
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
+use crate::forced_scale_down::ForcedScaleDown;
+
 /// The timeout for bringing this node's namespace catalog up to date with the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time after which an unresponsive member is considered unreachable and is no longer assigned new work.
@@ -117,6 +119,12 @@ impl ClusterView {
     /// Returns whether a member has responded recently.
     pub fn is_reachable(&self, node_id: NodeId) -> bool {
         self.system().announcements.since_last_contact(node_id).is_none_or(|silence| silence < SILENCE_MAX)
+    }
+
+    /// Returns the scale-down that would explain why the last pods among the members are unreachable, if they are.
+    pub fn forced_scale_down(&self) -> Option<ForcedScaleDown> {
+        let members = self.members();
+        ForcedScaleDown::detect(members.iter().map(|(id, address)| (address.peer.as_str(), self.is_reachable(*id))))
     }
 
     /// Returns the members with their zones and states, as candidates for placing a new namespace.

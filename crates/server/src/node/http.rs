@@ -28,6 +28,7 @@ use crate::broker::replicas::{self, Replicas};
 use crate::broker::resources::Resources;
 use crate::config::Config;
 use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::{LAG_MAX, ReplicaHealth};
 use crate::queue_health::QueueMonitor;
@@ -78,6 +79,8 @@ pub async fn serve(listener: TcpListener, limiter: ConnectionLimiter, routes: Ro
 pub struct Node {
     /// The system Raft group.
     pub group: Group,
+    /// The node's view of the other members.
+    pub cluster_view: ClusterView,
     /// The node's metrics.
     pub registry: Registry,
     /// The per-queue latency histograms of the `default` namespace.
@@ -235,7 +238,10 @@ fn is_useful_without_default(node: &Node) -> bool {
     }
     // A rolling restart must wait for `default` to catch up, and must stop at a node that cannot talk to its peers.
     let startup_time = Duration::from_millis(node.group.raft().config().election_timeout_max) * 10;
-    node.replicas.uptime() >= startup_time && node.replicas.serves_any(2)
+    // After a forced scale-down, there may be no peer left. The only isolated pod that looks the same is pod 0, which a
+    // rollout replaces last.
+    let is_scaled_down = node.cluster_view.forced_scale_down().is_some_and(|it| it.explains_all_missing());
+    node.replicas.uptime() >= startup_time && node.replicas.serves_any(if is_scaled_down { 1 } else { 2 })
 }
 
 /// Describes any clock problems, one per line. Clock problems do not affect readiness, because cluster time continues

@@ -81,6 +81,7 @@ async fn run_inner(config: Config, extensions: Extensions) -> Result<(), ServerE
     node.monitor_resources(ResourceMeter::system(data_directory));
     let monitored = http::Node {
         group: group.clone(),
+        cluster_view: node.resources.cluster_view.clone(),
         registry,
         queue_latency: node.resources.dispatcher.queue_latency(),
         queue_monitor: node.resources.queue_monitor.clone(),

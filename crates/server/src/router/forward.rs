@@ -41,6 +41,7 @@ use crate::broker::error::redirected;
 use crate::broker::resources::Resources;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::majority::outage_suffix;
 use crate::router::call::Call;
 use crate::status::{retryable, unavailable};
 
@@ -123,10 +124,9 @@ impl Forwarder {
     /// Forwards an RPC to the leader. The RPC is aborted if the leader changes, because a frozen or partitioned leader
     /// would never respond.
     pub async fn forward(&self, call: &Call, tenure: Tenure, body: Body) -> Response<Body> {
-        let system = self.cluster_view.system();
         let Some((_, address)) = &tenure.leadership().leader.clone() else {
             let of = call.target_namespace().map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
-            let message = format!("there is no leader{of} at the moment{}", system.health().unreachable_suffix());
+            let message = format!("there is no leader{of} at the moment{}", self.outage_suffix(call));
             let mut failure = Failure::new(ErrorReason::NoLeader, message);
             if let Some(name) = call.target_namespace() {
                 failure = failure.with("namespace", name);
@@ -139,6 +139,10 @@ impl Forwarder {
     /// Forwards an RPC to `member`, regardless of which node is the leader.
     pub async fn relay(&self, call: &Call, member: &NodeAddress, body: Body) -> Response<Body> {
         self.send(call, member, Tenure::current(&self.unchanging.subscribe()), body).await
+    }
+
+    fn outage_suffix(&self, call: &Call) -> String {
+        outage_suffix(&self.cluster_view, call.target_namespace().as_deref())
     }
 
     async fn send(&self, call: &Call, address: &NodeAddress, mut tenure: Tenure, body: Body) -> Response<Body> {
@@ -199,18 +203,20 @@ impl Forwarder {
                     ..ForwardedResponse::new(accounted(body, flow), tenure, drain).at(slot, assignment)
                 })
             }),
-            Err(error) => transport_status(&address.peer, &error).into_http(),
+            Err(error) if call.named_node().is_some() => transport_status(&address.peer, &error, "").into_http(),
+            // Without a majority, no election replaces a leader that is gone.
+            Err(error) => transport_status(&address.peer, &error, &self.outage_suffix(call)).into_http(),
         }
     }
 }
 
 /// Converts the transport error of a forwarded call to a gRPC status. The error may be a timeout, because the
 /// connection to the leader also enforces the client's deadline and may detect the expiry first.
-fn transport_status(peer: &str, error: &(dyn Error + 'static)) -> Status {
+fn transport_status(peer: &str, error: &(dyn Error + 'static), suffix: &str) -> Status {
     if std::iter::successors(Some(error), |error| (*error).source()).any(|cause| cause.is::<TimeoutExpired>()) {
         return crate::status::deadline_exceeded();
     }
-    unavailable(format!("the node at {peer} did not respond: {error}"))
+    unavailable(format!("the node at {peer} did not respond: {error}{suffix}"))
 }
 
 /// Wraps a forwarded body so that its data counts against the memory limit until it is written to the socket. Reading
@@ -352,7 +358,7 @@ mod tests {
         let code = async |time: &'static str| {
             let mut call = request("/dwell.v1.Messages/Receive");
             call.headers_mut().insert("grpc-timeout", HeaderValue::from_static(time));
-            transport_status("leader", &leader.connect_lazy().oneshot(call).await.unwrap_err()).code()
+            transport_status("leader", &leader.connect_lazy().oneshot(call).await.unwrap_err(), "").code()
         };
         assert_eq!(code("1m").await, tonic::Code::DeadlineExceeded);
         drop(silent);

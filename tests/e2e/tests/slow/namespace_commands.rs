@@ -119,6 +119,12 @@ async fn status_names_the_namespaces_that_lost_their_majority_even_without_a_lea
         code == Some(1) && [shop.as_str(), default, "Start the missing"].iter().all(|text| printed.contains(*text))
     };
     until("one missing node is reported", async || reports("`default` has no redundancy left").await).await;
+    let survivor = Shell { servers: vec![cluster.node(node % 3 + 1).unwrap().client_address()] };
+    until("a client is told which node to start", async || {
+        let (_, _, error) = survivor.run("queue describe orders --namespace shop --timeout 1s").await;
+        error.contains(&format!("(missing nodes: {node})"))
+    })
+    .await;
     cluster.node(node % 3 + 1).unwrap().kill().await.unwrap();
     until("two missing nodes are reported", async || reports("`default` has lost its majority").await).await;
 }

@@ -3,13 +3,13 @@
 use dwell_consensus::types::NodeId;
 use dwell_proto::v1;
 
-use super::namespaces::keeps_majority;
 use crate::broker::context::CallContext;
 use crate::broker::error::{NamespaceError, RequestError};
 use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::majority::keeps_majority;
 
 /// Handles requests that change the cluster's membership or leadership.
 #[derive(Clone)]

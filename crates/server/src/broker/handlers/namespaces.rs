@@ -344,14 +344,6 @@ impl NamespacesHandler {
     }
 }
 
-/// Returns whether a namespace would still have a quorum if only the nodes that match the `stays` predicate remained.
-/// While replicas are being moved, either the old or the new voter set may be in effect, so both sets need a majority.
-pub(super) fn keeps_majority(record: &NamespaceRecord, stays: impl Fn(&NodeId) -> bool) -> bool {
-    let before = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id)).chain(&record.leaving);
-    let is_enough = |voters: Vec<&NodeId>| voters.iter().filter(|voter| stays(voter)).count() * 2 > voters.len();
-    is_enough(before.collect()) && is_enough(record.nodes.iter().collect())
-}
-
 /// Removes a namespace's totals unless the caller may see all of its queues.
 fn redact(call: &CallContext, namespace: v1::Namespace) -> v1::Namespace {
     if call.caller.clone().within(&namespace.name).meets(&Requirement::ListAll) {
@@ -391,24 +383,4 @@ fn move_to_proto(record: &NamespaceRecord, leads: &Leads) -> Option<v1::Move> {
         started_at_ms: signed(record.placed_at_ms),
         bytes: leads.get(&record.group_id).map(|(_, lead)| lead.bytes),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_moving_namespace_needs_a_majority_of_old_and_new_nodes() {
-        let without = |gone: &[NodeId], nodes: &[NodeId], joining: &[NodeId], leaving: &[NodeId]| {
-            let (nodes, joining, leaving) = (nodes.to_vec(), joining.to_vec(), leaving.to_vec());
-            let record = NamespaceRecord { nodes, joining, leaving, ..NamespaceRecord::default() };
-            keeps_majority(&record, |voter| !gone.contains(voter))
-        };
-        assert!(!without(&[1], &[1], &[], &[]));
-        assert!(without(&[1], &[1, 2, 3], &[], &[]));
-        assert!(!without(&[1, 2], &[1, 2, 3], &[], &[]));
-        assert!(without(&[1], &[2, 3, 4], &[4], &[1]));
-        assert!(!without(&[1], &[2], &[2], &[1]), "the new replica may be incomplete");
-        assert!(!without(&[2], &[2], &[2], &[1]), "the new replica may be the only voter");
-    }
 }

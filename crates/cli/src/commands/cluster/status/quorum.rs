@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use dwell_client::{ClusterStatus, DEFAULT_NAMESPACE, Member};
+use dwell_server::ForcedScaleDown;
 use serde_json::{Value, json};
 
 use crate::output::render::nodes_text;
@@ -86,42 +87,16 @@ fn restart_steps(namespace: &str, members: &[Member], down: &BTreeSet<u64>) -> V
 
 /// Returns the steps that undo a scale-down, if the members are pods and the one with the highest ordinal is down.
 fn scaling_steps(members: &[Member], down: &BTreeSet<u64>) -> Option<[String; 2]> {
-    let pods = members.iter().map(|member| Some((Pod::parse(&member.peer_address)?, member.node_id)));
-    let pods = pods.collect::<Option<Vec<_>>>()?;
-    let (last, _) = pods.iter().max_by_key(|(pod, _)| pod.ordinal)?;
-    let last_up = pods.iter().filter(|(_, id)| !down.contains(id)).map(|(pod, _)| pod.ordinal).max()?;
-    if last_up == last.ordinal {
-        return None;
-    }
-    let (name, domain) = (last.stateful_set, last.domain);
-    let (all, kept) = (u64::from(last.ordinal) + 1, last_up + 1);
-    let scope = domain.split('.').nth(1).map(|namespace| format!(" --namespace {namespace}")).unwrap_or_default();
+    let pods = members.iter().map(|member| (member.peer_address.as_str(), !down.contains(&member.node_id)));
+    let scale_down = ForcedScaleDown::detect(pods)?;
     Some([
-        format!("If the StatefulSet was scaled down, run `kubectl scale statefulset {name}{scope} --replicas {all}`."),
+        format!("If the StatefulSet was scaled down, keep its volumes and run `{}`.", scale_down.undo_command()),
         format!(
             "To shrink the cluster once every namespace has a majority, scale down and let the pods drain. If they \
-             are already gone, run `dwell pod prune --replicas {kept} --host '{name}-{{ordinal}}.{domain}'`."
+             are already gone, run `{}`.",
+            scale_down.prune_command()
         ),
     ])
-}
-
-/// The parts of a StatefulSet pod's DNS name.
-struct Pod<'a> {
-    stateful_set: &'a str,
-    ordinal: u32,
-    domain: &'a str,
-}
-
-impl<'a> Pod<'a> {
-    /// Parses `NAME-ORDINAL.SERVICE.NAMESPACE.svc[.DOMAIN]:PORT`, or a shorter name under the chart's peer Service.
-    fn parse(address: &'a str) -> Option<Self> {
-        let (pod, domain) = address.rsplit_once(':')?.0.split_once('.')?;
-        let (stateful_set, ordinal) = pod.rsplit_once('-')?;
-        let ordinal = ordinal.parse().ok()?;
-        let mut labels = domain.split('.');
-        let is_pod = labels.next()?.ends_with("-peers") || labels.nth(1) == Some("svc");
-        is_pod.then_some(Pod { stateful_set, ordinal, domain })
-    }
 }
 
 #[cfg(test)]
