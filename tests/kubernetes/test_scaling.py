@@ -85,3 +85,54 @@ def test_an_impossible_scale_down_waits_and_a_forced_one_can_be_undone(namespace
             release.scale(5)
             release.wait_ready()
             release.wait_healthy(5)
+
+
+def test_scaling_to_zero_and_back_to_fewer_pods_removes_no_member(namespace, release):
+    release.install({"replicaCount": 5})
+    dependent = create_dependent_namespace(release)
+    members = {pod: row["node_id"] for pod, row in release.members().items()}
+    for name in ("default", dependent):
+        release.dwell("queue", "declare", "orders", f"--namespace={name}")
+        release.dwell("publish", "orders", "--body=x", "--message-id=kept", "--delay=1h", f"--namespace={name}")
+    get = ("get", "orders", "--message-id=kept", "--timeout=5s")
+    way_back = f"kubectl scale statefulset dwell --namespace {namespace.name} --replicas 5"
+
+    def names_the_way_back(output):
+        assert way_back in output, output
+        return True
+
+    release.scale(0)
+    wait_for("all pods to stop", lambda: not release.pods())
+    release.scale(3)
+    release.wait_ready()
+    release.as_client("publish", "orders", "--body=x")
+    wait_for("the error", lambda: names_the_way_back(failure(release.as_client, *get, f"--namespace={dependent}")))
+    wait_for("the log entry", lambda: names_the_way_back(namespace.kubectl("logs", "dwell-0")))
+    status = failure(release.dwell, "cluster", "status")
+    assert way_back in status and f"`{dependent}` has lost its majority" in status, status
+    # A removed member would join again with its old ID, so this must be checked before the pods return.
+    assert all(f"{pod}.dwell-peers" in status for pod in members), status
+
+    release.scale(5)
+    release.wait_ready()
+    release.wait_healthy(5)
+    assert {pod: row["node_id"] for pod, row in release.members().items()} == members
+    for name in ("default", dependent):
+        assert "scheduled" in release.dwell(*get, f"--namespace={name}")
+
+
+def test_scaling_to_zero_and_back_to_one_pod_serves_its_own_namespaces(release):
+    release.install()
+    release.wait_healthy(3)
+    for number in range(3):
+        release.dwell("namespace", "create", f"single-{number}", "--replicas=1")
+    first = release.members()["dwell-0"]["node_id"]
+    name = next(row["name"] for row in release.query("namespace", "list") if row["node_ids"] == [first])
+    release.dwell("permission", "set", "admin", "--configure=.*", f"--namespace={name}")
+
+    release.scale(0)
+    wait_for("all pods to stop", lambda: not release.pods())
+    release.scale(1)
+    release.wait_ready()
+    release.as_client("queue", "declare", "orders", f"--namespace={name}")
+    assert "--replicas 3`" in failure(release.as_client, "queue", "list", "--timeout=5s")
