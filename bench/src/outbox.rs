@@ -67,7 +67,7 @@ async fn measure(dwell: &Path, batches: u64, has_recalls: bool) -> anyhow::Resul
     Ok(vec![
         ("inserted rows/s", rows as f64 / insert_seconds),
         ("relayed rows/s", rows as f64 / relay_seconds),
-        ("relayed / inserted (target for publishes: at least 0.5)", insert_seconds / relay_seconds),
+        ("relayed / inserted (target: at least 0.5)", insert_seconds / relay_seconds),
     ])
 }
 

@@ -13,14 +13,19 @@
 //!
 //! Rows commit out of order, so each batch starts at the lowest visible ID. A recall can even commit before its publish.
 //! It then misses, is kept, and returns to the outbox when the publish has been applied.
+//!
+//! A row for a full destination is marked in the column `waits_for`, as are the rows that must not overtake it. Batches
+//! skip marked rows by index, so their number does not matter.
 
 mod error;
 mod metrics;
 mod row;
+mod requests;
 mod batch;
 mod database;
 mod tables;
 mod clock;
+mod waiting;
 mod planner;
 mod refusal;
 mod sender;

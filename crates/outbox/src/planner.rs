@@ -1,114 +1,133 @@
 //! Chooses each batch from the results of the previous one.
 
-use std::collections::BTreeMap;
 use std::mem::{replace, take};
 use std::time::{Duration, Instant};
 
 use dwell_client::Client;
 
-use crate::batch::{self, Batch, PUBLISH_REQUESTS_MAX, REQUEST_ROWS_MAX, Results};
+use crate::batch::{BATCH_ROWS_MAX, Batch, Results};
 use crate::clock::ClockOffset;
 use crate::error::Error;
+use crate::requests::{REQUEST_ROWS_MAX, Requests};
 use crate::row::{Due, Row};
 use crate::tables::Tables;
+use crate::waiting::Waiting;
 
 /// The number of rows to read after a small batch.
 const READ_ROWS_MIN: usize = 500;
-const BATCH_ROWS_MAX: usize = PUBLISH_REQUESTS_MAX * REQUEST_ROWS_MAX;
-/// The time after which a full destination is tried again. It doubles while the destination accepts nothing.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The number of requests over which a refused request is spread, until its cause is alone.
+const SPLIT: usize = 8;
 
 /// The state that shapes the next batch. Losing it costs only time.
 pub(crate) struct Planner {
     clock: ClockOffset,
-    /// The size of publish requests. A refused request is spread over the next batch, until its cause is alone.
+    waiting: Waiting,
+    /// The size of publish requests.
     request_rows: usize,
     read_rows: usize,
-    /// The first rows of the outbox, if they were read while the previous batch was sent.
+    /// The rows that have been read and follow the previous batch.
     ahead: Vec<Row>,
-    /// The destinations that are left out until `retry_at`, each with its first waiting row.
-    full: BTreeMap<String, i64>,
-    /// The value of `full` at the previous retry.
-    was_full: BTreeMap<String, i64>,
-    pause: Duration,
-    retry_at: Instant,
+    /// The number of rows that a refusal left over from the previous batch. They are sent without newer rows, which
+    /// could cause one refusal after another.
+    left_over: usize,
+    /// Whether waiting rows go next. They take turns with new rows.
+    is_retry_next: bool,
 }
 
 impl Planner {
-    pub fn new() -> Planner {
+    /// Creates a planner for an outbox in which rows wait for the `full` destinations.
+    pub fn new(full: Vec<String>) -> Planner {
         Planner {
             clock: ClockOffset::default(),
+            waiting: Waiting::new(full, Instant::now()),
             request_rows: REQUEST_ROWS_MAX,
             read_rows: READ_ROWS_MIN,
             ahead: Vec::new(),
-            full: BTreeMap::new(),
-            was_full: BTreeMap::new(),
-            pause: PAUSE_MIN,
-            retry_at: Instant::now(),
+            left_over: 0,
+            is_retry_next: false,
         }
     }
 
-    /// Returns the time until the full destinations are tried again, if there are any.
+    /// Returns the time until a full destination is tried again, if there is one.
     pub fn retry_in(&self) -> Option<Duration> {
-        (!self.full.is_empty()).then(|| self.retry_at.saturating_duration_since(Instant::now()))
+        self.waiting.next_retry().map(|at| at.saturating_duration_since(Instant::now()))
     }
 
     /// Returns the next batch, or `None` if no row can be sent now.
     pub async fn next_batch(&mut self, tables: &Tables, client: &Client) -> Result<Option<Batch>, Error> {
-        // A retry would interrupt the search for the cause of a refusal, which might then never end.
-        if self.retry_in() == Some(Duration::ZERO) && self.request_rows == REQUEST_ROWS_MAX {
-            self.was_full = take(&mut self.full);
-        }
-        let rows = if !self.full.is_empty() {
-            // The scan costs the same however many rows it returns.
-            tables.rows_not_waiting(self.full.keys().collect(), BATCH_ROWS_MAX).await?
-        } else if self.ahead.is_empty() {
-            tables.first_rows(&[], self.read_rows).await?
-        } else {
-            take(&mut self.ahead)
-        };
-        let rows = batch::independent(rows);
+        let mut rows = self.next_rows(tables).await?;
+        let request_rows = replace(&mut self.request_rows, REQUEST_ROWS_MAX);
+        let fitting = Requests::new(&rows, request_rows).rows;
+        self.ahead = rows.split_off(fitting);
         let has_delay = rows.iter().any(|row| matches!(row.due, Some(Due::AfterDelay(_))));
         let clock_offset_ms = if has_delay { self.clock.measure_ms(tables, client).await? } else { 0 };
-        let request_rows = replace(&mut self.request_rows, REQUEST_ROWS_MAX);
         Ok((!rows.is_empty()).then_some(Batch { rows, request_rows, clock_offset_ms }))
     }
 
-    /// Returns the rows that follow `batch`, or none if they are unlikely to be next.
-    pub async fn read_ahead(&self, tables: &Tables, batch: &Batch) -> Result<Vec<Row>, Error> {
-        if self.full.is_empty() && batch.rows.len() > READ_ROWS_MIN {
-            tables.first_rows(&batch.rows, rows_after(batch.rows.len())).await
-        } else {
-            Ok(Vec::new())
+    async fn next_rows(&mut self, tables: &Tables) -> Result<Vec<Row>, Error> {
+        if !self.ahead.is_empty() {
+            return Ok(take(&mut self.ahead));
+        }
+        loop {
+            let repeated = match take(&mut self.left_over) {
+                0 => self.resume_waiting(tables).await?,
+                rows => rows,
+            };
+            let wanted = if repeated > 0 { repeated } else { self.read_rows };
+            let (rows, examined) = if self.retry_in().is_some() {
+                tables.first_unblocked_rows(wanted).await?
+            } else {
+                (tables.first_rows(&[], wanted).await?, 0)
+            };
+            if repeated == 0 {
+                (self.read_rows, self.is_retry_next) = (rows_after(examined.max(rows.len())), true);
+            }
+            if !rows.is_empty() || examined == 0 {
+                return Ok(rows);
+            }
         }
     }
 
-    /// Takes in the results of `batch`, and the rows that were read meanwhile.
-    pub fn adapt(&mut self, batch: &Batch, results: Results, ahead: Vec<Row>) {
-        self.read_rows = rows_after(results.removed());
-        if results.removed() == batch.rows.len() && !results.has_requeued {
-            self.ahead = ahead;
+    /// Makes some waiting rows ready again if it is their turn, and returns their number.
+    async fn resume_waiting(&mut self, tables: &Tables) -> Result<usize, Error> {
+        let retry = take(&mut self.is_retry_next).then(|| self.waiting.start_retry(Instant::now())).flatten();
+        let Some((destination, rows)) = retry else { return Ok(0) };
+        let resumed = tables.resume(&destination, rows).await?;
+        if resumed == 0 {
+            self.waiting.remove(&destination);
+        }
+        Ok(resumed)
+    }
+
+    /// Reads the rows that follow `batch`, if they are likely to be next.
+    pub async fn read_ahead(&mut self, tables: &Tables, batch: &Batch) -> Result<(), Error> {
+        if self.ahead.is_empty() && self.retry_in().is_none() && self.read_rows > READ_ROWS_MIN {
+            self.ahead = tables.first_rows(&batch.rows, self.read_rows).await?;
+            self.read_rows = rows_after(self.ahead.len());
+        }
+        Ok(())
+    }
+
+    /// Takes in the results of `batch`.
+    pub fn adapt(&mut self, batch: &Batch, results: &Results) {
+        self.left_over = batch.rows.len() - results.removed() - results.full.len();
+        if results.removed() < batch.rows.len() || results.has_requeued {
+            self.ahead.clear();
         }
         if let Some(rows) = results.refused_rows {
-            self.request_rows = rows.div_ceil(PUBLISH_REQUESTS_MAX);
-            self.read_rows = self.read_rows.max(rows);
+            self.request_rows = rows.div_ceil(SPLIT);
+            // Reading ahead would be wasted until the cause is found.
+            self.read_rows = READ_ROWS_MIN;
         }
-        if let Some((destination, id)) = results.full.first_key_value() {
-            let is_stuck = self.was_full.get(destination) == Some(id);
-            self.pause = if is_stuck { PAUSE_MAX.min(self.pause * 2) } else { PAUSE_MIN };
-            self.retry_at = Instant::now() + self.pause;
-            if self.pause == PAUSE_MAX {
-                tracing::warn!(%destination, "rows are waiting for a full queue, a quota or disk space");
-            }
+        for (destination, id) in &results.full {
+            self.waiting.record_full(destination, *id, Instant::now());
         }
-        self.full.extend(results.full);
     }
 }
 
-/// Returns the number of rows to read after a batch has removed some. Reading many more would read most of them twice.
-fn rows_after(removed: usize) -> usize {
-    (2 * removed).clamp(READ_ROWS_MIN, BATCH_ROWS_MAX)
+/// Returns the number of rows to read after a read has found some.
+fn rows_after(found: usize) -> usize {
+    (2 * found).clamp(READ_ROWS_MIN, BATCH_ROWS_MAX)
 }
 
 #[cfg(test)]
@@ -119,8 +138,8 @@ mod tests {
     fn rows_that_were_read_ahead_pass_no_row_that_stays_or_returns() {
         let batch = Batch { rows: vec![Row::default()], request_rows: 1, clock_offset_ms: 0 };
         for (applied, has_requeued, kept) in [(vec![0], false, 1), (vec![], false, 0), (vec![0], true, 0)] {
-            let mut planner = Planner::new();
-            planner.adapt(&batch, Results { applied, has_requeued, ..Results::default() }, vec![Row::default()]);
+            let mut planner = Planner { ahead: vec![Row::default()], ..Planner::new(Vec::new()) };
+            planner.adapt(&batch, &Results { applied, has_requeued, ..Results::default() });
             assert_eq!(planner.ahead.len(), kept);
         }
     }

@@ -1,8 +1,17 @@
 //! The errors that refuse a whole request, and the rows that cause them.
 
-use dwell_client::{Error, ErrorReason};
+use std::collections::{BTreeMap, BTreeSet};
 
+use dwell_client::{Client, Error, ErrorReason, ProducerSequence, SequencedRequest};
+use futures::future::join_all;
+
+use crate::requests::REQUEST_ROWS_MAX;
 use crate::row::Row;
+
+/// The number of concurrent requests in a search for culprits.
+const CONCURRENCY: usize = 64;
+/// The number of parts into which the search splits rows that include a culprit.
+const SPLIT: usize = 32;
 
 /// A kind of error for which the relay abandons a request, instead of reconnecting and repeating it.
 pub(crate) enum Refusal {
@@ -34,48 +43,75 @@ impl Refusal {
     }
 }
 
-/// Returns the IDs of the `sent` rows that are known to cause `error`, and of the `unsent` publishes that would also.
-pub(crate) fn culprits(error: &Error, sent: &[&Row], unsent: &[&Row]) -> Vec<i64> {
-    let alone = sent.first().filter(|_| sent.len() == 1);
-    let known = alone.or_else(|| sent.get(invalid_index(error)?));
-    let named = |key: &str| error.failure().and_then(|failure| failure.metadata.get(key));
-    let shares_cause = |row: &Row| match error.reason() {
-        Some(ErrorReason::QueueNotFound) => row.queue.is_some() && row.queue.as_ref() == named("queue"),
-        Some(ErrorReason::ExchangeNotFound) => row.exchange.is_some() && row.exchange.as_ref() == named("exchange"),
-        // A replacement needs further permissions, which depend on the queues that it reaches.
-        Some(ErrorReason::PermissionDenied) => {
-            alone.is_some_and(|denied| denied.on_conflict.is_none() && denied.destination() == row.destination())
+/// A search for the publishes that Dwell refuses. An error names only one, and a batch for each would let many of them
+/// hold up the outbox.
+pub(crate) struct Culprits<'a> {
+    pub client: &'a Client,
+    /// The sequence number of the refused request, which is used up.
+    pub refused: ProducerSequence,
+    pub clock_offset_ms: i64,
+}
+
+impl Culprits<'_> {
+    /// Returns the `rows` that are found to cause errors like `error`, as IDs with their own errors.
+    pub async fn find(&self, error: &Error, rows: &[&Row]) -> Result<BTreeMap<i64, String>, Error> {
+        let named = |key: &str| error.failure().and_then(|failure| failure.metadata.get(key));
+        Ok(match error.reason() {
+            Some(ErrorReason::InvalidField | ErrorReason::PermissionDenied) => self.invalid_or_forbidden(rows).await?,
+            Some(ErrorReason::QueueNotFound) => {
+                let mut missing = self.missing_queues(rows).await;
+                missing.extend(named("queue").map(|queue| (queue, error.to_string())));
+                rows.iter().filter_map(|row| Some((row.id, missing.get(row.queue.as_ref()?)?.clone()))).collect()
+            }
+            Some(ErrorReason::ExchangeNotFound) => {
+                let rows =
+                    rows.iter().filter(|row| row.exchange.is_some() && row.exchange.as_ref() == named("exchange"));
+                rows.map(|row| (row.id, error.to_string())).collect()
+            }
+            _ => BTreeMap::new(),
+        })
+    }
+
+    async fn invalid_or_forbidden(&self, rows: &[&Row]) -> Result<BTreeMap<i64, String>, Error> {
+        let (mut found, mut suspects) = (BTreeMap::new(), Vec::from_iter(rows.chunks(REQUEST_ROWS_MAX)));
+        while !suspects.is_empty() {
+            let parts = suspects.split_off(suspects.len().saturating_sub(CONCURRENCY));
+            let errors = join_all(parts.iter().map(|part| self.dry_run(part))).await;
+            for (part, error) in parts.into_iter().zip(errors) {
+                match (part, error?) {
+                    (_, None) => {}
+                    ([row], Some(error)) => found.extend([(row.id, error.to_string())]),
+                    (_, Some(_)) => suspects.extend(part.chunks(part.len().div_ceil(SPLIT))),
+                }
+            }
         }
-        _ => false,
-    };
-    let rows = sent.iter().chain(unsent);
-    rows.filter(|row| known.is_some_and(|known| known.id == row.id) || shares_cause(row)).map(|row| row.id).collect()
-}
+        Ok(found)
+    }
 
-/// Returns the index in the path of an invalid field, such as `messages[7].group`.
-fn invalid_index(error: &Error) -> Option<usize> {
-    let path = &error.failure()?.field_violations.first()?.field;
-    path.strip_prefix("messages[")?.split_once(']')?.0.parse().ok()
-}
+    /// Returns the error for which Dwell finds `rows` invalid or forbidden, if any. It checks that first, and then
+    /// ignores the request, because its sequence number is used up.
+    async fn dry_run(&self, rows: &[&Row]) -> Result<Option<Error>, Error> {
+        // The producer never has this position, so the request has no effect even if a restore frees its number.
+        let producer = ProducerSequence { previous_position: "dry run".into(), ..self.refused.clone() };
+        let messages = rows.iter().map(|row| row.to_message(self.clock_offset_ms)).collect();
+        match self.client.send_sequenced(producer, SequencedRequest::Publish(messages)).await {
+            Err(error) if matches!(Refusal::of(&error), Some(Refusal::SomeRows)) => Ok(Some(error)),
+            Err(error) if Refusal::of(&error).is_none() => Err(error),
+            _ => Ok(None),
+        }
+    }
 
-#[cfg(test)]
-mod tests {
-    use dwell_proto::v1::Failure;
-
-    use super::*;
-
-    #[test]
-    fn one_refusal_identifies_as_many_rows_as_it_can() {
-        let rows =
-            [(0, "a"), (1, "b"), (2, "a")].map(|(id, queue)| Row { id, queue: Some(queue.into()), ..Row::default() });
-        let rows = rows.each_ref();
-        let blamed = |error: &Error, sent: usize| culprits(error, &rows[..sent], &rows[sent..]);
-        let invalid = Error::InvalidArgument(Failure::invalid_field("messages[1].group", "is too long"));
-        assert_eq!(blamed(&invalid, 3), [1]);
-        let missing = Error::NotFound(Failure::new(ErrorReason::QueueNotFound, "no").with("queue", "a"));
-        assert_eq!(blamed(&missing, 2), [0, 2]);
-        let denied = Error::PermissionDenied(Failure::new(ErrorReason::PermissionDenied, "no"));
-        assert!(blamed(&denied, 2).is_empty());
-        assert_eq!(blamed(&denied, 1), [0, 2]);
+    /// Returns the queues of `rows` that are known not to exist, with their errors.
+    async fn missing_queues<'a>(&self, rows: &[&'a Row]) -> BTreeMap<&'a String, String> {
+        let queues: BTreeSet<&String> = rows.iter().filter_map(|row| row.queue.as_ref()).collect();
+        let mut missing = BTreeMap::new();
+        for queues in Vec::from_iter(queues).chunks(CONCURRENCY) {
+            let results = join_all(queues.iter().map(|queue| self.client.describe_queue(*queue))).await;
+            for (queue, result) in queues.iter().zip(results) {
+                let error = result.err().filter(|error| error.reason() == Some(ErrorReason::QueueNotFound));
+                missing.extend(error.map(|error| (*queue, error.to_string())));
+            }
+        }
+        missing
     }
 }

@@ -70,7 +70,7 @@ impl Relay {
         if !tables.try_lock().await? {
             tracing::info!("standing by, because another relay is active");
             while !tables.try_lock().await? {
-                if until_empty && tables.first_rows(&[], 1).await?.is_empty() {
+                if until_empty && tables.is_empty().await? {
                     return Ok(());
                 }
                 sleep(TICK).await;
@@ -79,13 +79,13 @@ impl Relay {
         let mut cursor = self.recover(tables).await?;
         tracing::info!(producer = %cursor.producer_id, "relaying the outbox");
         self.metrics.active.set(1);
-        let (mut planner, mut pruned_at) = (Planner::new(), Instant::now());
+        let (mut planner, mut pruned_at) = (Planner::new(tables.full_destinations().await?), Instant::now());
         loop {
             if let Some(batch) = planner.next_batch(tables, &self.client).await? {
                 tables.begin(&cursor, &batch).await?;
-                let (results, ahead) =
+                let (results, ()) =
                     tokio::try_join!(self.complete(tables, &mut cursor, &batch), planner.read_ahead(tables, &batch))?;
-                planner.adapt(&batch, results, ahead);
+                planner.adapt(&batch, &results);
             } else if until_empty && planner.retry_in().is_none() {
                 return tables.prune_missed().await;
             } else {
@@ -102,7 +102,8 @@ impl Relay {
     /// Checks that Dwell's producer is where the journal expects it, and completes an interrupted batch.
     async fn recover(&self, tables: &Tables) -> Result<Cursor, Error> {
         let (mut cursor, batch) = tables.journal().await?;
-        let expected = cursor.next_sequence..=cursor.next_sequence + batch.as_ref().map_or(0, Batch::requests_max);
+        let requests = batch.as_ref().map_or(0, |batch| batch.requests().count);
+        let expected = cursor.next_sequence..=cursor.next_sequence + requests as u64;
         if !expected.contains(&self.client.producer(&cursor.producer_id).await?.next_sequence) {
             // A relay that has lost its session must not blame its successor's progress on a restore.
             tables.now_ms().await?;

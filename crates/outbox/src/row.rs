@@ -139,12 +139,18 @@ impl Row {
         matches!(self.action, Action::Recall | Action::Reschedule(_))
     }
 
-    /// Returns the destination as `sql/not_waiting.sql` names it.
+    /// Returns the destination as the column `waits_for` names it.
     pub fn destination(&self) -> String {
+        // The name may not have been validated, and must fit into an index.
         match &self.exchange {
-            Some(exchange) => format!("exchange {exchange}"),
-            None => format!("queue {}", self.queue.as_deref().unwrap_or_default()),
+            Some(exchange) => format!("exchange {exchange:.255}"),
+            None => format!("queue {:.255}", self.queue.as_deref().unwrap_or_default()),
         }
+    }
+
+    /// Returns whether this publish may store a message that `mutation` selects. An exchange can reach any queue.
+    pub fn may_match(&self, mutation: &Row) -> bool {
+        self.message.message_id == mutation.message.message_id && (self.queue.is_none() || self.queue == mutation.queue)
     }
 
     /// Describes the byte limit that the message would exceed even in an empty queue.

@@ -4,6 +4,7 @@
 //! depends only on outcomes that Dwell has stored.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use dwell_client::{
     Client, Error, ErrorReason, Mutation, MutationOutcome, ProducerSequence, PublishOutcome, SequencedOutcome,
@@ -11,8 +12,9 @@ use dwell_client::{
 };
 use dwell_proto::enums::ApiEnum as _;
 
-use crate::batch::{Batch, Cursor, PUBLISH_REQUESTS_MAX, Results, are_related};
-use crate::refusal::{self, Refusal};
+use crate::batch::{Batch, Cursor, Results};
+use crate::refusal::{Culprits, Refusal};
+use crate::requests::are_related;
 use crate::row::{Action, Row};
 
 /// Sends a batch. After an error, any part of it may have been applied, so it must be sent again.
@@ -23,9 +25,13 @@ pub(crate) async fn send(client: &Client, cursor: &Cursor, batch: &Batch) -> Res
             results.failed.push((row.id, reason.to_string()));
         }
     }
-    let mut sender = Sender { client, cursor, batch, results, rejected: BTreeMap::new() };
-    sender.mutate().await?;
-    sender.publish().await?;
+    let mut sender = Sender { client, cursor, batch, results, rejected: BTreeMap::new(), missed: Vec::new() };
+    for stage in batch.requests().stages {
+        sender.mutate(&stage.mutations).await?;
+        if sender.publish(&stage.publishes).await?.is_break() {
+            break;
+        }
+    }
     sender.record_rejected().await;
     Ok(sender.results)
 }
@@ -37,13 +43,15 @@ struct Sender<'a> {
     results: Results,
     /// The rows for which a queue had no room, by queue.
     rejected: BTreeMap<String, Vec<&'a Row>>,
+    /// The missed rows that are not superseded.
+    missed: Vec<&'a Row>,
 }
 
 impl<'a> Sender<'a> {
-    /// Sends all recalls and reschedules at once, because each concerns a different message.
-    async fn mutate(&mut self) -> Result<(), Error> {
+    /// Sends recalls and reschedules at once. None stays in the outbox, so none can be overtaken.
+    async fn mutate(&mut self, rows: &[&'a Row]) -> Result<(), Error> {
         let (batch, mut pipeline, mut sent) = (self.batch, self.client.pipeline(), Vec::new());
-        for row in batch.rows.iter().filter(|row| row.is_mutation()) {
+        for &row in rows {
             let producer = self.next_number(row);
             pipeline.push(producer.clone(), row.to_mutation(batch.clock_offset_ms));
             sent.push((producer, row));
@@ -54,18 +62,16 @@ impl<'a> Sender<'a> {
             if result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap)) {
                 result = self.client.send_sequenced(producer.clone(), row.to_mutation(batch.clock_offset_ms)).await;
             }
-            let outcome = self.make_final(producer, result).await?;
-            self.record(&[row], &[], outcome);
+            let outcome = self.make_final(producer.clone(), result).await?;
+            self.record(producer, &[row], &[], outcome).await?;
         }
         Ok(())
     }
 
     /// Sends the publishes in order, and stops where later ones would overtake rows that stay in the outbox.
-    async fn publish(&mut self) -> Result<(), Error> {
+    async fn publish(&mut self, mut unsent: &[&'a Row]) -> Result<ControlFlow<()>, Error> {
         let batch = self.batch;
-        let publishes: Vec<&Row> = batch.rows.iter().filter(|row| row.is_publish()).collect();
-        let mut unsent = &publishes[..];
-        for rows in publishes.chunks(batch.request_rows).take(PUBLISH_REQUESTS_MAX) {
+        for rows in unsent.chunks(batch.request_rows) {
             unsent = &unsent[rows.len()..];
             let producer = self.next_number(rows[0]);
             let messages = rows.iter().map(|row| row.to_message(batch.clock_offset_ms)).collect();
@@ -76,14 +82,14 @@ impl<'a> Sender<'a> {
                 SequencedRequest::Publish(messages)
             };
             let result = self.client.send_sequenced(producer.clone(), request).await;
-            let outcome = self.make_final(producer, result).await?;
+            let outcome = self.make_final(producer.clone(), result).await?;
             let is_refused = matches!(outcome, SequencedOutcome::Refused(_));
-            self.record(rows, unsent, outcome);
+            self.record(producer, rows, unsent, outcome).await?;
             if is_refused || !self.rejected.is_empty() {
-                break;
+                return Ok(ControlFlow::Break(()));
             }
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     fn next_number(&mut self, first: &Row) -> ProducerSequence {
@@ -111,7 +117,13 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn record(&mut self, rows: &[&'a Row], unsent: &[&'a Row], outcome: SequencedOutcome) {
+    async fn record(
+        &mut self,
+        producer: ProducerSequence,
+        rows: &[&'a Row],
+        unsent: &[&'a Row],
+        outcome: SequencedOutcome,
+    ) -> Result<(), Error> {
         match outcome {
             SequencedOutcome::Published(outcomes) => {
                 for (&row, outcome) in rows.iter().zip(outcomes) {
@@ -119,40 +131,62 @@ impl<'a> Sender<'a> {
                 }
             }
             SequencedOutcome::Mutated(mutation) => self.record_mutation(rows[0], &mutation),
-            SequencedOutcome::Refused(error) => self.record_refusal(rows, unsent, &error),
+            SequencedOutcome::Refused(error) => self.record_refusal(producer, rows, unsent, &error).await?,
         }
+        Ok(())
     }
 
     fn record_publish(&mut self, row: &'a Row, outcome: PublishOutcome) {
         match outcome.stored() {
-            Ok(_) => self.results.applied.push(row.id),
+            Ok(_) => {
+                self.results.applied.push(row.id);
+                self.results.superseded.extend(self.missed.extract_if(.., |it| row.may_match(it)).map(|it| it.id));
+            }
             Err(Error::Rejected { queue }) => self.rejected.entry(queue).or_default().push(row),
             Err(error) => self.results.failed.push((row.id, error.to_string())),
         }
     }
 
-    fn record_mutation(&mut self, row: &Row, mutation: &Mutation) {
+    fn record_mutation(&mut self, row: &'a Row, mutation: &Mutation) {
         let is_applied = |outcome| matches!(outcome, MutationOutcome::Done | MutationOutcome::Revoked);
         if mutation.has_more {
             let error = "too many messages have this ID; change the rest with `dwell recall` or `dwell reschedule`";
             self.results.failed.push((row.id, error.into()));
         } else if let Some(missed) = mutation.mutated.iter().find(|result| !is_applied(result.outcome)) {
             self.results.missed.push((row.id, missed.outcome.public_name().unwrap_or("unknown").into()));
+            self.missed.push(row);
         } else {
             self.results.applied.push(row.id);
         }
     }
 
-    fn record_refusal(&mut self, rows: &[&Row], unsent: &[&Row], error: &Error) {
+    async fn record_refusal(
+        &mut self,
+        refused: ProducerSequence,
+        rows: &[&Row],
+        unsent: &[&Row],
+        error: &Error,
+    ) -> Result<(), Error> {
         match Refusal::of(error) {
+            Some(Refusal::AlreadySkipped) if rows[0].is_mutation() => {
+                let error =
+                    "Dwell refused the row before the relay restarted, but might accept it now; insert it again";
+                self.results.failed.push((rows[0].id, error.into()));
+            }
+            _ if rows[0].is_mutation() => self.results.failed.push((rows[0].id, error.to_string())),
             Some(Refusal::AlreadySkipped) => {}
-            Some(Refusal::NoRoom) if rows[0].is_publish() => rows.iter().for_each(|row| self.results.defer(row)),
+            Some(Refusal::NoRoom) => rows.iter().for_each(|row| self.results.defer(row)),
             _ => {
-                let culprits = refusal::culprits(error, rows, unsent);
+                let search = Culprits { client: self.client, refused, clock_offset_ms: self.batch.clock_offset_ms };
+                let mut culprits = search.find(error, &[rows, unsent].concat()).await?;
+                if let [row] = rows {
+                    culprits.insert(row.id, error.to_string());
+                }
                 self.results.refused_rows = culprits.is_empty().then_some(rows.len());
-                self.results.failed.extend(culprits.into_iter().map(|id| (id, error.to_string())));
+                self.results.failed.extend(culprits);
             }
         }
+        Ok(())
     }
 
     /// Lets the rejected rows wait, except for those that can never fit.

@@ -4,20 +4,24 @@ use tokio_postgres::Statement;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
-use crate::batch::{Batch, Cursor, REQUEST_ROWS_MAX, Results};
+use crate::batch::{Batch, Cursor, Results};
 use crate::database::{Connection, Database};
 use crate::error::Error;
+use crate::requests::REQUEST_ROWS_MAX;
 use crate::row::Row;
 
 const BEGIN: &str = "UPDATE outbox_journal SET row_ids = $3, request_rows = $4, clock_offset_ms = $5
     WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NULL RETURNING true";
+// With `=` on `waits_for`, PostgreSQL could choose the primary key for the order, and step over all waiting rows.
+const IS_READY: &str = "waits_for <= '' AND id NOT IN (SELECT unnest($1::bigint[]))";
+const RESUME: &str = "UPDATE outbox SET waits_for = '' WHERE id = ANY(ARRAY(
+    SELECT id FROM outbox WHERE waits_for BETWEEN $1 AND $1 ORDER BY waits_for, id LIMIT $2))";
 
 /// A session on the tables of one outbox.
 pub(crate) struct Tables {
     connection: Connection,
     schema: String,
     read_first: Statement,
-    read_not_waiting: Statement,
     read_listed: Statement,
     begin: Statement,
     finish: Statement,
@@ -35,13 +39,13 @@ impl Tables {
             }
             result => result?,
         };
-        let read = |condition: &str| include_str!("sql/read.sql").replace("{condition}", condition);
-        let read_first = client.prepare(&read("id NOT IN (SELECT unnest($1::bigint[]))")).await?;
-        let read_not_waiting = client.prepare(&read(include_str!("sql/not_waiting.sql"))).await?;
-        let read_listed = client.prepare(&read("id = ANY($1)")).await?;
+        let read =
+            |condition, order| include_str!("sql/read.sql").replace("{condition}", condition).replace("{order}", order);
+        let read_first = client.prepare(&read(IS_READY, "waits_for, id")).await?;
+        let read_listed = client.prepare(&read("id = ANY($1)", "id")).await?;
         let finish = client.prepare(include_str!("sql/finish.sql")).await?;
         let now = client.prepare("SELECT floor(1000 * date_part('epoch', clock_timestamp()))::bigint").await?;
-        Ok(Tables { connection, schema, read_first, read_not_waiting, read_listed, begin, finish, now })
+        Ok(Tables { connection, schema, read_first, read_listed, begin, finish, now })
     }
 
     /// Tries to become the active relay for the rest of the session.
@@ -90,15 +94,34 @@ impl Tables {
         Ok((cursor, Some(Batch { rows, request_rows, clock_offset_ms: entry.try_get("clock_offset_ms")? })))
     }
 
-    /// Returns the first rows, other than those that are being `sent`.
+    /// Returns the first rows that neither wait nor are being `sent`.
     pub async fn first_rows(&self, sent: &[Row], rows_max: usize) -> Result<Vec<Row>, Error> {
         let ids: Vec<i64> = sent.iter().map(|row| row.id).collect();
         self.read(&self.read_first, &ids, rows_max).await
     }
 
-    /// Returns the first rows that do not wait for one of the `full` destinations. This scans the whole outbox.
-    pub async fn rows_not_waiting(&self, full: Vec<&String>, rows_max: usize) -> Result<Vec<Row>, Error> {
-        self.read(&self.read_not_waiting, &full, rows_max).await
+    /// Examines the first rows that do not wait yet, and marks those that would overtake a waiting row. Returns the
+    /// others, and the number of rows that were examined.
+    pub async fn first_unblocked_rows(&self, rows_max: usize) -> Result<(Vec<Row>, usize), Error> {
+        let sql = "SELECT unblocked, examined FROM outbox_mark_blocked($1)";
+        let result = self.connection.client.query_one(sql, &[&(rows_max as i32)]).await?;
+        let (ids, examined): (Vec<i64>, i32) = (result.try_get(0)?, result.try_get(1)?);
+        Ok((self.read(&self.read_listed, &ids, ids.len()).await?, examined as usize))
+    }
+
+    /// Returns the destinations for which rows wait.
+    pub async fn full_destinations(&self) -> Result<Vec<String>, Error> {
+        let sql = "SELECT ARRAY(SELECT DISTINCT waits_for FROM outbox WHERE waits_for > '')";
+        Ok(self.connection.client.query_one(sql, &[]).await?.try_get(0)?)
+    }
+
+    /// Unmarks the first rows that wait for a destination, and returns their number.
+    pub async fn resume(&self, destination: &str, rows_max: usize) -> Result<usize, Error> {
+        Ok(self.connection.client.execute(RESUME, &[&destination, &(rows_max as i64)]).await? as usize)
+    }
+
+    pub async fn is_empty(&self) -> Result<bool, Error> {
+        Ok(self.connection.client.query_one("SELECT NOT EXISTS (TABLE outbox)", &[]).await?.try_get(0)?)
     }
 
     async fn read(&self, statement: &Statement, list: &(dyn ToSql + Sync), rows_max: usize) -> Result<Vec<Row>, Error> {
@@ -119,8 +142,10 @@ impl Tables {
         let (missed, outcomes): (Vec<i64>, Vec<String>) = results.missed.iter().cloned().unzip();
         let (failed, errors): (Vec<i64>, Vec<String>) = results.failed.iter().cloned().unzip();
         let next = results.next_sequence.cast_signed();
-        self.update_journal(&self.finish, cursor, &[&next, &results.applied, &missed, &outcomes, &failed, &errors])
-            .await
+        let (full, waiting): (Vec<&String>, Vec<i64>) = results.full.iter().unzip();
+        let values: [&(dyn ToSql + Sync); _] =
+            [&next, &results.applied, &missed, &outcomes, &failed, &errors, &results.superseded, &waiting, &full];
+        self.update_journal(&self.finish, cursor, &values).await
     }
 
     /// Runs a statement that takes effect only if the journal is still at `cursor`, and returns its one value.

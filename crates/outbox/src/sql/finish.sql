@@ -14,19 +14,23 @@ WITH journal AS (
 ), failed AS (
     DELETE FROM outbox WHERE id = ANY($7) AND EXISTS (TABLE journal)
     RETURNING *, ($8::text[])[array_position($7, id)]
+), waiting AS (
+    UPDATE outbox SET waits_for = ($11::text[])[array_position($10::bigint[], id)] WHERE id = ANY($10::bigint[]) AND EXISTS (TABLE journal)
 ), keep_missed AS (
-    INSERT INTO outbox_missed TABLE missed
+    INSERT INTO outbox_missed SELECT *, now(), id <> ALL($9) FROM missed
 ), keep_failed AS (
     INSERT INTO outbox_failed TABLE failed
 ), awaiting AS (
-    -- A missed row is repeated after a publish that was inserted before it, unless that would also affect a later one.
+    -- A missed row is repeated after a publish that was inserted before it, unless that would also affect a later one,
+    -- or undo a later reschedule.
     SELECT earlier.ctid AS location, bool_and(applied.id < earlier.id AND applied.created_at <= earlier.created_at) AS repeats
     FROM applied, LATERAL (
         SELECT ctid, id, created_at FROM outbox_missed
         WHERE awaits_publish AND message_id = applied.message_id AND queue = coalesce(applied.queue, queue)
+            AND (applied.action = 'publish' OR action = 'reschedule' AND id < applied.id)
         OFFSET 0 -- Forces one index lookup per row.
     ) AS earlier
-    WHERE applied.action = 'publish' AND EXISTS (SELECT FROM outbox_missed WHERE awaits_publish)
+    WHERE applied.action <> 'recall' AND EXISTS (SELECT FROM outbox_missed WHERE awaits_publish)
     GROUP BY earlier.ctid
 ), superseded AS (
     UPDATE outbox_missed SET awaits_publish = false WHERE ctid = ANY(ARRAY(SELECT location FROM awaiting WHERE NOT repeats))

@@ -1,12 +1,12 @@
 -- Reads the first $2 rows that meet a condition on $1, and stops after 8 MiB.
 SELECT id, content.*
 FROM (
-    SELECT *, sum(bytes) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before
+    SELECT *, sum(bytes) OVER (ORDER BY {order} ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before
     FROM (
         SELECT *, coalesce(octet_length(body), 0)::float8 + octet_length(concat(
             action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id, on_conflict
         )) AS bytes
-        FROM outbox WHERE {condition} ORDER BY id LIMIT $2
+        FROM outbox WHERE {condition} ORDER BY {order} LIMIT $2
     ) AS sized
 ) AS summed
 -- A row above 32 MiB is returned without its content.
@@ -24,4 +24,4 @@ LEFT JOIN LATERAL (
     WHERE bytes <= 32 << 20
 ) AS content ON true
 WHERE bytes_before < 8 << 20
-ORDER BY id
+ORDER BY {order}

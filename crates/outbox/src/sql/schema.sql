@@ -10,7 +10,7 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox (
     message_id text,
     delay interval,
     due_at timestamptz,
-    -- Only a publish uses the remaining columns.
+    -- Only a publish uses the columns from here to `ttl`.
     exchange text,
     routing_key text,
     body bytea,
@@ -20,8 +20,17 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox (
     group_key text,
     dedupe_id text,
     on_conflict text,
-    ttl interval
+    ttl interval,
+    -- Set by the relay: the full destination for which the row waits, such as 'queue orders'.
+    waits_for text COLLATE "C" NOT NULL DEFAULT ''
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
+-- The predicate keeps PostgreSQL from scanning this index to find an ID.
+CREATE INDEX IF NOT EXISTS outbox_order ON {schema}.outbox (waits_for, id) WHERE waits_for IS NOT NULL;
+-- An invalid row can have names that are too long for an index.
+CREATE INDEX IF NOT EXISTS outbox_waiting_message ON {schema}.outbox (left(message_id, 255), id)
+    WHERE waits_for <> '' AND message_id <> '';
+CREATE INDEX IF NOT EXISTS outbox_waiting_group ON {schema}.outbox (left(coalesce(queue, ''), 255), left(group_key, 255), id)
+    WHERE waits_for <> '' AND group_key <> '';
 
 -- Rows that were invalid or refused. They stay until you delete them.
 CREATE TABLE IF NOT EXISTS {schema}.outbox_failed (
@@ -58,6 +67,48 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox_journal (
 );
 -- Compressing the IDs takes longer than writing them.
 ALTER TABLE {schema}.outbox_journal ALTER row_ids SET STORAGE EXTERNAL;
+
+-- Examines the first rows that do not wait. Those that would overtake a waiting row of their destination, message ID or
+-- group start to wait with it. With `=` instead of BETWEEN, PostgreSQL could scan all waiting rows by primary key.
+CREATE OR REPLACE FUNCTION {schema}.outbox_mark_blocked(rows_max integer, OUT unblocked bigint[], OUT examined integer)
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    this record;
+    blocker text;
+BEGIN
+    unblocked := '{}';
+    examined := 0;
+    FOR this IN
+        SELECT id, action, queue, message_id, group_key,
+            coalesce('exchange ' || left(exchange, 255), 'queue ' || left(queue, 255)) AS destination
+        FROM {schema}.outbox WHERE waits_for <= '' ORDER BY waits_for, id LIMIT rows_max
+    LOOP
+        examined := examined + 1;
+        blocker := NULL;
+        IF this.action = 'publish' THEN
+            SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
+            WHERE waits_for BETWEEN this.destination AND this.destination ORDER BY outbox.waits_for, id LIMIT 1;
+        END IF;
+        IF blocker IS NULL AND this.message_id <> '' THEN
+            -- A publish to an exchange has no queue, and can reach any.
+            SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
+            WHERE waits_for <> '' AND message_id <> '' AND (queue = this.queue) IS NOT FALSE
+                AND left(message_id, 255) BETWEEN left(this.message_id, 255) AND left(this.message_id, 255)
+            ORDER BY left(message_id, 255), id LIMIT 1;
+        END IF;
+        IF blocker IS NULL AND this.group_key <> '' THEN
+            SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
+            WHERE waits_for <> '' AND group_key <> '' AND left(coalesce(queue, ''), 255) = left(coalesce(this.queue, ''), 255)
+                AND left(group_key, 255) BETWEEN left(this.group_key, 255) AND left(this.group_key, 255)
+            ORDER BY left(group_key, 255), id LIMIT 1;
+        END IF;
+        IF blocker IS NULL THEN
+            unblocked := unblocked || this.id;
+        ELSE
+            UPDATE {schema}.outbox SET waits_for = blocker WHERE id = this.id;
+        END IF;
+    END LOOP;
+END $$;
 
 CREATE OR REPLACE FUNCTION {schema}.outbox_notify() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN

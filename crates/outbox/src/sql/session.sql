@@ -7,5 +7,6 @@ SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('sync
 -- Statistics usually describe an empty outbox, and the plans for that would read a whole backlog for each batch.
 SET enable_seqscan = off;
 SET enable_bitmapscan = off;
+SET enable_sort = off;
 SET jit = off;
 LISTEN dwell_outbox;

@@ -148,6 +148,63 @@ async fn a_recall_follows_a_publish_that_commits_late_or_waits_for_room() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_missed_row_is_not_repeated_after_a_later_row_of_its_message() {
+    let mut fixture = Fixture::start().await;
+    let mut slow = fixture.postgres.session().unwrap();
+    slow.run(&format!("BEGIN; {}", insert("q", "publish moved, publish reused"))).unwrap();
+    fixture.sql(&insert("q", "reschedule moved, recall reused, publish reused"));
+    fixture.drain().await;
+    slow.run("COMMIT").unwrap();
+    fixture.sql(&insert("q", "reschedule moved").replace("1 hour", "1 day"));
+    fixture.drain().await;
+    let by_due_time = fixture.scheduled("q").await.into_iter().map(|it| it.message.unwrap().message_id);
+    assert_eq!(Vec::from_iter(by_due_time), ["reused", "reused", "moved"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn the_backlog_of_a_full_queue_is_not_read_for_other_rows() {
+    const BACKLOG: usize = 2000;
+    let mut fixture = Fixture::start().await;
+    let settings = QueueSettings::default().messages_max(1).overflow(Overflow::Reject);
+    fixture.client.declare_queue("small", settings).await.unwrap();
+    fixture.sql(&format!(
+        "INSERT INTO dwell.outbox (queue, group_key, message_id) SELECT 'small', 'g', generate_series(0, {BACKLOG})"
+    ));
+    fixture.sql("SET enable_seqscan = off");
+    let mut rows_read_after = async |batches: usize| {
+        let relay = fixture.relay();
+        for _ in 0..batches {
+            fixture.sql("INSERT INTO dwell.outbox (queue, group_key, message_id) VALUES ('q', 'g', '7')");
+            fixture.until_count("dwell.outbox WHERE id = (SELECT lastval())", 0).await;
+        }
+        drop(relay);
+        fixture.rows_read().await
+    };
+    let (before, after) = (rows_read_after(1).await, rows_read_after(10).await);
+    // A relay reads the backlog once when it starts.
+    assert!(after - before < 3 * BACKLOG, "{} rows were read", after - before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn runs_of_invalid_rows_or_of_one_message_share_batches() {
+    let mut fixture = Fixture::start().await;
+    fixture.sql(
+        "CREATE SEQUENCE batches;
+        ALTER TABLE dwell.outbox_journal ADD CHECK (row_ids IS NULL OR nextval('public.batches') > 0);
+        INSERT INTO dwell.outbox (queue, message_id) SELECT 'q', repeat('x', n) FROM generate_series(256, 305) n;
+        INSERT INTO dwell.outbox (queue) SELECT 'missing-' || generate_series(1, 50)",
+    );
+    fixture.sql(&insert("q", &["recall a, publish a, reschedule a"; 20].join(", ")));
+    fixture.drain().await;
+    assert_eq!(fixture.ids("q").await, ["a"]);
+    assert_eq!(fixture.sql("SELECT count(DISTINCT error) FROM dwell.outbox_failed"), ["100"]);
+    assert_eq!(fixture.sql("SELECT last_value FROM batches"), ["3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_group_keeps_its_order_under_a_byte_limit() {
     let mut fixture = Fixture::start().await;
     let settings = QueueSettings::default().bytes_max(1000).overflow(Overflow::Reject);

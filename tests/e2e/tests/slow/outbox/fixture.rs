@@ -74,6 +74,13 @@ impl Fixture {
         until(rows, async || self.sql(&format!("SELECT count(*) FROM {rows}")) == [count.to_string()]).await;
     }
 
+    /// Waits for the relays' sessions to end, which reports their statistics, and returns the reads of outbox rows.
+    pub async fn rows_read(&mut self) -> usize {
+        self.until_count(RELAY_SESSIONS, 0).await;
+        let sql = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'outbox'";
+        self.sql(sql)[0].parse().unwrap()
+    }
+
     pub fn restart_postgres(&mut self) {
         self.postgres.restart().unwrap();
         self.session = self.postgres.session().unwrap();
