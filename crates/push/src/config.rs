@@ -11,15 +11,23 @@ pub struct Config {
     pub allow: Vec<String>,
     /// A PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
-    /// The maximum number of open connections, and thus of requests in flight. Must be at least 1.
-    pub requests_max: usize,
-    /// The memory for prefetched and large messages. Each connection and each queue can also hold one small message.
+    /// The maximum number of connections that are the first of their queue. Must be at least 1.
+    pub first_connections_max: usize,
+    /// The maximum number of other connections.
+    pub further_connections_max: usize,
+    /// The memory for messages. Each connection and each queue can also hold one small message.
     pub memory_bytes_max: usize,
 }
 
 impl Default for Config {
     fn default() -> Config {
-        Config { allow: Vec::new(), ca_file: None, requests_max: 1024, memory_bytes_max: 128 << 20 }
+        Config {
+            allow: Vec::new(),
+            ca_file: None,
+            first_connections_max: 4096,
+            further_connections_max: 1024,
+            memory_bytes_max: 128 << 20,
+        }
     }
 }
 

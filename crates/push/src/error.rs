@@ -48,6 +48,9 @@ pub enum Failure {
     /// The node could not read the message, so the attempt does not count.
     #[error("cannot load the message")]
     Unreadable,
+    /// The lease has ended, so there is nothing to record.
+    #[error("the lease was revoked")]
+    Revoked,
     /// The message cannot be turned into a request, so a retry would not help.
     #[error("cannot push the message: {0}")]
     InvalidMessage(String),

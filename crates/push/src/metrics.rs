@@ -22,11 +22,9 @@ impl Metrics {
             "Connections to push endpoints, including idle ones.",
             move || connections.connections() as f64,
         )?;
-        registry.gauge_fn(
-            "dwell_push_memory_bytes",
-            "Memory reserved for prefetched and large push messages.",
-            move || memory.used_bytes() as f64,
-        )?;
+        registry.gauge_fn("dwell_push_memory_bytes", "Memory reserved for push messages.", move || {
+            memory.used_bytes() as f64
+        })?;
         Ok(Metrics {
             attempts: registry.counter_by(
                 "dwell_push_attempts_total",
@@ -50,7 +48,7 @@ impl Metrics {
             Err(Failure::Connect(_) | Failure::Http(_)) => "connection_failed",
             Err(Failure::NotAllowed(_)) => "not_allowed",
             Err(Failure::InvalidMessage(_)) => "invalid_message",
-            Err(Failure::Unreadable) => return,
+            Err(Failure::Unreadable | Failure::Revoked) => return,
         };
         self.attempts.with_label_values(&[outcome]).inc();
         self.duration.observe(duration.as_secs_f64());

@@ -44,8 +44,8 @@ impl Pusher {
         if self.trust.allow_list.could_allow(&host) { Ok(()) } else { Err(Error::NotAllowed(host)) }
     }
 
-    /// Pushes the messages of `queue` until `stop` is cancelled. It then completes the requests in flight, and returns
-    /// the other messages without counting an attempt. Dropping the future aborts the requests.
+    /// Pushes the messages of `queue` until `stop` is cancelled. It then starts no more requests, and completes those
+    /// in flight. Dropping the future aborts them.
     ///
     /// # Errors
     ///
@@ -67,9 +67,6 @@ impl Pusher {
             client,
             endpoint,
         });
-        tokio::select! {
-            result = worker.run(queue, &stop) => result.map_err(Error::Client),
-            never = worker.budget.close_idle() => match never {},
-        }
+        Ok(worker.run(queue, &stop).await?)
     }
 }

@@ -1,20 +1,22 @@
 //! The consumer of one push queue.
+//!
+//! No message waits here, where a pause or a recall could not reach it. A delivery either starts its request at once
+//! or returns to the queue, and the consumer's credit keeps the latter rare.
 
 use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dwell_client::{Client, ConsumeOptions, Consumer, Delivery, Error, FailureReport};
+use dwell_client::{Client, ConsumeOptions, Delivery, Error, FailureReport};
 use dwell_pools::Payload;
 use http::Request;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::body::Body;
-use crate::budget::{QueueBudget, Slot};
+use crate::budget::{QueueBudget, Slot, Slots};
 use crate::config::Endpoint;
 use crate::connection::HttpClient;
 use crate::error::Failure;
@@ -31,6 +33,9 @@ const RELOAD_DELAY: Duration = Duration::from_secs(1);
 /// The time allowed for reading a message, during which it holds memory that other namespaces may need.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The result of one attempt.
+type Outcome = Result<(), Failure>;
+
 /// The state that all requests of a queue share.
 pub struct Worker {
     pub client: Client,
@@ -44,50 +49,60 @@ pub struct Worker {
 impl Worker {
     /// Pushes messages until `stop` is cancelled, and then waits for the requests in flight.
     pub async fn run(self: &Arc<Self>, queue: String, stop: &CancellationToken) -> Result<(), Error> {
-        // The extra credit keeps the connections busy while acknowledgements are committed.
-        let credit = self.endpoint.concurrency.saturating_mul(2);
+        let mut slots = Slots::new(self.budget.clone(), self.endpoint.concurrency);
+        let mut credit = slots.credit();
         let mut options = ConsumeOptions::default().worker(NAME).credit(credit).session_timeout(SESSION_TIMEOUT);
-        options.memory = Some(self.budget.prefetch_memory());
+        options.memory = Some(self.budget.delivery_memory());
         let Some(attached) = stop.run_until_cancelled(self.client.consume(queue, options)).await else { return Ok(()) };
         // These outlive the consumer, because dropping a delivery before it would count as an attempt.
-        let (mut requests, mut waiting) = (JoinSet::new(), None);
-        let mut consumer = attached?;
-        stop.run_until_cancelled(self.dispatch(&mut consumer, &mut requests, &mut waiting)).await.transpose()?;
-        consumer.cancel().await?;
-        while requests.join_next().await.is_some() {}
+        let (mut requests, mut settlements) = (JoinSet::<(Delivery, Slot, Outcome)>::new(), JoinSet::new());
+        let (mut consumer, mut is_stopping) = (attached?, false);
+        while !is_stopping || !requests.is_empty() {
+            let mut unsettled = None;
+            tokio::select! {
+                biased;
+                Some(finished) = requests.join_next() => {
+                    let (delivery, slot, outcome) = finished.map_err(|_| Error::Closed)?;
+                    slots.release(slot, &outcome);
+                    unsettled = Some((delivery, Some(outcome)));
+                }
+                () = stop.cancelled(), if !is_stopping => {
+                    is_stopping = true;
+                    consumer.cancel().await?;
+                }
+                Some(delivery) = consumer.next() => {
+                    let mut delivery = match delivery {
+                        // The requests in flight can be settled without the consumer.
+                        Err(_) if is_stopping => continue,
+                        delivery => delivery?,
+                    };
+                    if !stop.is_cancelled() && let Some(slot) = slots.take() {
+                        requests.spawn(self.clone().push(delivery, slot));
+                    } else {
+                        // Only a slot accounts for the memory of a message.
+                        drop(take(&mut delivery.message));
+                        unsettled = Some((delivery, None));
+                    }
+                }
+                () = slots.adjust() => {}
+            }
+            // The credit changes first, because a settlement makes room for the next delivery.
+            if !is_stopping && credit != slots.credit() {
+                credit = slots.credit();
+                consumer.set_credit(credit).await?;
+            }
+            if let Some((delivery, outcome)) = unsettled {
+                settlements.spawn(self.clone().settle(delivery, outcome));
+            }
+            while settlements.try_join_next().is_some() {}
+        }
+        drop(slots);
+        while settlements.join_next().await.is_some() {}
         consumer.close().await
     }
 
-    /// Starts a request for each delivery. Keeps a delivery in `waiting` until it has a connection slot.
-    async fn dispatch(
-        self: &Arc<Self>,
-        consumer: &mut Consumer,
-        requests: &mut JoinSet<()>,
-        waiting: &mut Option<Delivery>,
-    ) -> Result<(), Error> {
-        let permits = Arc::new(Semaphore::new(self.endpoint.concurrency as usize));
-        // The permit comes first, because rate limits and work timeouts count from when the consumer is polled.
-        while let Ok(concurrency) = permits.clone().acquire_owned().await {
-            *waiting = Some(consumer.next().await.ok_or(Error::Closed)??);
-            let slot = self.budget.acquire().await;
-            let (worker, delivery) = (self.clone(), waiting.take().expect("the delivery should still be waiting"));
-            requests.spawn(async move {
-                if let Err(error) = worker.push(delivery, slot, concurrency).await {
-                    tracing::debug!(%error, "cannot settle a pushed message");
-                }
-            });
-            while requests.try_join_next().is_some() {}
-        }
-        Ok(())
-    }
-
-    /// Makes one attempt and settles the delivery.
-    async fn push(
-        self: &Arc<Self>,
-        mut delivery: Delivery,
-        mut slot: Slot,
-        concurrency: OwnedSemaphorePermit,
-    ) -> Result<(), Error> {
+    /// Makes one attempt.
+    async fn push(self: Arc<Self>, mut delivery: Delivery, mut slot: Slot) -> (Delivery, Slot, Outcome) {
         let attempt = Attempt {
             handle: delivery.handle.clone(),
             message: take(&mut delivery.message),
@@ -97,24 +112,31 @@ impl Worker {
             group: take(&mut delivery.group),
         };
         let (omitted_bytes, started) = (delivery.omitted_bytes as usize, Instant::now());
-        let result = tokio::select! {
+        let outcome = tokio::select! {
             biased;
-            () = delivery.cancelled() => return Ok(()),
-            result = self.http.send(&mut slot.connection, || self.prepare(&attempt, omitted_bytes)) => result,
+            () = delivery.cancelled() => Err(Failure::Revoked),
+            outcome = self.http.send(&mut slot.connection, || self.prepare(&attempt, omitted_bytes)) => outcome,
         };
-        self.metrics.record(&result, started.elapsed());
-        self.budget.release(slot, matches!(result, Err(Failure::Timeout(_))));
-        drop((attempt, concurrency));
+        self.metrics.record(&outcome, started.elapsed());
+        (delivery, slot, outcome)
+    }
 
-        let Err(failure) = result else { return delivery.ack().await };
-        let report = FailureReport::from_error(&failure).worker(NAME);
-        match failure {
-            Failure::Unreadable => delivery.snooze(RELOAD_DELAY).await,
-            Failure::InvalidMessage(_) => delivery.reject_with_error(report).await,
-            Failure::Status { retry_after, .. } => {
-                delivery.retry_after(retry_after.min(self.endpoint.retry_after_max), report).await
+    /// Records the outcome of an attempt, or requeues the message if no attempt was made.
+    async fn settle(self: Arc<Self>, delivery: Delivery, outcome: Option<Outcome>) {
+        let report = |failure: &Failure| FailureReport::from_error(failure).worker(NAME);
+        let settled = match &outcome {
+            None => delivery.requeue().await,
+            Some(Ok(())) => delivery.ack().await,
+            Some(Err(Failure::Revoked)) => Ok(()),
+            Some(Err(Failure::Unreadable)) => delivery.snooze(RELOAD_DELAY).await,
+            Some(Err(failure @ Failure::InvalidMessage(_))) => delivery.reject_with_error(report(failure)).await,
+            Some(Err(failure @ Failure::Status { retry_after, .. })) => {
+                delivery.retry_after(self.endpoint.retry_after_max.min(*retry_after), report(failure)).await
             }
-            _ => delivery.retry(report).await,
+            Some(Err(failure)) => delivery.retry(report(failure)).await,
+        };
+        if let Err(error) = settled {
+            tracing::debug!(%error, "cannot settle a pushed message");
         }
     }
 

@@ -15,7 +15,8 @@ pub fn open(config: &Config, registry: &Registry) -> anyhow::Result<Arc<dyn Push
     let config = dwell_push::Config {
         allow: config.push_allow.clone(),
         ca_file: config.push_ca_file.clone(),
-        requests_max: budget.push_connections_max(),
+        first_connections_max: budget.push_first_connections_max(),
+        further_connections_max: budget.push_further_connections_max(),
         memory_bytes_max: budget.push_message_bytes(),
     };
     Ok(Arc::new(HttpPusher(dwell_push::Pusher::new(config, registry)?)))

@@ -175,8 +175,14 @@ impl MemoryBudget {
         self.push_bytes / 2
     }
 
-    /// Returns the maximum number of push connections, which must leave enough file descriptors for storage.
-    pub fn push_connections_max(&self) -> usize {
+    /// Returns the maximum number of push connections that are the first of their queue. Like the rest of a queue's
+    /// memory, theirs is not set aside in advance.
+    pub fn push_first_connections_max(&self) -> usize {
+        (self.limit_bytes / 8 / PUSH_CONNECTION_BYTES).min(files_max() / 16).max(1)
+    }
+
+    /// Returns the maximum number of other push connections, which must leave enough file descriptors for storage.
+    pub fn push_further_connections_max(&self) -> usize {
         (self.push_bytes / 2 / PUSH_CONNECTION_BYTES).min(files_max() / 16).max(1)
     }
 

@@ -289,8 +289,9 @@ settings! {
     push_allow: Vec<String> = Vec::new(), example = r#"["hooks.example.com", "10.0.8.0/24"]"#;
     /// A PEM file of certificate authorities that push requests trust in addition to the system's.
     push_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-ca.pem""#;
-    /// The memory for push requests, if `push_allow` is set. Each 256 KiB allows one connection, up to a sixteenth of
-    /// the open file limit. If 0, the node uses 1/16 of the memory limit (1/32 below 1 GiB), up to 256 MiB.
+    /// The memory for push requests, if `push_allow` is set. Each 256 KiB allows one connection besides each queue's
+    /// first, up to a sixteenth of the open file limit. If 0, the node uses 1/16 of the memory limit (1/32 below
+    /// 1 GiB), up to 256 MiB.
     push_memory_bytes: u64 = 0, limits = 0..=TIB;
     /// The address of the OpenTelemetry collector, as `http://HOST:PORT` or `https://HOST:PORT`. Message traces are
     /// exported with OTLP over gRPC. If unset or empty, tracing is disabled. See docs/operations/monitoring.md.

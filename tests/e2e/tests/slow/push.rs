@@ -254,6 +254,31 @@ async fn a_dead_endpoint_holds_only_its_own_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn only_messages_with_a_request_are_leased_so_a_pause_holds_the_others() {
+    // This allows one connection besides a queue's first.
+    let cluster = TestCluster::start_nodes(1, &[ALLOW, ("DWELL_PUSH_MEMORY_BYTES", "262144")]).await.unwrap();
+    let (client, mut endpoint) = (cluster.client(), Endpoint::start().await);
+    for (queue, concurrency) in [("limited-by-queue", 2), ("limited-by-node", 16)] {
+        client.declare_queue(queue, pushing(PushSettings { concurrency, ..endpoint.settings() })).await.unwrap();
+        client.publish((0..10).map(|_| PublishMessage::new(queue, "a")).collect()).await.unwrap();
+        let started = [endpoint.next().await, endpoint.next().await];
+        until("the others are ready", async || client.queue_counts(queue).await.unwrap().ready == 8).await;
+
+        client.update_queue(queue, QueueSettings::default().paused(true)).await.unwrap();
+        drop(started);
+        until("the requests end", async || client.queue_counts(queue).await.unwrap().leased == 0).await;
+        assert!(endpoint.calls.is_empty());
+
+        client.update_queue(queue, QueueSettings::default().paused(false)).await.unwrap();
+        for _ in 0..8 {
+            assert_eq!(endpoint.next().await.header("dwell-attempt"), "1");
+        }
+        until_settled(&client, queue, 0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_stalled_upload_yields_its_memory_and_resumes_intact() {
     let cluster = TestCluster::start_nodes(1, &[ALLOW, ("DWELL_PUSH_MEMORY_BYTES", "4000000")]).await.unwrap();
     let (client, mut healthy) = (cluster.client(), Endpoint::start().await);
