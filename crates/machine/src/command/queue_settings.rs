@@ -153,13 +153,26 @@ impl QueueSettings {
     /// Returns whether the queue as a whole has a rate or concurrency limit.
     #[inline]
     pub(crate) fn throttles(&self) -> bool {
-        self.rate_limit.is_some() || self.concurrency_max > 0
+        self.rate_limit.is_some() || self.leases_max().is_some()
+    }
+
+    /// Returns the limit on the queue's leases. It includes the push concurrency, because a pusher finishes its
+    /// requests while its successor is already running.
+    #[inline]
+    pub(crate) fn leases_max(&self) -> Option<u32> {
+        let push = self.push.as_ref().map_or(0, |push| push.concurrency);
+        match (self.concurrency_max, push) {
+            (0, 0) => None,
+            (0, max) | (max, 0) => Some(max),
+            (own, push) => Some(own.min(push)),
+        }
     }
 
     /// Returns whether a prefetched message would use up a work timeout or a limit before its processing starts.
     pub(crate) fn delivers_on_demand(&self) -> bool {
         self.work_timeout_ms > 0
-            || self.throttles()
+            || self.rate_limit.is_some()
+            || self.concurrency_max > 0
             || self.group_rate_limit.is_some()
             || self.group_concurrency_max > 1
     }

@@ -163,7 +163,7 @@ impl<S: StoreRead> Probe<'_, S> {
         if settings.paused {
             return Ok(Obstacle::Paused);
         }
-        if queue.free_slots() == 0 {
+        if queue.free_slots() == 0 && settings.leases_max() == Some(settings.concurrency_max) {
             return Ok(Obstacle::ConcurrencyLimit(settings.concurrency_max));
         }
         // A message that is held back is the cause only if the queue keeps up with the others.

@@ -455,10 +455,7 @@ impl Queue {
     }
 
     pub fn free_slots(&self) -> u64 {
-        match self.settings.concurrency_max {
-            0 => u64::MAX,
-            max => u64::from(max).saturating_sub(self.leases.count()),
-        }
+        self.settings.leases_max().map_or(u64::MAX, |max| u64::from(max).saturating_sub(self.leases.count()))
     }
 
     /// Returns the timer that resumes delivery when the rate limit has a token again.

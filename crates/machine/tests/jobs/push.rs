@@ -1,4 +1,4 @@
-//! The owner and the secrets of a push queue.
+//! The owner, the secrets and the concurrency of a push queue.
 
 use dwell_machine::*;
 
@@ -105,4 +105,16 @@ fn push_queues_are_limited_per_user_and_per_namespace() {
     node.apply(Command::DeleteQueue(DeleteQueue { queue: "0".into(), ..Default::default() }));
     assert!(node.effects.contains(&Effect::PushChanged));
     node.apply(update("push", settings));
+}
+
+#[test]
+fn a_pusher_and_its_successor_share_the_concurrency() {
+    let push = Some(Box::new(PushSettings { concurrency: 2, ..Default::default() }));
+    let mut node = Node::new(QueueSettings { push, ..Default::default() });
+    node.publish(vec![job("a"); 5]);
+    node.attach(1, 2);
+    node.attach(2, 2);
+    assert_eq!(node.runs.len(), 2);
+    node.ack(0);
+    assert_eq!(node.runs.len(), 3);
 }
