@@ -537,8 +537,9 @@ pub enum Effect {
     Wake { queue: u64 },
     /// The queue was deleted or its idle TTL changed. All receive requests that are blocked on it must be woken.
     QueueChanged { queue: u64 },
-    /// The result of [`Machine::push_queues`](crate::Machine::push_queues) may have changed.
-    PushChanged,
+    /// The queue's entry in [`Machine::push_queues`](crate::Machine::push_queues) has changed. This precedes the
+    /// deliveries to which the change applies.
+    PushChanged { queue: u64 },
     /// Warn that an `x-delay` header had no effect. Emitted once per queue.
     DelayIgnored { queue: String },
     /// Warn that a due message could not be routed, and is retained in its exchange's holding queue.

@@ -7,6 +7,7 @@ pub mod convert;
 pub mod error;
 pub mod executor;
 pub mod handlers;
+pub mod push_changes;
 pub mod dispatcher;
 pub mod profile;
 pub mod local;

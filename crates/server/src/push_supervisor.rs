@@ -54,12 +54,13 @@ struct Supervisor {
     router: Arc<Router>,
 }
 
-/// A push queue as it was when its pusher started. Dropping it stops the pusher.
+/// A queue's pusher. Dropping it stops the pusher.
 struct Supervised {
-    queue: PushQueue,
+    /// Cancelled once the queue has changed.
+    stop: CancellationToken,
     may_read: bool,
     _problem: PushProblem,
-    _stop: DropGuard,
+    _guard: DropGuard,
 }
 
 impl Supervisor {
@@ -73,6 +74,7 @@ impl Supervisor {
         }
         loop {
             if queues.is_none() {
+                dispatcher.push_changes().reset();
                 let leads = leadership.borrow_and_update().is_local;
                 queues = if leads { push_queues(group).await } else { Some(Vec::new()) };
             }
@@ -84,7 +86,7 @@ impl Supervisor {
                     Ok(()) => queues = None,
                     Err(_) => return,
                 },
-                () = dispatcher.push_changed() => queues = None,
+                () = dispatcher.push_changes().wait() => queues = None,
                 Ok(()) = users.changed(), if !running.is_empty() => {}
                 () = tokio::time::sleep(RETRY_AFTER), if queues.is_none() => {}
             }
@@ -96,7 +98,7 @@ impl Supervisor {
         let entry = |queue: &PushQueue| {
             let may_read = self.resources.access.allows(user(queue), &Requirement::Read(&queue.name));
             match running.remove(&queue.id) {
-                Some(kept) if kept.queue == *queue && kept.may_read == may_read => (queue.id, kept),
+                Some(kept) if !kept.stop.is_cancelled() && kept.may_read == may_read => (queue.id, kept),
                 _ => (queue.id, self.start(queue, may_read)),
             }
         };
@@ -104,8 +106,9 @@ impl Supervisor {
     }
 
     fn start(&self, queue: &PushQueue, may_read: bool) -> Supervised {
-        let Resources { group, namespace, pusher, queue_monitor, stopping, .. } = &self.resources;
-        let (problem, stop) = (queue_monitor.track_push(group.group_id, queue.id), CancellationToken::new());
+        let Resources { group, dispatcher, namespace, pusher, queue_monitor, stopping, .. } = &self.resources;
+        let problem = queue_monitor.track_push(group.group_id, queue.id);
+        let stop = dispatcher.push_changes().token(queue.id);
         let task = PushTask {
             broker: Arc::new(NodeBroker::acting_as(self.router.clone(), user(queue))),
             namespace: namespace.name().to_owned(),
@@ -125,7 +128,7 @@ impl Supervisor {
             warn(&task, &reason);
             *problem.lock() = Some(reason);
         }
-        Supervised { queue: queue.clone(), may_read, _problem: problem, _stop: stop.drop_guard() }
+        Supervised { stop: stop.clone(), may_read, _problem: problem, _guard: stop.drop_guard() }
     }
 }
 

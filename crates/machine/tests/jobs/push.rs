@@ -18,6 +18,10 @@ fn declare(version: u32, settings: QueueSettings) -> Command {
     Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, version, ..Default::default() })
 }
 
+fn is_announced(node: &Node) -> bool {
+    node.effects.iter().any(|effect| matches!(effect, Effect::PushChanged { .. }))
+}
+
 fn secrets(node: &Node) -> String {
     node.machine
         .push_queues()
@@ -48,7 +52,10 @@ fn secrets_rotate_without_the_old_one_and_survive_other_changes() {
         (update("push", QueueSettings::default()), ""),
         (update("push", pushing("u", None, true)), ""),
     ] {
+        let before = node.machine.push_queues();
+        node.effects.clear();
         node.apply(command.clone());
+        assert_eq!(is_announced(&node), node.machine.push_queues() != before, "{command:?}");
         assert_eq!(secrets(&node), expected, "{command:?}");
         node.reopen();
         assert_eq!(secrets(&node), expected, "{command:?}");
@@ -103,7 +110,7 @@ fn push_queues_are_limited_per_user_and_per_namespace() {
     let full = Reply::Refused(Refusal::TooManyPushQueues { limit: 1000 });
     assert_eq!(replies.iter().filter(|reply| **reply == full).count(), 2);
     node.apply(Command::DeleteQueue(DeleteQueue { queue: "0".into(), ..Default::default() }));
-    assert!(node.effects.contains(&Effect::PushChanged));
+    assert!(is_announced(&node));
     node.apply(update("push", settings));
 }
 

@@ -20,6 +20,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::push_changes::PushChanges;
 use crate::telemetry::metrics::{DispatcherMetrics, QueueLatency};
 
 /// The maximum number of consumers on one stream.
@@ -109,7 +110,7 @@ pub struct Dispatcher {
     users_changed: Arc<Notify>,
     /// A signal that fires when the namespace catalog may have changed.
     catalog_changed: Arc<Notify>,
-    push_changed: Notify,
+    push_changes: PushChanges,
     unroutable: LogThrottle,
 }
 
@@ -129,7 +130,7 @@ pub struct Subscription {
 impl Dispatcher {
     /// Creates a dispatcher with no streams.
     pub fn new(clock: ClusterClock, metrics: DispatcherMetrics) -> Arc<Dispatcher> {
-        let (attachments, waiters, leads, users_changed, catalog_changed, push_changed, unroutable) =
+        let (attachments, waiters, leads, users_changed, catalog_changed, push_changes, unroutable) =
             Default::default();
         Arc::new(Dispatcher {
             attachments,
@@ -139,7 +140,7 @@ impl Dispatcher {
             metrics,
             users_changed,
             catalog_changed,
-            push_changed,
+            push_changes,
             unroutable,
         })
     }
@@ -182,9 +183,9 @@ impl Dispatcher {
         self.catalog_changed.clone()
     }
 
-    /// Waits until the push queues may have changed since the last call. Supports only one waiter.
-    pub async fn push_changed(&self) {
-        self.push_changed.notified().await;
+    /// Returns the changes to push queues.
+    pub fn push_changes(&self) -> &PushChanges {
+        &self.push_changes
     }
 
     /// Returns the per-queue latency metrics.
@@ -310,7 +311,7 @@ impl EffectSink for Dispatcher {
                 Effect::CloseConsumer { attachment, reason, .. } => self.close(attachment, reason),
                 Effect::UsersChanged => self.users_changed.notify_one(),
                 Effect::CatalogChanged => self.catalog_changed.notify_one(),
-                Effect::PushChanged => self.push_changed.notify_one(),
+                Effect::PushChanged { queue } => self.push_changes.record(queue),
                 Effect::Wake { queue } => {
                     if let Some(waiter) = self.waiters.lock().get(&queue) {
                         waiter.ready.notify_one();
@@ -333,7 +334,7 @@ impl EffectSink for Dispatcher {
     }
 
     fn replaced(&self) {
-        self.push_changed.notify_one();
+        self.push_changes.record_all();
         self.users_changed.notify_one();
         self.catalog_changed.notify_one();
     }

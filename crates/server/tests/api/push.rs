@@ -97,7 +97,7 @@ async fn only_the_leader_pushes_and_it_follows_the_settings() {
     assert_eq!(client.queues.update_queue(holding).await.unwrap_err().code(), Code::InvalidArgument);
 
     client.queues.update_queue(update("http://allowed/v2")).await.unwrap();
-    stopped(first).await;
+    assert!(first.stop.is_cancelled());
     let second = started(&mut tasks).await;
     assert_eq!((&*second.settings.url, &second.secrets), ("http://allowed/v2", &vec![vec![0; 24]]));
     client.queues.delete_queue(v1::DeleteQueueRequest { queue: "q".into(), ..Default::default() }).await.unwrap();

@@ -136,13 +136,10 @@ async fn a_rotation_signs_with_both_secrets_and_interrupts_no_request() {
         let push = PushSettings { secret, keep_previous_secret, ..endpoint.settings() };
         client.update_queue("hooks", pushing(push)).await.unwrap();
         drop(held.take());
-        until("the change applies", async || {
-            client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap();
-            let call = endpoint.next().await;
-            assert_eq!((&call.body[..], call.header("dwell-attempt")), ("a".as_bytes(), "1"));
-            call.is_signed_with(2) && call.is_signed_with(1) == keep_previous_secret
-        })
-        .await;
+        client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap();
+        let call = endpoint.next().await;
+        assert_eq!((&call.body[..], call.header("dwell-attempt")), ("a".as_bytes(), "1"));
+        assert!(call.is_signed_with(2) && call.is_signed_with(1) == keep_previous_secret);
     }
     until_settled(&client, "hooks", 0).await;
 }

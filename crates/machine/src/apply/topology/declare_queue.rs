@@ -53,7 +53,7 @@ fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue, credentials: C
     let row =
         QueueRecord { name, settings, owner, declared_with, version, created_at_ms, history, ..QueueRecord::default() };
     step.queues.insert(step.quotas, id, row);
-    push::update(step, id, credentials);
+    push::update(step, id, None, credentials);
     refresh(step, id);
     Ok(Reply::QueueDeclared { created: true })
 }
@@ -208,7 +208,7 @@ fn replace_settings(
     }
     let before = step.queues[id].settings().clone();
     step.queues.update_settings(id, settings);
-    push::update(step, id, credentials);
+    push::update(step, id, before.push.as_deref(), credentials);
     policy::apply_to_queue(step, id);
     throttle::on_settings_changed(step, id, &before);
     throttle::rescan_groups(step, id)?;

@@ -1,7 +1,7 @@
 //! Maintains the owner and the signing secrets of push queues.
 
 use crate::apply::step::Step;
-use crate::command::{PushSecret, QueueSettings};
+use crate::command::{PushSecret, PushSettings, QueueSettings};
 use crate::reply::Effect;
 use crate::store::Store;
 
@@ -20,8 +20,8 @@ impl Credentials {
     }
 }
 
-/// Updates a queue's credentials after its settings have been stored.
-pub fn update(step: &mut Step<'_, impl Store>, id: u64, change: Credentials) {
+/// Updates a queue's credentials after its settings have replaced `before`.
+pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSettings>, change: Credentials) {
     let queue = &step.queues[id];
     let Some(settings) = &queue.own_settings().push else { return remove(step, id) };
     let mut record = queue.push_record().cloned().unwrap_or_default();
@@ -33,14 +33,16 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, change: Credentials) {
         record.secrets.insert(0, secret);
     }
     record.secrets.truncate(if settings.keep_previous_secret { 2 } else { 1 });
-    step.queues.set_push_record(step.quotas, id, Some(record));
-    step.emit(Effect::PushChanged);
+    if before != Some(&**settings) || queue.push_record() != Some(&record) {
+        step.queues.set_push_record(step.quotas, id, Some(record));
+        step.emit(Effect::PushChanged { queue: id });
+    }
 }
 
 /// Deletes a queue's credentials, if it has any.
 pub fn remove(step: &mut Step<'_, impl Store>, id: u64) {
     if step.queues[id].push_record().is_some() {
         step.queues.set_push_record(step.quotas, id, None);
-        step.emit(Effect::PushChanged);
+        step.emit(Effect::PushChanged { queue: id });
     }
 }
