@@ -147,6 +147,15 @@ impl Client {
         Client { core: Arc::new(self.core.on_behalf_of(address)), ..self.clone() }
     }
 
+    /// Returns a client that uses the same connections, and treats a queue as missing unless it has this
+    /// [ID](v1::Queue::id). A late call or a reconnecting consumer then cannot reach a new queue with the same name.
+    ///
+    /// This affects the consume, receive, bind, unbind, recall, reschedule, expire and redrive methods, and the
+    /// deletion of queues.
+    pub fn pinned_to_queue(&self, queue_id: u64) -> Client {
+        Client { core: Arc::new(self.core.pinned_to_queue(queue_id)), ..self.clone() }
+    }
+
     /// Returns a clone of this client whose stale reads return what an incomplete replica has, instead of failing with
     /// [`Error::Incomplete`]. Check `reads` afterward to learn whether that happened.
     pub fn allow_incomplete(&self, reads: &IncompleteReads) -> Client {
@@ -347,12 +356,8 @@ impl Client {
     ///
     /// - [`Error::NotFound`] if the queue does not exist.
     /// - [`Error::AlreadyExists`] if the queue already has an owner.
-    pub async fn own_queue(
-        &self,
-        queue: impl Into<String>,
-        session_timeout: Duration,
-    ) -> Result<QueueOwnership, Error> {
-        QueueOwnership::start(self.core.clone(), self.streams.clone(), queue.into(), session_timeout).await
+    pub async fn own_queue(&self, queue: &v1::Queue, session_timeout: Duration) -> Result<QueueOwnership, Error> {
+        QueueOwnership::start(&self.core, self.streams.clone(), queue, session_timeout).await
     }
 
     /// Leases up to `messages_max` (1 to 1000) ready messages.

@@ -90,7 +90,6 @@ impl Consumer {
             priority: options.priority,
             exclusive: options.exclusive,
             exclusive_owner: options.exclusive_owner,
-            exclusive_owner_id: options.exclusive_owner_id.unwrap_or_default(),
             cancelled: false,
             supports_demand: !options.always_prefetch,
             reconnect_forever: options.reconnect_forever,
@@ -123,6 +122,11 @@ impl Consumer {
     /// Returns `true` if the consumer will receive no more deliveries.
     pub(crate) fn has_ended(&self) -> bool {
         self.state.has_ended()
+    }
+
+    /// Returns `true` if the queue was deleted while the consumer was attached.
+    pub(crate) fn saw_deletion(&self) -> bool {
+        self.state.saw_deletion()
     }
 
     /// Waits for the next delivery. Returns `None` once the consumer has terminated.

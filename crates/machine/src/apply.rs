@@ -21,8 +21,8 @@ pub(crate) mod admin;
 pub(crate) mod tick;
 mod pause;
 
-use crate::command::{Command, Stamp};
-use crate::reply::Applied;
+use crate::command::{Command, Pinned, Stamp};
+use crate::reply::{Applied, Refusal};
 use crate::state::State;
 use crate::store::{Store, StoreResult};
 use actor::Actor;
@@ -60,8 +60,22 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
     Ok(step.applied)
 }
 
+fn handle_pinned(step: &mut Step<'_, impl Store>, pinned: Pinned) -> ApplyResult {
+    let mut command = pinned.command.ok_or(Refusal::NothingToDo)?;
+    let queue = command.pinnable_queue().ok_or(Refusal::NothingToDo)?;
+    if step.queues.find(queue).is_some_and(|found| found.id == pinned.queue_id) {
+        return handle(step, command);
+    }
+    let refusal = Refusal::QueueNotFound { queue: queue.to_owned() };
+    // As for a missing queue, the refusal uses up the sequence number, and a retry gets its original reply.
+    publish::idempotence::once(step, command.producer_mut().cloned(), targeted::is_publish_reply, |_| {
+        Err(refusal.into())
+    })
+}
+
 fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
     match command {
+        Command::Pinned(pinned) => handle_pinned(step, *pinned),
         Command::Publish(command) => publish::publish(step, command),
         Command::Transact(command) => publish::transact(step, command),
         Command::DeleteProducer(command) => publish::idempotence::delete_producer(step, &command.producer_id),

@@ -46,6 +46,8 @@ pub mod metadata {
     /// The request header on `Consume` and `Receive` that limits the message size, in bytes. If a message is larger,
     /// the client receives the delivery without the message content.
     pub const MESSAGE_BYTES_MAX: &str = "dwell-message-bytes-max";
+    /// The request header that pins a call to one queue. See [`crate::v1::Queue::id`].
+    pub const QUEUE_ID: &str = "dwell-queue-id";
     /// The header that carries the authenticated user's name when a request is forwarded. It is accepted only from
     /// other nodes.
     pub const CALLER: &str = "dwell-caller";

@@ -57,15 +57,14 @@ impl Channel {
         if self.consumers.has(&tag) {
             return Err(Failure::new(Code::NotAllowed, format!("attempt to reuse consumer tag '{tag}'")));
         }
-        let (queue, exclusive_owner_id) = if queue == DIRECT_REPLY_TO {
-            (Queue { name: self.open_replies(&tag, no_ack).await?, ..Queue::default() }, None)
+        let (queue, client) = if queue == DIRECT_REPLY_TO {
+            (Queue { name: self.open_replies(&tag, no_ack).await?, ..Queue::default() }, self.context.client())
         } else {
-            let queue = self.consumable_queue(queue).await?;
+            let (queue, client) = self.consumable_queue(queue).await?;
             if exclusive && queue.settings.as_ref().is_some_and(|settings| settings.single_active_consumer) {
                 return Err(in_exclusive_use(&queue.name));
             }
-            let exclusive_owner_id = self.context.exclusive.exclusive_owner_id(&queue).await;
-            (queue, exclusive_owner_id)
+            (queue, client)
         };
         let source = Arc::new(SourceQueue::new(&queue, arguments));
         let (queue, window) = (queue.name, self.credit_window(&source, no_ack));
@@ -80,11 +79,10 @@ impl Channel {
             // Report a long outage to the AMQP client, which may be able to reach another node.
             .reconnect_forever(false)
             .session_timeout(SESSION_TIMEOUT)
-            .exclusive_owner_id(exclusive_owner_id)
             .memory(self.context.flow())
             .exclusive(exclusive)
             .priority(arguments.priority);
-        let consumer = match self.context.client().consume(&queue, options).await {
+        let consumer = match client.consume(&queue, options).await {
             Ok(consumer) => consumer,
             Err(Error::FailedPrecondition(_)) => return Err(in_exclusive_use(&queue)),
             Err(error) => return Err(queue_error(&queue, error)),
@@ -105,11 +103,6 @@ impl Channel {
             .flatten();
         let is_paused = self.is_prefetch_full() || !no_ack && self.unacked_memory.is_exhausted();
         CreditWindow::new(prefetch, if is_paused { 0 } else { channel_limit }, burst)
-    }
-
-    /// Looks up a queue that this connection may consume from.
-    async fn consumable_queue(&mut self, queue: String) -> Result<Queue, Failure> {
-        self.require_queue(self.resolve_consumable_name(queue)?).await
     }
 
     /// Creates this channel's direct reply-to queue. Any client on any node can publish to the queue.
@@ -134,10 +127,10 @@ impl Channel {
                 self.unacked.count()
             )));
         }
-        let queue = self.consumable_queue(queue).await?;
+        let (queue, client) = self.consumable_queue(queue).await?;
         let source = Arc::new(SourceQueue::new(&queue, ConsumerArguments::default()));
         let Queue { name: queue, counts, .. } = queue;
-        let received = match self.context.client().receive(&queue, 1, Duration::ZERO).await {
+        let received = match client.receive(&queue, 1, Duration::ZERO).await {
             Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason.message)),
             received => received.map_err(|error| queue_error(&queue, error))?,
         };

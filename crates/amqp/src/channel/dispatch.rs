@@ -91,12 +91,12 @@ impl Channel {
                 answered(no_wait, self.declare_queue(queue, flags, &arguments).await?)
             }
             Method::BindQueue { queue, exchange, routing_key, no_wait, arguments } => {
-                let binding = self.queue_binding(queue, exchange, routing_key).await?;
+                let binding = self.queue_binding(queue, exchange, routing_key)?;
                 self.bind(binding, &arguments).await?;
                 answered(no_wait, Reply::QueueBound)
             }
             Method::UnbindQueue { queue, exchange, routing_key, arguments } => {
-                let binding = self.queue_binding(queue, exchange, routing_key).await?;
+                let binding = self.queue_binding(queue, exchange, routing_key)?;
                 self.unbind(binding, &arguments).await?;
                 Some(Reply::QueueUnbound)
             }

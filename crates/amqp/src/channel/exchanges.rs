@@ -1,6 +1,6 @@
 //! Handlers for the AMQP methods that manage exchanges and bindings.
 
-use dwell_client::{Binding, Destination, Error, Exchange, ExchangeKind};
+use dwell_client::{Binding, Client, Destination, Error, Exchange, ExchangeKind};
 
 use super::queues::{DIRECT_REPLY_TO, RESERVED_PREFIX, queue_error, strip_newlines};
 use super::state::Channel;
@@ -115,8 +115,8 @@ impl Channel {
 
     /// Builds a binding from an exchange to a queue. If `queue` and `routing_key` are both empty, both default to the
     /// name of the last declared queue.
-    pub(super) async fn queue_binding(
-        &mut self,
+    pub(super) fn queue_binding(
+        &self,
         queue: String,
         exchange: String,
         routing_key: String,
@@ -130,12 +130,20 @@ impl Channel {
                 "",
             ));
         }
-        self.find_queue(&queue).await?;
         let routing_key = if uses_default_key { queue.clone() } else { routing_key };
         Ok(Binding::to_queue(exchange, queue).routing_key(routing_key))
     }
 
+    /// Checks that this connection may use a binding's destination, and returns the client that reaches it.
+    async fn client_for(&mut self, binding: &Binding) -> Result<Client, Failure> {
+        match &binding.destination {
+            Destination::Queue(queue) => Ok(self.find_queue(queue).await?.1),
+            Destination::ToExchange(_) => Ok(self.context.client()),
+        }
+    }
+
     pub(super) async fn bind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
+        let client = self.client_for(&binding).await?;
         let plain = normalize(binding, arguments)?;
         self.require_exchange(&plain.exchange).await?;
         if let Destination::ToExchange(destination) = &plain.destination {
@@ -150,7 +158,7 @@ impl Channel {
             },
         };
         let destination = binding.destination.clone();
-        match (self.context.client().bind(binding).await, destination) {
+        match (client.bind(binding).await, destination) {
             (Ok(_), _) => Ok(()),
             (Err(error), Destination::Queue(queue)) => Err(queue_error(&queue, error)),
             (Err(error), Destination::ToExchange(_)) => Err(error.into()),
@@ -158,9 +166,10 @@ impl Channel {
     }
 
     pub(super) async fn unbind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
+        let client = self.client_for(&binding).await?;
         let plain = normalize(binding, arguments)?;
         let binding = binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments).unwrap_or(plain);
-        match self.context.client().unbind(binding).await {
+        match client.unbind(binding).await {
             Ok(_) | Err(Error::NotFound(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -1,13 +1,14 @@
 //! Exclusive queues. The cluster deletes them when their connection closes or this process dies.
 //!
-//! Exclusivity is not a security boundary. It is enforced by the gateways, which check whether a queue has an owner
-//! before using it.
+//! Exclusivity is not a security boundary. A gateway looks up a queue, decides whether the connection may use it, and
+//! pins the operation to the queue's ID. A queue never changes owners, so the decision holds however late the operation
+//! is applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_client::{Client, Error, ExclusiveOwner, Queue, QueueOwnership};
+use dwell_client::{Client, Error, Queue, QueueOwnership};
 use futures::future::join_all;
 use tokio::sync::Mutex;
 
@@ -19,6 +20,8 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub struct ExclusiveQueues {
     client: Client,
+    /// A queue that was lost during an outage keeps its entry until the client declares the name again, because the
+    /// client still means that queue.
     queues: Arc<Mutex<BTreeMap<String, QueueOwnership>>>,
 }
 
@@ -28,45 +31,41 @@ impl ExclusiveQueues {
         ExclusiveQueues { client, queues: Arc::default() }
     }
 
-    /// Returns true if another connection owns the queue.
-    pub async fn is_locked(&self, queue: &Queue) -> bool {
-        queue.exclusive_owner() != ExclusiveOwner::Unspecified
-            && self.queues.lock().await.get(&queue.name).is_none_or(QueueOwnership::has_ended)
+    /// Returns true if this connection owns the queue.
+    pub async fn owns(&self, queue: &Queue) -> bool {
+        self.queues
+            .lock()
+            .await
+            .get(&queue.name)
+            .is_some_and(|owned| owned.queue_id() == queue.id && !owned.has_ended())
     }
 
-    /// Returns the queue's exclusive owner ID if this connection owns the queue.
-    pub async fn exclusive_owner_id(&self, queue: &Queue) -> Option<String> {
-        if queue.exclusive_owner() == ExclusiveOwner::Unspecified {
-            return None;
-        }
-        self.queues.lock().await.get(&queue.name).map(|exclusive_owner| exclusive_owner.id().to_owned())
+    /// Returns the ID of the exclusive queue that this connection means by a name, even if that queue has expired.
+    pub async fn id_of(&self, queue: &str) -> Option<u64> {
+        self.queues.lock().await.get(queue).filter(|owned| !owned.saw_deletion()).map(QueueOwnership::queue_id)
     }
 
-    /// Takes exclusive ownership of a declared queue. `existing` is `None` if the queue was just created.
+    /// Takes exclusive ownership of a declared queue.
     ///
-    /// Fails with [`Error::AlreadyExists`] if the queue has another owner, or with [`Error::NotFound`] if it does not
-    /// exist.
-    pub async fn acquire(&self, queue: &str, existing: Option<&Queue>) -> Result<(), Error> {
+    /// Fails with [`Error::AlreadyExists`] if the queue has another owner, or with [`Error::NotFound`] if it has been
+    /// deleted.
+    pub async fn acquire(&self, queue: &Queue) -> Result<(), Error> {
         // Hold the lock throughout, because another channel may declare the same queue concurrently.
         let mut queues = self.queues.lock().await;
-        queues.retain(|_, exclusive_owner| !exclusive_owner.has_ended());
-        let had_exclusive_owner =
-            existing.is_some_and(|existing| existing.exclusive_owner() != ExclusiveOwner::Unspecified);
-        if had_exclusive_owner && queues.contains_key(queue) {
-            return Ok(());
+        queues.retain(|_, owned| !owned.saw_deletion());
+        if queues.get(&queue.name).is_none_or(|owned| owned.queue_id() != queue.id || owned.has_ended()) {
+            let owned = self.client.own_queue(queue, SESSION_TIMEOUT).await?;
+            queues.insert(queue.name.clone(), owned);
         }
-        let exclusive_owner = match self.client.own_queue(queue, SESSION_TIMEOUT).await {
-            Ok(exclusive_owner) => exclusive_owner,
-            Err(Error::AlreadyExists(_)) if queues.contains_key(queue) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        queues.insert(queue.to_owned(), exclusive_owner);
         Ok(())
     }
 
-    /// Stops tracking a queue that has been deleted.
-    pub async fn forget(&self, queue: &str) {
-        self.queues.lock().await.remove(queue);
+    /// Stops tracking a queue that has been deleted, unless another channel has already declared its successor.
+    pub async fn forget(&self, queue: &str, queue_id: u64) {
+        let mut queues = self.queues.lock().await;
+        if queues.get(queue).is_some_and(|owned| owned.queue_id() == queue_id) {
+            queues.remove(queue);
+        }
     }
 
     /// Deletes all of the connection's exclusive queues.

@@ -1,6 +1,6 @@
 //! Runs a channel's [recalls and reschedules](crate::mutation), and sends their replies.
 
-use dwell_client::{Error, Transaction};
+use dwell_client::{Client, Error, Transaction};
 
 use super::state::Channel;
 use super::transaction::{PendingMutation, mutation_not_alone};
@@ -23,9 +23,9 @@ impl Channel {
     /// Runs a request, replies to it and confirms it. The channel's earlier publishes must have been confirmed.
     pub(super) async fn run_mutation(&mut self, mutation: PendingMutation) -> Result<(), Failure> {
         let PendingMutation { operation, queue, properties } = mutation;
-        let (client, headers) = (self.context.client(), properties.headers.unwrap_or_default());
+        let headers = properties.headers.unwrap_or_default();
         let outcome = match self.check_mutation(operation, queue, &headers).await {
-            Ok(request) => request.run(&client).await,
+            Ok((request, client)) => request.run(&client).await,
             Err(failure) => Outcome::Failed(failure),
         };
         self.context.metrics.mutated(&outcome.name());
@@ -60,11 +60,11 @@ impl Channel {
         operation: Operation,
         queue: String,
         headers: &Table,
-    ) -> Result<Request, Failure> {
+    ) -> Result<(Request, Client), Failure> {
         let request = Request::parse(operation, &queue, headers)?;
         let queue = self.resolve_consumable_name(queue)?;
-        self.find_queue(&queue).await?;
-        Ok(request)
+        let (_, client) = self.find_queue(&queue).await?;
+        Ok((request, client))
     }
 
     async fn send_reply(&mut self, reply_to: String, reply: Content) -> Result<(), Failure> {

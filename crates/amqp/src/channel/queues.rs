@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dwell_api::reserved_names::reply_queue;
-use dwell_client::{Error, ExclusiveOwner, Filter, MessageState, Queue, QueueSettings, Selection};
+use dwell_client::{Client, Error, ExclusiveOwner, Filter, MessageState, Queue, QueueSettings, Selection};
 use tokio::time::{Instant, sleep};
 
 use super::exclusive_queues;
@@ -33,9 +33,7 @@ impl Channel {
         }
         let (queue, client) = (self.resolve_queue_name(queue)?, &self.context.client());
         let existing = client.renew_queue(&queue).await.map_err(|error| queue_error(&queue, error))?;
-        if self.context.exclusive.is_locked(&existing).await {
-            return Err(locked(&queue));
-        }
+        let existing = self.check_access(existing).await?.ok_or_else(|| not_found(&queue))?;
         Ok(self.declared(existing))
     }
 
@@ -84,35 +82,39 @@ impl Channel {
         settings: &QueueSettings,
         signature: &str,
     ) -> Result<Option<Queue>, Failure> {
+        let previous_id = self.context.exclusive.id_of(queue).await;
         let declared = self.context.client().declare_queue(queue, settings.clone().declared_with(signature)).await;
         let existing = match &declared {
-            Ok(declared) if declared.created => None,
+            Ok(declared) if declared.created && !exclusive => named(queue),
             Ok(_) | Err(Error::AlreadyExists(_)) => match self.describe(queue).await? {
                 None => return Ok(None),
-                existing => existing,
+                Some(existing) => existing,
             },
             Err(error) => return Err(error.clone().into()),
         };
-        if let Some(existing) = &existing {
-            if self.context.exclusive.is_locked(existing).await {
-                return if existing.exclusive_owner() == ExclusiveOwner::Detached {
-                    Ok(None)
-                } else {
-                    Err(locked(queue))
-                };
-            }
-            if let Err(error) = declared {
-                return Err(equivalence::queue_mismatch(existing, signature, settings).unwrap_or_else(|| error.into()));
-            }
+        let is_own = self.context.exclusive.owns(&existing).await;
+        match existing.exclusive_owner() {
+            ExclusiveOwner::Detached if !is_own => return Ok(None),
+            ExclusiveOwner::Attached if !is_own => return Err(locked(queue)),
+            _ => {}
+        }
+        if let Err(error) = declared {
+            return Err(equivalence::queue_mismatch(&existing, signature, settings).unwrap_or_else(|| error.into()));
+        }
+        // The queue may have been replaced since the declaration, and a shared queue must never get an owner.
+        if equivalence::is_exclusive(&existing) != exclusive {
+            return Err(locked(queue));
         }
         if exclusive {
-            match self.context.exclusive.acquire(queue, existing.as_ref()).await {
+            match self.context.exclusive.acquire(&existing).await {
                 Err(Error::AlreadyExists(_)) => return Err(locked(queue)),
                 Err(Error::NotFound(_)) => return Ok(None),
                 kept => kept?,
             }
+        } else if let Some(previous_id) = previous_id {
+            self.context.exclusive.forget(queue, previous_id).await;
         }
-        Ok(Some(existing.unwrap_or_else(|| named(queue))))
+        Ok(Some(existing))
     }
 
     fn declared(&mut self, queue: Queue) -> Reply {
@@ -140,23 +142,39 @@ impl Channel {
         }
     }
 
-    /// Looks up a queue. Fails with `RESOURCE_LOCKED` if it is exclusive to another connection.
-    pub(super) async fn find_queue(&mut self, queue: &str) -> Result<Option<Queue>, Failure> {
-        match self.describe(queue).await? {
-            Some(existing) if self.context.exclusive.is_locked(&existing).await => Err(locked(queue)),
-            existing => Ok(existing),
+    /// Fails with `RESOURCE_LOCKED` if the queue is exclusive to another connection. Returns `None` if it has only
+    /// reused the name of an exclusive queue that this connection has lost.
+    async fn check_access(&mut self, queue: Queue) -> Result<Option<Queue>, Failure> {
+        let exclusive = &self.context.exclusive;
+        if equivalence::is_exclusive(&queue) && !exclusive.owns(&queue).await {
+            return Err(locked(&queue.name));
         }
+        let is_meant = exclusive.id_of(&queue.name).await.is_none_or(|id| id == queue.id);
+        Ok(is_meant.then_some(queue))
     }
 
-    /// Like [`Self::find_queue`], but fails with `NOT_FOUND` if the queue does not exist.
-    pub(super) async fn require_queue(&mut self, queue: String) -> Result<Queue, Failure> {
-        self.find_queue(&queue).await?.ok_or_else(|| not_found(&queue))
+    /// Looks up a queue that this connection may use. Operations on it must use the returned client, which reaches only
+    /// that queue, or no queue if there is none.
+    pub(super) async fn find_queue(&mut self, queue: &str) -> Result<(Option<Queue>, Client), Failure> {
+        let found = match self.describe(queue).await? {
+            Some(existing) => self.check_access(existing).await?,
+            None => None,
+        };
+        let client = self.context.client().pinned_to_queue(found.as_ref().map_or(0, |queue| queue.id));
+        Ok((found, client))
+    }
+
+    /// Like [`Self::find_queue`], but fails if the queue does not exist or is reserved for direct replies.
+    pub(super) async fn consumable_queue(&mut self, queue: String) -> Result<(Queue, Client), Failure> {
+        let queue = self.resolve_consumable_name(queue)?;
+        let (found, client) = self.find_queue(&queue).await?;
+        Ok((found.ok_or_else(|| not_found(&queue))?, client))
     }
 
     pub(super) async fn purge(&mut self, queue: String) -> Result<Reply, Failure> {
-        let queue = self.require_queue(self.resolve_consumable_name(queue)?).await?.name;
+        let (Queue { name: queue, .. }, client) = self.consumable_queue(queue).await?;
         let ready = Selection::matching(&queue, Filter::new().state(MessageState::Ready));
-        let purging = self.context.client().recall_matching(ready).await;
+        let purging = client.recall_matching(ready).await;
         let purged = purging.map_err(|error| queue_error(&queue, error))?.finish().await?;
         Ok(Reply::QueuePurged { messages: u32::try_from(purged.mutated).unwrap_or(u32::MAX) })
     }
@@ -169,18 +187,18 @@ impl Channel {
     ) -> Result<Reply, Failure> {
         let queue = self.resolve_consumable_name(queue)?;
         // Deleting a missing queue succeeds, but only with the permission to delete it.
-        let existing = self.find_queue(&queue).await?.unwrap_or_else(|| named(&queue));
+        let (existing, client) = self.find_queue(&queue).await?;
+        let existing = existing.unwrap_or_else(|| named(&queue));
         if existing.is_holding_queue {
             let rest = " holds an exchange's delayed messages; delete the exchange instead";
             return Err(Failure::about(Code::AccessRefused, &format!("queue '{queue}'"), rest));
         }
-        let client = &self.context.client();
         let deleted = match if_empty {
             true => client.delete_queue_if_no_backlog(&queue, if_unused).await,
             false => client.delete_queue(&queue, false, if_unused).await,
         };
         match deleted {
-            Ok(_) | Err(Error::NotFound(_)) => self.context.exclusive.forget(&queue).await,
+            Ok(_) | Err(Error::NotFound(_)) => self.context.exclusive.forget(&queue, existing.id).await,
             Err(Error::FailedPrecondition(_)) => {
                 let is_in_use = if_unused && (existing.consumers > 0 || !if_empty);
                 let rest = if is_in_use { " in use" } else { " not empty" };

@@ -14,8 +14,8 @@ const SHORT_TTL_MS: i64 = 1000;
 #[derive(Debug)]
 pub struct SourceQueue {
     pub name: String,
-    /// The creation time, which distinguishes the queue from a later one with the same name.
-    pub created_at_ms: i64,
+    /// The ID, which distinguishes the queue from a later one with the same name.
+    pub id: u64,
     pub retry: DelayedRetry,
     /// The time after which an unacknowledged delivery closes the channel.
     pub timeout: Option<Duration>,
@@ -35,7 +35,7 @@ impl SourceQueue {
             .then(|| Duration::from_millis(settings.work_timeout_ms.unsigned_abs()));
         SourceQueue {
             name: queue.name.clone(),
-            created_at_ms: queue.created_at_ms,
+            id: queue.id,
             retry: DelayedRetry::of(queue),
             timeout: queue_timeout.into_iter().chain(consumer.timeout).min(),
             snooze: consumer.snooze,
@@ -60,7 +60,7 @@ impl SourceQueue {
     /// Returns true if the queue has been deleted, even if its name has been reused.
     pub async fn is_deleted(&self, client: &Client) -> Result<bool, Error> {
         match client.describe_queue(self.name.as_str()).await {
-            Ok(queue) => Ok(queue.created_at_ms != self.created_at_ms),
+            Ok(queue) => Ok(queue.id != self.id),
             Err(error @ Error::NotFound(_)) if !error.is_namespace_not_found() => Ok(true),
             Err(error) => Err(error),
         }

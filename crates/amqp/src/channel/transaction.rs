@@ -161,10 +161,10 @@ pub(super) async fn commit_atomically(
             result => return result,
         };
         let before = acks.len();
-        let sources: BTreeMap<_, _> = acks.iter().map(|held| (queue_key(held), held.source.clone())).collect();
+        let sources: BTreeMap<_, _> = acks.iter().map(|held| (held.source.id, held.source.clone())).collect();
         for (key, source) in sources {
             if source.is_deleted(client).await? {
-                acks.retain(|held| queue_key(held) != key);
+                acks.retain(|held| held.source.id != key);
             }
         }
         if acks.len() == before {
@@ -172,8 +172,4 @@ pub(super) async fn commit_atomically(
         }
     }
     Ok(Vec::new())
-}
-
-fn queue_key(held: &UnackedDelivery) -> (String, i64) {
-    (held.source.name.clone(), held.source.created_at_ms)
 }

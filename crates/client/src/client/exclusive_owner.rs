@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_proto::v1::Queue;
+
 use crate::config::options::ConsumeOptions;
 use crate::connection::retry::Core;
 use crate::consumer::{Consumer, SharedStreams};
@@ -14,23 +16,33 @@ use crate::types::error::Error;
 /// and generates no traffic. If this handle is dropped or the client process dies, the queue and its messages are
 /// deleted after the session timeout.
 #[derive(Debug)]
-pub struct QueueOwnership(Consumer);
+pub struct QueueOwnership {
+    session: Consumer,
+    queue_id: u64,
+}
 
 impl QueueOwnership {
     pub(crate) async fn start(
-        core: Arc<Core>,
+        core: &Core,
         streams: Arc<SharedStreams>,
-        queue: String,
+        queue: &Queue,
         session_timeout: Duration,
     ) -> Result<QueueOwnership, Error> {
         let options = ConsumeOptions { exclusive_owner: true, credit: 0, session_timeout, ..ConsumeOptions::default() };
         let options = options.always_prefetch(true).reconnect_forever(false);
-        Consumer::start(core, streams, queue, options).await.map(QueueOwnership)
+        let core = Arc::new(core.pinned_to_queue(queue.id));
+        let session = Consumer::start(core, streams, queue.name.clone(), options).await?;
+        Ok(QueueOwnership { session, queue_id: queue.id })
     }
 
-    /// Returns the owner ID. Pass it to [`ConsumeOptions::exclusive_owner_id`] to tie a consumer to this queue.
-    pub fn id(&self) -> &str {
-        self.0.consumer_id()
+    /// Returns the ID of the queue.
+    pub fn queue_id(&self) -> u64 {
+        self.queue_id
+    }
+
+    /// Returns `true` if the queue was deleted while its owner was connected, and therefore not by a session timeout.
+    pub fn saw_deletion(&self) -> bool {
+        self.session.saw_deletion()
     }
 
     /// Returns `true` if this client no longer owns the queue.
@@ -39,7 +51,7 @@ impl QueueOwnership {
     /// server deletes the queue when its owner stays disconnected for longer than the session timeout. Ownership does
     /// not carry over to a new queue with the same name.
     pub fn has_ended(&self) -> bool {
-        self.0.has_ended()
+        self.session.has_ended()
     }
 
     /// Deletes the queue and its messages.
@@ -48,6 +60,6 @@ impl QueueOwnership {
     ///
     /// Returns the same errors as [`Consumer::close`].
     pub async fn close(self) -> Result<(), Error> {
-        self.0.close().await
+        self.session.close().await
     }
 }

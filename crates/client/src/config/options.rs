@@ -240,11 +240,6 @@ pub struct ConsumeOptions {
     pub exclusive: bool,
     /// Whether this session holds a [`QueueOwnership`](crate::QueueOwnership) instead of consuming messages.
     pub(crate) exclusive_owner: bool,
-    /// The [ID of the queue's exclusive owner](crate::QueueOwnership::id). Defaults to `None`.
-    ///
-    /// If set, the consumer is tied to that owner's queue. It fails with [`Error::NotFound`](crate::Error::NotFound) if
-    /// it reconnects and finds a different queue with the same name.
-    pub exclusive_owner_id: Option<String>,
     /// The memory budget for buffered deliveries. Messages that exceed the budget are delivered with their content
     /// [omitted](crate::Delivery::omitted_bytes). By default, only the credit (prefetch count) limits the buffer.
     pub memory: Option<Flow>,
@@ -268,7 +263,6 @@ impl Default for ConsumeOptions {
             priority: 0,
             exclusive: false,
             exclusive_owner: false,
-            exclusive_owner_id: None,
             memory: None,
             always_prefetch: false,
             reconnect_forever: true,
@@ -316,12 +310,6 @@ impl ConsumeOptions {
     /// Sets [`ConsumeOptions::exclusive`].
     pub fn exclusive(mut self, exclusive: bool) -> ConsumeOptions {
         self.exclusive = exclusive;
-        self
-    }
-
-    /// Sets [`ConsumeOptions::exclusive_owner_id`].
-    pub fn exclusive_owner_id(mut self, exclusive_owner_id: Option<String>) -> ConsumeOptions {
-        self.exclusive_owner_id = exclusive_owner_id;
         self
     }
 

@@ -29,7 +29,7 @@ const LEADER_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const LEADER_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// The state that all handles and tasks of a client share: options, known nodes and connections.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Core {
     pub(crate) options: ClientOptions,
     pub(crate) scope: Scope,
@@ -38,6 +38,8 @@ pub(crate) struct Core {
     dialer: Dialer,
     /// The address of the gateway's client for which calls are made.
     pub(crate) forwarded_for: Option<SocketAddr>,
+    /// The ID of the queue to which calls are pinned.
+    pub(crate) queue_id: Option<u64>,
 }
 
 /// The retry policy of a call.
@@ -121,15 +123,25 @@ impl Core {
         let directory = Arc::new(Directory::new(addresses, options.follow_leader));
         let connections = Arc::new(connections);
         let dialer = Dialer::new(directory.clone(), connections.clone(), options.connect_timeout);
-        Core { scope: Scope::new(&options.namespace), options, directory, connections, dialer, forwarded_for: None }
+        Core {
+            scope: Scope::new(&options.namespace),
+            options,
+            directory,
+            connections,
+            dialer,
+            forwarded_for: None,
+            queue_id: None,
+        }
     }
 
     /// Returns a core that uses the same connections, and names `address` as the origin of its calls.
     pub(crate) fn on_behalf_of(&self, address: SocketAddr) -> Core {
-        let (options, directory, connections) =
-            (self.options.clone(), self.directory.clone(), self.connections.clone());
-        let (scope, dialer) = (self.scope.clone(), self.dialer.clone());
-        Core { options, scope, directory, connections, dialer, forwarded_for: Some(address) }
+        Core { forwarded_for: Some(address), ..self.clone() }
+    }
+
+    /// Returns a core that uses the same connections, and pins its calls to a queue.
+    pub(crate) fn pinned_to_queue(&self, queue_id: u64) -> Core {
+        Core { queue_id: Some(queue_id), ..self.clone() }
     }
 
     /// Sends `request`, retrying until it succeeds, fails permanently or reaches the retry deadline.
@@ -174,6 +186,9 @@ impl Core {
     ) -> Attempt<O::Response> {
         if let Some(value) = self.forwarded_for.and_then(|address| address.to_string().parse().ok()) {
             request.metadata_mut().insert(metadata::FORWARDED_FOR, value);
+        }
+        if let Some(queue_id) = self.queue_id {
+            request.metadata_mut().insert(metadata::QUEUE_ID, queue_id.into());
         }
         let connection = match self.dialer.connect().await {
             Ok(connection) => connection,

@@ -45,8 +45,6 @@ pub(super) struct Attachment {
     pub(super) priority: i32,
     pub(super) exclusive: bool,
     pub(super) exclusive_owner: bool,
-    /// The expected ID of the queue's exclusive owner. If empty, the server does not check the owner.
-    pub(super) exclusive_owner_id: String,
     pub(super) cancelled: bool,
     pub(super) supports_demand: bool,
     pub(super) reconnect_forever: bool,
@@ -148,7 +146,12 @@ impl Driver {
             self.state.suspend();
             match end {
                 End::Closed => return Ok(()),
-                End::Final(error) => return Err(error),
+                End::Final(error) => {
+                    if error.reason() == Some(v1::ErrorReason::QueueNotFound) {
+                        self.state.record_deletion();
+                    }
+                    return Err(error);
+                }
                 End::Moved => {}
                 End::Broken(reason) => {
                     tracing::debug!(reason, consumer = self.attachment.consumer_id, "reattaching consumer");
@@ -231,7 +234,7 @@ impl Driver {
             priority: self.attachment.priority,
             exclusive: self.attachment.exclusive,
             exclusive_owner: self.attachment.exclusive_owner,
-            exclusive_owner_id: self.attachment.exclusive_owner_id.clone(),
+            queue_id: self.core.queue_id,
             cancelled: self.attachment.cancelled,
             supports_demand: self.attachment.supports_demand,
             reconnecting: self.attached.is_none(),
@@ -244,11 +247,6 @@ impl Driver {
             Some(_) => return Err(Status::internal("expected `attached` as the first response from the server")),
             None => return Err(Status::unavailable("the server closed the consumer stream")),
         };
-        if self.attachment.exclusive_owner {
-            // Have the server verify on every reconnect that this session still owns the queue. Otherwise the session
-            // could take over, and later delete, a new queue with the same name.
-            self.attachment.exclusive_owner_id.clone_from(&self.attachment.consumer_id);
-        }
         self.is_over_quota = false;
         self.credit_changed = self.attachment.credit != credit && !self.attachment.exclusive_owner;
         self.state.lost(&attached.lost);

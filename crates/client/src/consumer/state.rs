@@ -77,6 +77,7 @@ struct State {
     /// The lease token of the latest delivery passed to the application.
     started: u64,
     ended: bool,
+    saw_deletion: bool,
     end: Option<Error>,
 }
 
@@ -261,6 +262,15 @@ impl ConsumerState {
     /// Returns `true` once [`ConsumerState::end`] has been called.
     pub(super) fn has_ended(&self) -> bool {
         self.state.lock().ended
+    }
+
+    /// Records that the queue was deleted while the consumer was attached.
+    pub(super) fn record_deletion(&self) {
+        self.state.lock().saw_deletion = true;
+    }
+
+    pub(super) fn saw_deletion(&self) -> bool {
+        self.state.lock().saw_deletion
     }
 
     /// Removes and returns the error that terminated the consumer, if any.

@@ -53,7 +53,7 @@ impl Queues {
     /// Enqueues a command, waiting for capacity. If the queue is closed, the command is dropped and the caller waiting
     /// for its reply gets an error.
     pub(super) async fn send(&self, key: FairnessKey, pending: Pending) {
-        match pending.command {
+        match pending.command.unpinned() {
             Command::Attach(_)
             | Command::Detach(_)
             | Command::SetCredit(_)

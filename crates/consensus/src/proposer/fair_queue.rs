@@ -262,7 +262,7 @@ impl Peak {
 
 impl Work {
     fn of(command: &Command) -> Work {
-        match command {
+        match command.unpinned() {
             Command::Publish(publish) | Command::Transact(Transact { publish, .. }) => {
                 let routed = publish
                     .messages

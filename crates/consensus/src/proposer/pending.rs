@@ -83,7 +83,7 @@ impl Pending {
 /// Returns how much a command counts toward the batch size. This is the size of its message bodies and headers, plus a
 /// fixed overhead per message or lease.
 fn weight(command: &Command) -> usize {
-    match command {
+    match command.unpinned() {
         Command::Publish(publish) => weight_of_messages(&publish.messages),
         Command::Transact(transact) => {
             let leases: usize = transact.acks.iter().map(|ack| ack.leases.len()).sum();

@@ -59,6 +59,7 @@ impl Command {
             Command::Transact(transact) => transact.publish.producer.as_mut(),
             Command::Mutate(mutate) => mutate.producer.as_mut(),
             Command::MutateById(mutate) => mutate.producer.as_mut(),
+            Command::Pinned(pinned) => pinned.command.as_mut()?.producer_mut(),
             _ => None,
         }
     }

@@ -51,7 +51,7 @@ impl Command {
 
     /// Returns the format that a node must support to apply this command.
     pub fn format(&self) -> u32 {
-        match self {
+        match self.unpinned() {
             Command::Identify(identify) if identify.format != 0 => identify.format,
             _ => COMMAND_FORMAT,
         }

@@ -3,7 +3,7 @@
 use super::cluster::{AdvanceIds, Identify};
 use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
-use super::exchange::{Binding, DeclareExchange, DeleteExchange, Unbind};
+use super::exchange::{Binding, DeclareExchange, DeleteExchange, DestinationKind, Unbind};
 use super::message::{DeleteProducer, Publish, Transact};
 use super::mutation::{Mutate, MutateById, MutateMatching, RedriveMatching};
 use super::namespace::{
@@ -127,14 +127,61 @@ pub enum Command {
     TouchConsoleSessions(TouchConsoleSessions),
     #[prost(message, tag = "82")]
     EndConsoleSessions(EndConsoleSessions),
+    #[prost(message, boxed, tag = "117")]
+    Pinned(Box<Pinned>),
+}
+
+/// A command that applies only if the queue that it names has a given ID. Otherwise, it is refused as if the queue did
+/// not exist. IDs are never reused, so a late command cannot reach a new queue with the same name.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Pinned {
+    /// The required ID. No queue has the ID 0.
+    #[prost(uint64, tag = "1")]
+    pub queue_id: u64,
+    /// A command that has a [`Command::pinnable_queue`].
+    #[prost(oneof = "Command", tags = "2, 4, 7, 16, 17, 18, 19, 20, 40")]
+    pub command: Option<Command>,
 }
 
 impl Command {
+    /// Wraps the command in [`Pinned`], if it can be pinned and there is an ID. Add the user and the digest first.
+    pub fn pinned_to(self, queue_id: Option<u64>) -> Command {
+        match queue_id.filter(|_| self.pinnable_queue().is_some()) {
+            Some(queue_id) => Command::Pinned(Box::new(Pinned { queue_id, command: Some(self) })),
+            None => self,
+        }
+    }
+
+    /// Returns the command without its [`Pinned`] wrapper.
+    pub fn unpinned(&self) -> &Command {
+        match self {
+            Command::Pinned(pinned) => pinned.command.as_ref().unwrap_or(self),
+            _ => self,
+        }
+    }
+
+    /// Returns the name of the queue whose ID a pin checks, or `None` if the command cannot be pinned.
+    pub fn pinnable_queue(&self) -> Option<&str> {
+        match self {
+            Command::DeleteQueue(DeleteQueue { queue, .. })
+            | Command::Attach(Attach { queue, .. })
+            | Command::Receive(Receive { queue, .. })
+            | Command::Mutate(Mutate { queue, .. })
+            | Command::MutateById(MutateById { queue, .. })
+            | Command::MutateMatching(MutateMatching { queue, .. })
+            | Command::RedriveMatching(RedriveMatching { queue, .. }) => Some(queue),
+            Command::Bind(binding) | Command::Unbind(Unbind { binding, .. }) => {
+                (binding.destination_kind() == DestinationKind::Queue).then_some(binding.destination.as_str())
+            }
+            _ => None,
+        }
+    }
+
     /// Returns whether the command can make a retained dead letter routable. Removing a binding can do so by
     /// diverting messages to an alternate exchange.
     pub(crate) fn changes_routes(&self) -> bool {
         matches!(
-            self,
+            self.unpinned(),
             Command::DeclareQueue(_)
                 | Command::UpdateQueue(_)
                 | Command::DeleteQueue(_)

@@ -220,12 +220,6 @@ impl Machine {
             .collect()
     }
 
-    /// Returns the consumer ID of a queue's exclusive owner.
-    pub fn exclusive_owner_of(&self, queue: &str) -> Option<&str> {
-        let key = self.state.queues.find(queue)?.roster.owner()?;
-        Some(&self.state.consumers.get(key)?.row.consumer_id)
-    }
-
     /// Returns the names of the first `limit` queues in sorted order, each with the time at which the queue's oldest
     /// ready message started waiting. The time is 0 if no message is ready.
     ///

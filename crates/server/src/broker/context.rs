@@ -12,6 +12,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::admission::principal::Principal;
 use crate::auth::{Caller, NODE_USER};
+use crate::broker::error::Invalid;
 use crate::broker::output::Encoding;
 
 /// The context of a call: the caller's identity and the request options.
@@ -61,6 +62,16 @@ impl CallContext {
     pub fn named_namespace(&self) -> Option<String> {
         let name = self.metadata.get(metadata::NAMESPACE).filter(|name| !name.is_empty())?;
         Some(String::from_utf8_lossy(name.as_bytes()).into_owned())
+    }
+
+    /// Pins a command to the queue ID in the call's metadata, if there is one.
+    pub fn pin(&self, command: Command) -> Result<Command, Invalid> {
+        let Some(value) = self.metadata.get(metadata::QUEUE_ID) else { return Ok(command) };
+        let queue_id = value.to_str().ok().and_then(|text| text.parse().ok()).ok_or_else(|| Invalid {
+            field: metadata::QUEUE_ID.into(),
+            problem: format!("must be a queue's numeric ID (got {value:?})"),
+        })?;
+        Ok(command.pinned_to(Some(queue_id)))
     }
 
     /// Returns the node that forwarded the call.

@@ -1,5 +1,6 @@
 //! Tests for AMQP queues and exchanges, including exclusive queues.
 
+use dwell_client::{Binding, Error, ErrorReason, Filter, Selection};
 use lapin::options::BasicCancelOptions;
 
 use super::*;
@@ -178,11 +179,14 @@ async fn an_expired_gateway_leaves_a_recreated_queue_alone() {
     let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
     let frozen = cluster.node(leader.id() % 3 + 1).unwrap();
     let (owner, channel) = channel_of(frozen).await;
-    let queues = ["consumed", "kept"];
-    for queue in queues {
+    let queues = ["consumed", "kept", "auto-delete"];
+    for queue in ["consumed", "kept", "redeclared"] {
         declare_exclusive(&channel, queue).await.unwrap();
     }
-    let mut consumer = consume(&channel, "consumed", BasicConsumeOptions::default()).await;
+    let auto_delete = QueueDeclareOptions { auto_delete: true, ..QueueDeclareOptions::durable() };
+    channel.queue_declare("auto-delete".into(), auto_delete, table(&[])).await.unwrap();
+    let options = BasicConsumeOptions::default();
+    let consumers = [consume(&channel, "consumed", options).await, consume(&channel, "auto-delete", options).await];
 
     frozen.pause().unwrap();
     let client = Client::connect([leader.client_address()]).unwrap();
@@ -196,12 +200,51 @@ async fn an_expired_gateway_leaves_a_recreated_queue_alone() {
     }
     frozen.resume().unwrap();
 
-    let next = tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap();
-    assert!(next.is_none(), "the consumer should be cancelled: {next:?}");
+    for mut consumer in consumers {
+        let next = tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap();
+        assert!(next.is_none(), "the consumer should be cancelled: {next:?}");
+    }
+    declare_exclusive(&channel, "unrelated").await.unwrap();
+    let (again, name) = (async || owner.create_channel().await.unwrap(), || ShortString::from("kept"));
+    channel.queue_delete(name(), Default::default()).await.unwrap();
+    assert_refused(again().await.basic_consume(name(), "".into(), options, table(&[])).await, "NOT_FOUND");
+    assert_refused(again().await.basic_get(name(), Default::default()).await, "NOT_FOUND");
+    assert_refused(again().await.queue_purge(name(), Default::default()).await, "NOT_FOUND");
+    let bound = again().await.queue_bind(name(), "amq.fanout".into(), "".into(), Default::default(), table(&[])).await;
+    assert_refused(bound, "NOT_FOUND");
+    declare(&channel, "redeclared", &[]).await;
+    assert_eq!(ready(&channel, "redeclared").await.unwrap(), 0);
     owner.close(200, "".into()).await.unwrap();
     for queue in queues {
         assert_eq!(client.queue_counts(queue).await.unwrap().ready, 1, "{queue}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_pinned_calls_leave_a_recreated_queue_alone() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let ((_connection, channel), client) = (channel_of(&cluster.nodes()[0]).await, cluster.client());
+    declare(&channel, "q", &[]).await;
+    let old = client.describe_queue("q").await.unwrap();
+    let late = client.pinned_to_queue(old.id);
+    late.delete_queue("q", false, false).await.unwrap();
+    declare(&channel, "q", &[]).await;
+    bind(&channel, "q", "amq.fanout", "", &[]).await;
+
+    let purge = async {
+        late.recall_matching(Selection::matching("q", Filter::new().state(MessageState::Ready))).await?.finish().await
+    };
+    let errors = [
+        client.own_queue(&old, Duration::from_secs(10)).await.err(),
+        late.consume("q", ConsumeOptions::default()).await.err(),
+        late.receive("q", 1, Duration::ZERO).await.err(),
+        late.bind(Binding::to_queue("amq.fanout", "q")).await.err(),
+        late.unbind(Binding::to_queue("amq.fanout", "q")).await.err(),
+        late.recall(Target::message_id("q", "id")).await.err(),
+        purge.await.err(),
+        late.delete_queue("q", false, false).await.err(),
+    ];
+    assert_eq!(errors.map(|error| error.as_ref().and_then(Error::reason)), [Some(ErrorReason::QueueNotFound); 8]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

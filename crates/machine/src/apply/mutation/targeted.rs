@@ -262,6 +262,6 @@ fn to_outcome(removal: &EndingRecord) -> MutationOutcome {
     }
 }
 
-fn is_publish_reply(reply: &Reply) -> bool {
+pub fn is_publish_reply(reply: &Reply) -> bool {
     matches!(reply, Reply::Published { .. })
 }

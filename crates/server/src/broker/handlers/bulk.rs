@@ -155,7 +155,7 @@ impl BulkMutator {
                 Command::RedriveMatching(command)
             }
         };
-        self.executor.propose(scoped_to(&call.principal, command)).await
+        self.executor.propose(call.pin(scoped_to(&call.principal, command))?).await
     }
 }
 

@@ -132,9 +132,9 @@ impl ExchangesHandler {
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
-    pub async fn bind(&self, _: &CallContext, request: v1::BindRequest) -> Result<v1::BindResponse, RequestError> {
+    pub async fn bind(&self, call: &CallContext, request: v1::BindRequest) -> Result<v1::BindResponse, RequestError> {
         let command = checked_binding(request.binding)?;
-        let Reply::Bound { created } = self.executor.propose(Command::Bind(command.clone())).await? else {
+        let Reply::Bound { created } = self.executor.propose(call.pin(Command::Bind(command.clone()))?).await? else {
             return Err(RequestError::UnexpectedReply);
         };
         let warnings = self.executor.warnings(move |_, inspector| Some(inspector.binding(&command))).await?;
@@ -149,7 +149,7 @@ impl ExchangesHandler {
     ) -> Result<v1::UnbindResponse, RequestError> {
         let command = Command::Unbind(Unbind { binding: checked_binding(request.binding)? });
         route_removal::authorize(&self.executor, &call.caller, &command).await?;
-        match self.executor.propose(command).await? {
+        match self.executor.propose(call.pin(command)?).await? {
             Reply::Unbound { existed } => Ok(v1::UnbindResponse { existed }),
             _ => Err(RequestError::UnexpectedReply),
         }

@@ -28,7 +28,7 @@ impl Mutator {
     /// Modifies the messages that the request identifies by sequence number or message ID.
     pub(super) async fn mutate_named(
         &self,
-        CallContext { caller, principal, .. }: &CallContext,
+        call: &CallContext,
         target: Option<v1::Target>,
         producer: Option<v1::ProducerSequence>,
         mutation: Mutation,
@@ -36,8 +36,9 @@ impl Mutator {
         let named = validate::target(target)?;
         let producer = validate::producer(producer)?;
         let queue = named.queue.clone();
-        let command = scoped_to(principal, command(named, producer, mutation, caller.recall_pattern()).with_digest());
-        match self.executor.propose(command).await? {
+        let command =
+            scoped_to(&call.principal, command(named, producer, mutation, call.caller.recall_pattern()).with_digest());
+        match self.executor.propose(call.pin(command)?).await? {
             Reply::Mutated { outcomes, has_more, duplicate } => Ok(v1::MutationResponse {
                 mutated: outcomes.into_iter().map(|outcome| mutated_of(&self.namespace, &queue, outcome)).collect(),
                 has_more,

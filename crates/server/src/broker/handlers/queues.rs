@@ -115,14 +115,14 @@ impl QueuesHandler {
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
     pub async fn delete_queue(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::DeleteQueueRequest,
     ) -> Result<v1::DeleteQueueResponse, RequestError> {
         validate::name("queue", &request.queue)?;
         let v1::DeleteQueueRequest { queue, if_empty, if_unused, ignore_leased, .. } = request;
         let if_none_waits = if_empty && ignore_leased;
         let command = DeleteQueue { queue, if_empty: if_empty && !ignore_leased, if_unused, if_none_waits };
-        match self.executor.propose(Command::DeleteQueue(command)).await? {
+        match self.executor.propose(call.pin(Command::DeleteQueue(command))?).await? {
             Reply::QueueDeleted { messages } => Ok(v1::DeleteQueueResponse { messages }),
             _ => Err(RequestError::UnexpectedReply),
         }
@@ -223,6 +223,7 @@ fn queue_of(queue: QueueView, warnings: Vec<String>, health: &Assessment, may_br
         Some(ExclusiveOwner::Detached) => v1::ExclusiveOwner::Detached,
     };
     v1::Queue {
+        id: queue.id,
         is_holding_queue: queue.is_holding_queue(),
         name: queue.name,
         settings: Some(settings_of(queue.settings)),

@@ -70,9 +70,9 @@ impl ReceiveHandler {
         let (mut command, wait_ms) = validate::receive(request)?;
         command.bytes_max = RECEIVE_BYTES_MAX;
         let mut standing = self.executor.group().leader_lease();
-        let (queue, mut leased) = self.receive_now(&command).await?;
+        let (queue, mut leased) = self.receive_now(call, &command).await?;
         if leased.is_empty() && wait_ms > 0 {
-            leased = self.wait_for_messages(&command, queue, Duration::from_millis(wait_ms)).await?;
+            leased = self.wait_for_messages(call, &command, queue, Duration::from_millis(wait_ms)).await?;
             if leased.is_empty() {
                 return Ok(HandlerOutput::Plain(v1::ReceiveResponse::default()));
             }
@@ -159,6 +159,7 @@ impl ReceiveHandler {
     /// in the meantime.
     async fn wait_for_messages(
         &self,
+        call: &CallContext,
         command: &Receive,
         queue: u64,
         wait: Duration,
@@ -171,7 +172,7 @@ impl ReceiveHandler {
             // Every attempt restarts the queue's idle TTL. The first attempt also picks up messages that arrived before
             // the waiter was registered.
             let attempted = Instant::now();
-            let (_, deliveries) = self.receive_now(command).await?;
+            let (_, deliveries) = self.receive_now(call, command).await?;
             if !deliveries.is_empty() {
                 waiter.wake_next();
                 return Ok(deliveries);
@@ -201,8 +202,9 @@ impl ReceiveHandler {
         Ok((ttl_ms > 0).then(|| RENEWAL_INTERVAL_MIN.max(Duration::from_millis(ttl_ms) / RENEWALS_PER_IDLE_TTL)))
     }
 
-    async fn receive_now(&self, command: &Receive) -> Result<(u64, Vec<Delivery>), RequestError> {
-        let Reply::Received { queue, deliveries } = self.executor.propose(Command::Receive(command.clone())).await?
+    async fn receive_now(&self, call: &CallContext, command: &Receive) -> Result<(u64, Vec<Delivery>), RequestError> {
+        let Reply::Received { queue, deliveries } =
+            self.executor.propose(call.pin(Command::Receive(command.clone()))?).await?
         else {
             return Err(RequestError::UnexpectedReply);
         };

@@ -16,7 +16,6 @@ use super::{Checked, count, invalid, name, optional_name, text, timeout, within}
 pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
     name("attach.queue", &attach.queue)?;
     optional_name("attach.consumer_id", &attach.consumer_id)?;
-    optional_name("attach.exclusive_owner_id", &attach.exclusive_owner_id)?;
     text("attach.worker", &attach.worker)?;
     let address = match attach.client_address.parse::<SocketAddr>() {
         Ok(address) => address.to_string(),
@@ -33,6 +32,9 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         (true, 0) => 0,
         (true, asked) => return invalid("attach.credit", format!("must be 0 for an exclusive owner (got {asked})")),
     };
+    if attach.exclusive_owner && attach.queue_id.is_none() {
+        return invalid("attach.queue_id", "is required for an exclusive owner; `DescribeQueue` returns it");
+    }
     Ok(machine::Attach {
         queue: attach.queue,
         consumer_id: attach.consumer_id,

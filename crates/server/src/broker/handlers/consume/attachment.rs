@@ -3,10 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use dwell_consensus::group::Consistency;
 use dwell_consensus::raft::leadership::Leadership;
 use dwell_machine::limits::CREDIT_MAX;
-use dwell_machine::{Attach, Command, Detach, Lease, Refusal, Reply};
+use dwell_machine::{Attach, Command, Detach, Lease, Reply};
 use futures::future::{FusedFuture, FutureExt};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -78,51 +77,30 @@ impl Attachment {
 
 impl ConsumeHandler {
     /// Starts attaching a consumer. Returns a handle to the consumer and a receiver for the result. If
-    /// `exclusive_owner_id` is not empty, it must be the ID of the queue's exclusive owner.
+    /// `queue_id` is set, the queue must have that ID.
     pub(super) fn attach(
         &self,
         principal: Principal,
         attach: Attach,
-        exclusive_owner_id: String,
+        queue_id: Option<u64>,
     ) -> (Attachment, oneshot::Receiver<Result<Attached, RequestError>>) {
         let (answer, outcome) = oneshot::channel();
         let (leave, leaving) = oneshot::channel();
         let highest_credit = attach.credit;
-        let task =
-            tokio::spawn(self.clone().attach_then_detach(principal, attach, exclusive_owner_id, answer, leaving));
+        let task = tokio::spawn(self.clone().attach_then_detach(principal, attach, queue_id, answer, leaving));
         (Attachment { leave, highest_credit, task }, outcome)
-    }
-
-    /// Checks that `exclusive_owner_id` identifies the queue's exclusive owner. Does nothing if the ID is empty.
-    ///
-    /// # Errors
-    /// Fails if the owner's queue was deleted, even if another queue has since been declared with the same name.
-    async fn check_exclusive_owner(&self, queue: &str, exclusive_owner_id: String) -> Result<(), RequestError> {
-        if exclusive_owner_id.is_empty() {
-            return Ok(());
-        }
-        let name = queue.to_owned();
-        let is_owned = self.executor.group().read(Consistency::Linearizable, move |machine| {
-            machine.exclusive_owner_of(&name) == Some(&exclusive_owner_id)
-        });
-        if is_owned.await? { Ok(()) } else { Err(Refusal::QueueNotFound { queue: queue.to_owned() }.into()) }
     }
 
     async fn attach_then_detach(
         self,
         principal: Principal,
         attach: Attach,
-        exclusive_owner_id: String,
+        queue_id: Option<u64>,
         answer: oneshot::Sender<Result<Attached, RequestError>>,
         leaving: oneshot::Receiver<(DetachReason, u32)>,
     ) -> Result<(), LeadershipLost> {
-        // Box the future, because it would otherwise add to the size of every consumer's task.
-        if let Err(error) = Box::pin(self.check_exclusive_owner(&attach.queue, exclusive_owner_id)).await {
-            let _ = answer.send(Err(error));
-            return Ok(());
-        }
         let attachment = attach.attachment;
-        let command = scoped_to(&principal, Command::Attach(attach));
+        let command = scoped_to(&principal, Command::Attach(attach)).pinned_to(queue_id);
         let mut attaching = pin!(self.executor.group().proposer.propose(command).fuse());
         let outcome = self.executor.in_tenure(&mut attaching).await.and_then(accepted);
         let term = self.executor.group().leadership.borrow().term;

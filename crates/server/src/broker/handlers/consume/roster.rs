@@ -31,7 +31,7 @@ impl ConsumerStream {
             self.end(number, failure_of(status));
             return Ok(());
         }
-        let (exclusive_owner_id, reconnecting) = (attach.exclusive_owner_id.clone(), attach.reconnecting);
+        let (queue_id, reconnecting) = (attach.queue_id, attach.reconnecting);
         let mut attach = match self.admit(attach) {
             Ok(attach) => attach,
             Err(error) => {
@@ -58,7 +58,7 @@ impl ConsumerStream {
         let (queue, consumer_id) = (attach.queue.clone(), attach.consumer_id.clone());
         let (holding, phase, exclusive_owner) =
             (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
-        let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, exclusive_owner_id);
+        let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, queue_id);
         let consumer = StreamConsumer {
             queue,
             consumer_id,
