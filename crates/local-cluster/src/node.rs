@@ -125,6 +125,11 @@ impl LocalNode {
         self.directory.join("cluster-id")
     }
 
+    /// Returns the file that keeps the node from starting with an older copy of its data directory.
+    pub fn external_witness_file(&self) -> PathBuf {
+        self.cluster_id_file().with_extension("witness")
+    }
+
     /// Returns the file to which the node's standard output and standard error are appended.
     pub fn log_path(&self) -> PathBuf {
         self.directory.join("server.log")

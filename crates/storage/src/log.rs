@@ -9,6 +9,7 @@
 mod cache_budget;
 mod entry;
 mod error;
+mod external_witness;
 mod group;
 mod group_logs;
 mod identity;
@@ -42,6 +43,7 @@ use tokio::sync::{Semaphore, oneshot};
 pub use self::cache_budget::{CacheBudget, Evictable};
 pub use self::entry::LogEntry;
 pub use self::error::LogError;
+use self::external_witness::ExternalWitness;
 use self::group::{Group, KEY_CALLER, KEY_PURGED, KEY_TRUNCATED, Located};
 pub use self::group_logs::{Extent, GroupLogs, Written};
 use self::metrics::LogMetrics;
@@ -97,6 +99,12 @@ impl Log {
         let groups = load_groups(&engine)?;
         let witness =
             options.witness_files.as_ref().map(|paths| Witness::open(paths, stamp, marker.batch())).transpose()?;
+        // This check comes second, because a node can recover if only its log is outdated.
+        let external_witness = options
+            .external_witness_file
+            .as_deref()
+            .map(|path| ExternalWitness::open(path, stamp, marker.batch()))
+            .transpose()?;
         let outdated_groups = witness.as_ref().map(Witness::outdated_groups).unwrap_or_default();
         let votes = options.votes_directory.as_deref().map(Votes::open).transpose();
         let votes = votes.map_err(|error| LogError::open(directory, error))?;
@@ -125,6 +133,7 @@ impl Log {
             marker,
             deletion: identity::DeletionCheck::open(directory)?,
             witness,
+            external_witness,
             votes,
             compacted,
             batch_bytes_max,

@@ -233,6 +233,10 @@ fn log_options(
         // diverged from its leader.
         idle_sync_after: Some(Duration::from_millis(250)),
         witness_files: Some(directory.witness()),
+        external_witness_file: config.cluster_id_file.clone().map(|mut path| {
+            path.as_mut_os_string().push(".witness");
+            path
+        }),
         corruption: corruption.clone(),
         ..MemoryBudget::new(config).log_options()
     };

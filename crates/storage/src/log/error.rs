@@ -34,6 +34,22 @@ pub enum LogError {
         /// The sequence number of the last write batch that the node is known to have acknowledged.
         acknowledged: u64,
     },
+    /// The entire data directory is an older copy. Unlike with [`LogError::Older`], the votes are outdated too, so the
+    /// node cannot safely recover from its peers.
+    #[error(
+        "the data directory was rolled back: its log ends with batch {found}, but this node has acknowledged batch \
+         {acknowledged}. Put the current directory back, or replace the node using a new node ID. If no node has newer \
+         data, delete {} to accept the loss. See docs/operations/recovery.md",
+        witness.display()
+    )]
+    RolledBack {
+        /// The sequence number of the last write batch in the log.
+        found: u64,
+        /// The sequence number of the last write batch that the node is known to have acknowledged.
+        acknowledged: u64,
+        /// The file that holds the evidence.
+        witness: PathBuf,
+    },
     /// The directory holds another node's log, or an old log that this node no longer has a record of.
     #[error("Raft log ID mismatch: the log belongs to another node or is outdated")]
     Foreign,
@@ -107,7 +123,9 @@ impl LogError {
 impl From<LogError> for std::io::Error {
     fn from(error: LogError) -> Self {
         let kind = match &error {
-            LogError::Corrupt(_) | LogError::Older { .. } | LogError::Foreign => std::io::ErrorKind::InvalidData,
+            LogError::Corrupt(_) | LogError::Older { .. } | LogError::RolledBack { .. } | LogError::Foreign => {
+                std::io::ErrorKind::InvalidData
+            }
             LogError::Options(_) | LogError::Hole { .. } | LogError::Purged { .. } | LogError::ReservedGroup => {
                 std::io::ErrorKind::InvalidInput
             }

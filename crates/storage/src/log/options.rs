@@ -40,6 +40,8 @@ pub struct LogOptions {
     /// directory. If `None`, the node cannot detect that its log was replaced by an older copy or by another node's
     /// log.
     pub witness_files: Option<[PathBuf; 2]>,
+    /// The path of a similar file outside the data volume, which reveals a rollback of the entire data directory.
+    pub external_witness_file: Option<PathBuf>,
     /// The signal to notify when a read detects corruption.
     pub corruption: CorruptionSignal,
     /// The registry for the log's metrics.
@@ -67,6 +69,7 @@ impl Default for LogOptions {
             idle_sync_after: None,
             votes_directory: None,
             witness_files: None,
+            external_witness_file: None,
             corruption: CorruptionSignal::default(),
             registry: Registry::new(),
         }

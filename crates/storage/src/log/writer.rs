@@ -9,6 +9,7 @@ use raft_engine::{Command, LogBatch};
 
 use super::entry::Adapter;
 use super::error::LogError;
+use super::external_witness::ExternalWitness;
 use super::identity::DeletionCheck;
 use super::queue::{Change, Request, WriteBatch};
 use super::shared::{GROUP_RESERVED, Shared};
@@ -29,6 +30,7 @@ pub(super) struct Writer {
     pub marker: SyncMarker,
     pub deletion: DeletionCheck,
     pub witness: Option<Witness>,
+    pub external_witness: Option<ExternalWitness>,
     /// The writer for backup copies of the Raft votes, or `None` if votes are stored only in the log.
     pub votes: Option<Votes>,
     /// The channel that wakes the [`Cleaner`].
@@ -99,6 +101,9 @@ impl Writer {
             witness
                 .advance(number, appends.map(|(group, _)| group))
                 .map_err(|error| LogError::write("updating the witness", &error))?;
+        }
+        if let Some(witness) = self.external_witness.as_mut().filter(|_| entries_count > 0 || has_vote) {
+            witness.advance(number);
         }
         timer.observe_duration();
         metrics.batch_entries.observe(entries_count as f64);

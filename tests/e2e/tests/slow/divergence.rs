@@ -45,6 +45,7 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
 
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(copy, data).unwrap();
+    std::fs::remove_file(rolled_back.external_witness_file()).unwrap();
     rolled_back.start().unwrap();
     absent.start().unwrap();
     let client = cluster.client().with_namespace(namespace);

@@ -305,3 +305,18 @@ async fn a_replica_that_lost_only_its_state_helps_to_elect_a_complete_leader() {
     test.publish().await;
     assert_eq!(test.client.with_namespace("shop").queue_counts(QUEUE).await.unwrap().ready, test.confirmed);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolled_back_node_does_not_start_until_its_data_is_back() {
+    let mut test = Test::start(3).await;
+    let older = test.confirm_without_node_3().await;
+    let (node, current) = (test.node(2), older.with_extension("current"));
+    replace(&current, &node.data_directory());
+    replace(&node.data_directory(), &older);
+    node.start().unwrap();
+    wait_for_log(node, "the data directory was rolled back").await;
+    until("the node refuses to start", async || !node.is_running()).await;
+    replace(&node.data_directory(), &current);
+    test.cluster.start_all().unwrap();
+    test.assert_complete().await;
+}
