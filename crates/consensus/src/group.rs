@@ -173,7 +173,8 @@ impl Group {
             group.hibernation().timers().set(TimerMode::Waiting);
             if bootstraps {
                 let is_first = bootstrap_nodes.first().is_some_and(|(node_id, _)| *node_id == self.node_id);
-                hold_first_election(group.raft().clone(), &group.inner.tasks, is_first, bootstrap_nodes.len());
+                let gate = group.recovery().gate().clone();
+                hold_first_election(group.raft().clone(), gate, &group.inner.tasks, is_first, bootstrap_nodes.len());
             }
             group.spawn(group.tzdb().clone().run(group.recovery().clone()));
             Ok(group)
@@ -234,7 +235,7 @@ impl Group {
         let raft = Raft::new(node_id, Arc::new(config), network.clone(), log.clone(), state_machine)
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
-        network.report_last_index(&raft);
+        network.report_progress(&raft);
 
         let timers = RaftTimers::new(&raft, activity);
         let leadership = leadership::watch(&raft, &identity, timers.clone());

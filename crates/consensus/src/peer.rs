@@ -26,6 +26,7 @@ mod network;
 mod replication;
 pub(crate) mod report_poller;
 pub mod reports;
+mod rollback;
 mod server;
 mod service;
 mod snapshot_transfer;

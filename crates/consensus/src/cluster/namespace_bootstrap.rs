@@ -10,6 +10,7 @@ use openraft::{EntryPayload, Membership, RaftLogReader as _};
 
 use crate::raft::handle::Raft;
 use crate::raft::log_store::LogStore;
+use crate::raft::recovery_gate::RecoveryGate;
 use crate::runtime::tasks::TaskScope;
 use crate::types::{Entry, LogId, NodeAddress, NodeId};
 
@@ -38,14 +39,18 @@ pub(crate) async fn write_first_membership(
 
 /// Starts an election if this node is the designated first leader (`is_first`). Otherwise, delays this node's elections
 /// so that the designated node can win. `members` is the number of initial members.
-pub(crate) fn hold_first_election(raft: Raft, tasks: &TaskScope, is_first: bool, members: usize) {
+pub(crate) fn hold_first_election(raft: Raft, gate: RecoveryGate, tasks: &TaskScope, is_first: bool, members: usize) {
     raft.runtime_config().elect(false);
     tasks.spawn(async move {
         if members > 1 {
             tokio::time::sleep(if is_first { FIRST_BOOTSTRAP_NODE_DELAY } else { BOOTSTRAP_NODE_DELAY }).await;
         }
-        raft.runtime_config().elect(true);
-        if is_first && let Err(error) = raft.trigger().elect(true).await {
+        // A replica that was rolled back to before its creation looks new, until its leader makes it recover.
+        let may_stand = gate.allow_elections(&raft);
+        if may_stand
+            && is_first
+            && let Err(error) = raft.trigger().elect(true).await
+        {
             tracing::debug!(%error, "the group stopped before its first election");
         }
     });

@@ -14,6 +14,7 @@ use super::backoff::Retry;
 use super::commit_watch::LastIndex;
 use super::convert::{WireError, vote_request_to_wire, vote_response_from_wire};
 use super::links::{LinkError, PeerLink};
+use super::rollback::Acknowledged;
 use crate::identity::ClusterIdentity;
 use crate::raft::accepted_loss::AcceptedLoss;
 use crate::raft::log_retention::LogRetention;
@@ -28,6 +29,7 @@ pub struct PeerClient {
     pub(super) retry: Retry,
     pub(super) retention: LogRetention,
     pub(super) last_index: LastIndex,
+    pub(super) acknowledged: Acknowledged,
     pub(super) accepted_loss: AcceptedLoss,
     pub(super) snapshot_bytes_per_second: Option<NonZeroU64>,
 }

@@ -131,6 +131,7 @@ pub(super) fn append_entries_to_wire(request: &AppendEntriesRequest<TypeConfig>)
         leader_commit: request.leader_commit.as_ref().map(log_id_to_wire),
         entries: request.entries.iter().map(codec::encode_entry).collect(),
         leader_last_index: 0,
+        acknowledged: None,
     }
 }
 

@@ -21,6 +21,7 @@ use super::commit_watch::LastIndex;
 use super::convert::{transfer_request_to_wire, transfer_response_from_wire};
 use super::links::PeerLinks;
 use super::replication::send::{AppendAnswers, stream_append};
+use super::rollback::Acknowledged;
 use super::snapshot_transfer::send::send_snapshot;
 use crate::identity::ClusterIdentity;
 use crate::raft::accepted_loss::AcceptedLoss;
@@ -37,6 +38,7 @@ pub struct PeerNetwork {
     identity: ClusterIdentity,
     retention: LogRetention,
     last_index: LastIndex,
+    acknowledged: Acknowledged,
     accepted_loss: AcceptedLoss,
     snapshot_bytes_per_second: Option<NonZeroU64>,
 }
@@ -44,8 +46,18 @@ pub struct PeerNetwork {
 impl PeerNetwork {
     /// Creates the network for `group` on the local node `node`.
     pub fn new(links: PeerLinks, group: GroupId, node: NodeId) -> Self {
-        let (identity, retention, last_index, accepted_loss) = Default::default();
-        Self { links, group, node, identity, retention, last_index, accepted_loss, snapshot_bytes_per_second: None }
+        let (identity, retention, last_index, acknowledged, accepted_loss) = Default::default();
+        Self {
+            links,
+            group,
+            node,
+            identity,
+            retention,
+            last_index,
+            acknowledged,
+            accepted_loss,
+            snapshot_bytes_per_second: None,
+        }
     }
 
     /// Sets the rate limit for each snapshot transfer. 0 means unlimited.
@@ -63,9 +75,11 @@ impl PeerNetwork {
         Self { accepted_loss, ..self }
     }
 
-    /// Tells followers where the log of `raft` ends, in the requests of this network and of its clones.
-    pub(crate) fn report_last_index(&self, raft: &Raft) {
+    /// Tells followers where the log of `raft` ends and what they have acknowledged, in the requests of this network
+    /// and of its clones.
+    pub(crate) fn report_progress(&self, raft: &Raft) {
         self.last_index.follow(raft);
+        self.acknowledged.follow(raft);
     }
 
     /// Attaches this node's cluster ID to every outgoing request.
@@ -109,6 +123,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
             retry: Retry::for_group(self.group),
             retention: self.retention.clone(),
             last_index: self.last_index.clone(),
+            acknowledged: self.acknowledged.clone(),
             accepted_loss: self.accepted_loss.clone(),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
         }

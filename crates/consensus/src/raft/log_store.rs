@@ -140,6 +140,18 @@ impl LogStore {
         (shared.committed, shared.purged, shared.last, shared.is_detached) = (None, None, None, true);
     }
 
+    /// Durably marks a log that was considered complete as lacking acknowledged entries. Does not touch the entries
+    /// that [`Self::start_empty`] left on disk.
+    pub(crate) async fn mark_recovering(&self) -> io::Result<()> {
+        let is_detached = self.shared.lock().is_detached;
+        if is_detached || self.status()? != Some(LogStatus::Complete) {
+            return Ok(());
+        }
+        let (written, wait) = waiter();
+        self.log.put(self.group, KEY_STATUS, LogStatus::Recovering.encode(), written)?;
+        wait.await
+    }
+
     /// Durably marks the log as complete, meaning that no entries acknowledged by this replica have been lost.
     pub(crate) async fn mark_complete(&self) -> io::Result<()> {
         self.attach(LogStatus::Complete)?;

@@ -1,7 +1,9 @@
 //! Keeps a replica out of elections during its [recovery](crate::replica::recovery).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::accepted_loss::AcceptedLoss;
 use super::handle::Raft;
@@ -11,7 +13,9 @@ use crate::types::LogId;
 /// elections, and is cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct RecoveryGate {
-    recovering: Arc<AtomicBool>,
+    /// Locked while Raft's elections are switched on or off, so that they are never on during a recovery.
+    recovering: Arc<Mutex<bool>>,
+    begun: Arc<Notify>,
     /// The replica's last log ID before recovery began, or `None` if its log was not intact.
     acknowledged: Option<LogId>,
     accepted_loss: AcceptedLoss,
@@ -27,7 +31,7 @@ impl RecoveryGate {
     /// Creates a gate for a recovering replica. `acknowledged` is the ID of the last log entry that the replica had
     /// before recovery began.
     pub fn with_acknowledged(acknowledged: Option<LogId>) -> RecoveryGate {
-        RecoveryGate { recovering: Arc::new(AtomicBool::new(true)), acknowledged, ..RecoveryGate::default() }
+        RecoveryGate { recovering: Arc::new(Mutex::new(true)), acknowledged, ..RecoveryGate::default() }
     }
 
     /// Returns whether the replica may vote for a candidate whose last log ID is `candidate_last`.
@@ -45,13 +49,33 @@ impl RecoveryGate {
 
     /// Returns whether the replica is recovering.
     pub fn is_recovering(&self) -> bool {
-        self.recovering.load(Ordering::Acquire)
+        *self.recovering.lock()
+    }
+
+    /// Lets the replica stand for election, unless it is recovering. Returns whether it may.
+    pub fn allow_elections(&self, raft: &Raft) -> bool {
+        let recovering = self.recovering.lock();
+        raft.runtime_config().elect(!*recovering);
+        !*recovering
+    }
+
+    /// Takes a running replica out of elections, because it turns out to have lost entries.
+    pub(crate) fn begin(&self, raft: &Raft) {
+        let mut recovering = self.recovering.lock();
+        *recovering = true;
+        raft.runtime_config().elect(false);
+        self.begun.notify_one();
+    }
+
+    /// Waits until a running replica turns out to have lost entries. Only one task may wait.
+    pub async fn begun(&self) {
+        self.begun.notified().await;
     }
 
     /// Allows the replica to vote and become a candidate again. Call this only after the recovery has been durably
     /// marked as complete.
     pub fn end(&self, raft: &Raft) {
-        self.recovering.store(false, Ordering::Release);
-        raft.runtime_config().elect(true);
+        *self.recovering.lock() = false;
+        self.allow_elections(raft);
     }
 }

@@ -4,8 +4,12 @@ use dwell_consensus::peer::{PeerLinks, PeerMetrics};
 use dwell_consensus::raft::recovery_gate::RecoveryGate;
 use dwell_consensus::replica::recovery::caught_up;
 use dwell_consensus::types::DEFAULT_GROUP;
+use dwell_proto::peer::append_request::Part;
 use dwell_proto::peer::raft_client::RaftClient;
-use dwell_proto::peer::{PositionRequest, RaftVote, Route, TransferLeaderRequest, VoteRequest};
+use dwell_proto::peer::{
+    AppendEnd, AppendEntries, AppendRequest, LogId, PositionRequest, RaftVote, Route, TransferLeaderRequest,
+    VoteRequest,
+};
 use tonic::Code;
 
 use super::cluster::{TestCluster, patient_options, undisturbed_options};
@@ -42,6 +46,9 @@ async fn a_recovering_node_neither_votes_nor_campaigns_until_it_has_caught_up() 
     assert_eq!(client.transfer_leader(transfer).await.unwrap_err().code(), Code::Unavailable);
     let position = client.position(PositionRequest { route }).await.unwrap_err();
     assert_eq!(position.code(), Code::FailedPrecondition, "only a leader reports its log position");
+
+    // A replica that looked new makes this call when the delay before its first election ends.
+    assert!(!gate.allow_elections(&cluster.raft(RECOVERING)));
 
     // The two surviving nodes would form a majority, but the recovering node does not vote.
     cluster.kill(1);
@@ -84,4 +91,34 @@ async fn a_leader_learns_of_the_loss_that_a_voter_has_accepted() {
     cluster.start_all().await;
     assert_eq!(cluster.wait_for_leader().await, 1);
     assert_eq!(leader.accepted_loss().term(), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_begins_recovery_only_if_it_lacks_what_it_acknowledged_to_its_leader() {
+    let mut cluster = TestCluster::new(3, undisturbed_options());
+    let gate = RecoveryGate::default();
+    cluster.gates.insert(RECOVERING, gate.clone());
+    cluster.start_all().await;
+    let last = cluster.raft(1).client_write(stores::queue()).await.unwrap().log_id;
+    cluster.wait(RECOVERING, "the entries are applied", |m| m.last_applied >= Some(last)).await;
+    let mut client = RaftClient::connect(format!("http://{}", cluster.listen_address(RECOVERING))).await.unwrap();
+    let route = Route {
+        group_id: DEFAULT_GROUP,
+        from_node_id: 1,
+        to_node_id: RECOVERING,
+        command_format: dwell_machine::COMMAND_FORMAT,
+        ..Route::default()
+    };
+    let term = last.leader_id.term;
+    for (sender_term, missing, recovers) in [(term, 0, false), (term - 1, 1, false), (term, 1, true)] {
+        let heartbeat = AppendEntries {
+            vote: Some(RaftVote { term: sender_term, node_id: 1, committed: true }),
+            acknowledged: Some(LogId { term, node_id: 1, index: last.index + missing }),
+            ..AppendEntries::default()
+        };
+        let parts = [Part::Begin(route), Part::Entries(heartbeat), Part::End(AppendEnd {})];
+        let requests = futures::stream::iter(parts.map(|part| AppendRequest { part: Some(part) }));
+        client.append(requests).await.unwrap().into_inner().message().await.unwrap();
+        assert_eq!(gate.is_recovering(), recovers, "term {sender_term}, {missing} missing");
+    }
 }

@@ -50,7 +50,7 @@ impl RecoveryMetrics {
         Ok(RecoveryMetrics { corruption, system_recovering, recovering, offline })
     }
 
-    /// Logs and counts corruption that was found while opening a replica.
+    /// Logs and counts corruption that was found in a replica.
     pub fn record(&self, fault: &Corruption) {
         tracing::error!("{fault}");
         self.corruption.with_label_values(&[fault.part.name()]).inc();
@@ -62,8 +62,18 @@ impl RecoveryMetrics {
     }
 }
 
-/// Waits for a newly started replica to catch up. Then allows the replica to vote and deletes its quarantined files.
+/// Completes the recovery of a newly started replica, and any that begins later. Runs until the future is dropped.
 pub async fn complete(group: Group, storage: ReplicaStorage, metrics: RecoveryMetrics) {
+    loop {
+        complete_once(group.clone(), &storage, &metrics).await;
+        group.recovery().gate().begun().await;
+        let reason = "the leader reports that this replica has lost acknowledged entries, as after a disk rollback";
+        metrics.record(&Corruption::for_group(group.group_id, CorruptPart::Log, reason));
+    }
+}
+
+/// Waits for a replica to catch up. Then allows the replica to vote and deletes its quarantined files.
+async fn complete_once(group: Group, storage: &ReplicaStorage, metrics: &RecoveryMetrics) {
     let group_id = group.group_id;
     if group.recovery().gate().is_recovering() {
         let _counted =

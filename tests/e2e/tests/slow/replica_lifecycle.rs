@@ -320,3 +320,24 @@ async fn a_rolled_back_node_does_not_start_until_its_data_is_back() {
     test.cluster.start_all().unwrap();
     test.assert_complete().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolled_back_node_without_a_witness_learns_from_its_leader_and_recovers() {
+    let mut test = Test::start(3).await;
+    let data = test.node(2).data_directory();
+    let older = data.with_extension("older");
+    test.node(2).kill().await.unwrap();
+    replace(&older, &data);
+    // The other nodes lead every namespace from here on.
+    test.publish().await;
+    test.node(2).start().unwrap();
+    test.assert_complete().await;
+    test.node(2).kill().await.unwrap();
+    replace(&data, &older);
+    fs::remove_file(test.node(2).external_witness_file()).unwrap();
+    test.node(2).start().unwrap();
+    wait_for_log(test.node(2), "has lost acknowledged entries").await;
+    wait_for_log(test.node(2), "can vote again").await;
+    test.publish().await;
+    test.assert_complete().await;
+}

@@ -10,8 +10,9 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tonic::{Code, Status, Streaming};
 
-use crate::peer::convert::{append_entries_from_wire, append_result_to_wire, stopped};
+use crate::peer::convert::{append_entries_from_wire, append_result_to_wire, optional_log_id, stopped};
 use crate::peer::groups::PeerGroup;
+use crate::peer::rollback;
 use crate::types::{NodeId, TypeConfig};
 
 /// Passes the leader's requests to Raft and returns the responses. The stream ends with an error if a request is
@@ -47,7 +48,7 @@ async fn next_request(mut incoming: Incoming) -> Option<(AppendEntriesRequest<Ty
     let message = incoming.messages.message().await.ok()??;
     incoming.watch.group.failover.record_contact();
     let from = incoming.watch.from;
-    let refusal = match request(message, &incoming.watch.group) {
+    let refusal = match request(message, &incoming.watch.group).await {
         Ok(Some(request)) => match incoming.watch.group.check_leader(from, &request).await {
             Ok(()) => return Some((request, incoming)),
             Err(refusal) => refusal,
@@ -67,15 +68,21 @@ async fn next_request(mut incoming: Incoming) -> Option<(AppendEntriesRequest<Ty
     None
 }
 
-/// Decodes an append request. Returns `None` if the message marks the clean end of the stream.
-fn request(
+/// Decodes an append request, and checks the fields that Raft does not see. Returns `None` if the message marks the
+/// clean end of the stream.
+async fn request(
     message: wire::AppendRequest,
     group: &PeerGroup,
 ) -> Result<Option<AppendEntriesRequest<TypeConfig>>, Status> {
     match message.part {
         Some(Part::Entries(entries)) => {
             group.check_space(&entries)?;
-            Ok(Some(append_entries_from_wire(entries, group.node)?))
+            let acknowledged = optional_log_id(entries.acknowledged, "acknowledged")?;
+            let request = append_entries_from_wire(entries, group.node)?;
+            if acknowledged.is_some() {
+                rollback::check(&group.raft, &group.gate, request.vote, acknowledged).await;
+            }
+            Ok(Some(request))
         }
         Some(Part::End(_)) => Ok(None),
         Some(Part::Begin(_)) => Err(Status::invalid_argument("duplicate `begin` message in the append stream")),

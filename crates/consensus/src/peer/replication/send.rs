@@ -19,7 +19,7 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::coalesce;
 use crate::peer::client::{PeerClient, invalid_response, unreachable};
-use crate::peer::convert::{append_entries_to_wire, append_result_from_wire};
+use crate::peer::convert::{append_entries_to_wire, append_result_from_wire, log_id_to_wire};
 use crate::peer::links::PeerLink;
 use crate::types::TypeConfig;
 
@@ -67,7 +67,7 @@ where
     client.retry.wait().await;
     let window = WindowGuard(Arc::new(AppendWindow::new()));
     let link = client.link()?.clone();
-    let parts = requests(input, client.last_index.get(), window.0.clone(), link.clone());
+    let parts = requests(input, client, window.0.clone(), link.clone());
     let opened = open(&link, client.route(), parts).await;
     client.retry.record(opened.is_ok());
     match opened {
@@ -93,15 +93,20 @@ async fn open(
 
 fn requests<S>(
     input: S,
-    leader_last_index: u64,
+    client: &PeerClient,
     window: Arc<AppendWindow>,
     link: PeerLink,
-) -> impl Stream<Item = Part> + Send + 'static
+) -> impl Stream<Item = Part> + Send + use<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
+    let (leader_last_index, follower) = (client.last_index.get(), client.route.to_node_id);
+    // Once per stream is enough, because a follower can lose entries only by restarting.
+    let mut progress = Some(client.acknowledged.clone());
     coalesce::coalesce(unless_overdue(input, window.clone())).filter_map(move |request| {
-        let message = wire::AppendEntries { leader_last_index, ..append_entries_to_wire(&request) };
+        let acknowledged = progress.take().and_then(|progress| progress.get(follower, request.vote));
+        let acknowledged = acknowledged.as_ref().map(log_id_to_wire);
+        let message = wire::AppendEntries { leader_last_index, acknowledged, ..append_entries_to_wire(&request) };
         let (window, link) = (window.clone(), link.clone());
         async move {
             let bytes: usize = message.entries.iter().map(Bytes::len).sum();
