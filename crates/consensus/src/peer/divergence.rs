@@ -4,26 +4,51 @@
 //! the leader, or if the leader belongs to another cluster that has no ID yet. This replica may then hold the last copy
 //! of confirmed messages, so it rejects entries and snapshots from that leader.
 
+use std::fmt;
+
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::raft::handle::Raft;
-use crate::raft::leader_history::LeaderHistory;
+use crate::raft::leader_history::{LeaderHistory, TERMS_MAX};
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
 
-/// The error returned when a leader lacks entries that are committed on a follower.
+/// The error returned when a leader lacks, or may lack, entries that are committed on a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the log has diverged: the leader (node {leader}) is missing committed entry {committed}. A data directory was \
-     rolled back or belongs to another cluster. No files were deleted; see \
-     docs/operations/runbooks.md#dwellreplicadiverged"
-)]
 pub struct Divergence {
     pub(crate) leader: NodeId,
     /// The follower's last committed entry.
     pub(crate) committed: LogId,
+    evidence: Evidence,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// The leader's log contradicts the entry.
+    Conflict,
+    /// The leader's history no longer reaches back to the entry.
+    Forgotten,
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Divergence { leader, committed, evidence } = self;
+        match evidence {
+            Evidence::Conflict => write!(
+                formatter,
+                "the log has diverged: the leader (node {leader}) is missing committed entry {committed}. A data \
+                 directory was rolled back or belongs to another cluster"
+            ),
+            Evidence::Forgotten => write!(
+                formatter,
+                "the log may have diverged: after {TERMS_MAX} or more leader changes, the leader (node {leader}) \
+                 cannot show that it has committed entry {committed}"
+            ),
+        }?;
+        formatter.write_str(". No files were deleted; see docs/operations/runbooks.md#dwellreplicadiverged")
+    }
 }
 
 impl From<Divergence> for Status {
@@ -71,19 +96,32 @@ impl HistoryCheck {
                 .any(|theirs| state.log_ids.get(theirs.index).map_or(theirs > committed, |ours| ours != theirs))
         });
         // Ignore the error from a stopped Raft instance, because the append that follows fails anyway.
-        if differs.await.unwrap_or(false) { Err(self.refuse(request.vote, committed).await) } else { Ok(()) }
+        if differs.await.unwrap_or(false) {
+            Err(self.refuse(request.vote, committed, Evidence::Conflict).await)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that installing a snapshot would not discard locally committed entries. `history` lists the log IDs that
-    /// the snapshot covers.
-    pub(super) async fn check_snapshot(&self, vote: Vote, history: &LeaderHistory) -> Result<(), Divergence> {
+    /// the snapshot covers. A snapshot that cannot be checked any more is refused, unless `is_loss_accepted`.
+    pub(super) async fn check_snapshot(
+        &self,
+        vote: Vote,
+        history: &LeaderHistory,
+        is_loss_accepted: bool,
+    ) -> Result<(), Divergence> {
         let Some(committed) = self.local_committed() else { return Ok(()) };
-        let is_compatible = history.is_compatible(committed).unwrap_or_else(|| self.divergence().is_none());
-        if is_compatible { Ok(()) } else { Err(self.refuse(vote, committed).await) }
+        let has_conflict = self.divergence().is_some_and(|found| found.evidence == Evidence::Conflict);
+        if history.has_forgotten(committed) && !has_conflict && !is_loss_accepted {
+            return Err(self.refuse(vote, committed, Evidence::Forgotten).await);
+        }
+        let is_compatible = history.is_compatible(committed).unwrap_or(!has_conflict);
+        if is_compatible { Ok(()) } else { Err(self.refuse(vote, committed, Evidence::Conflict).await) }
     }
 
-    async fn refuse(&self, vote: Vote, committed: LogId) -> Divergence {
-        let divergence = Divergence { leader: vote.leader_id.node_id, committed };
+    async fn refuse(&self, vote: Vote, committed: LogId, evidence: Evidence) -> Divergence {
+        let divergence = Divergence { leader: vote.leader_id.node_id, committed, evidence };
         // Ignore the divergence if the request came from a deposed leader, whose log may legitimately contain
         // conflicting uncommitted entries.
         if self.raft.with_raft_state(move |state| vote >= *state.vote_ref()).await.unwrap_or(false) {

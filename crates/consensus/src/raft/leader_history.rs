@@ -8,8 +8,9 @@ use bytes::Bytes;
 use super::codec::{CodecError, decode_applied, decode_leader_history, encode_leader_history};
 use crate::types::LogId;
 
-/// The maximum number of terms in the leader history. Each term takes about 10 bytes when encoded.
-const TERMS_MAX: usize = 256;
+/// The maximum number of terms in the leader history. Each term takes about 10 bytes when encoded. A replica that
+/// has missed more terms than this needs an operator.
+pub(crate) const TERMS_MAX: usize = 1024;
 
 /// The log IDs of applied entries, run-length encoded.
 #[derive(Debug, Default)]
@@ -51,6 +52,11 @@ impl LeaderHistory {
         }
     }
 
+    /// Returns whether the terms that could confirm or contradict `entry` have been dropped.
+    pub(crate) fn has_forgotten(&self, entry: LogId) -> bool {
+        self.first_entries.len() >= TERMS_MAX && self.is_compatible(entry).is_none()
+    }
+
     /// Returns whether the log ID `entry` is consistent with this history, or `None` if the history does not go back
     /// far enough to decide.
     pub(crate) fn is_compatible(&self, entry: LogId) -> Option<bool> {
@@ -86,6 +92,7 @@ mod tests {
         assert_eq!([(2, 10), (2, 19), (4, 20), (4, 31), (5, 31)].map(check), [Some(true); 5]);
         assert_eq!([(2, 20), (3, 19), (5, 30), (2, 31), (3, 9)].map(check), [Some(false); 5]);
         assert_eq!([(1, 9), (2, 9)].map(check), [None; 2]);
+        assert!(!history.has_forgotten(log_id_of(1, 1, 9)), "a history that began late has dropped nothing");
     }
 
     #[test]
@@ -93,5 +100,6 @@ mod tests {
         let mut history = LeaderHistory::default();
         (0..=TERMS_MAX as u64).for_each(|term| history.record(log_id_of(term, 1, term)));
         assert_eq!([0, 1].map(|term| history.is_compatible(log_id_of(term, 1, term))), [None, Some(true)]);
+        assert_eq!([0, 1].map(|term| history.has_forgotten(log_id_of(term, 1, term))), [true, false]);
     }
 }

@@ -48,7 +48,7 @@ pub(crate) async fn install_snapshot(
         .await?;
         let history = LeaderHistory::decode(receiver.applied())
             .map_err(|error| Status::invalid_argument(format!("`manifest` has invalid Raft metadata: {error}")))?;
-        group.history.check_snapshot(vote, &history).await?;
+        group.history.check_snapshot(vote, &history, group.gate.accepted_loss().term().is_some()).await?;
         let receiver = receive_files(group, &receiving, receiver, parts).await?;
         run_blocking(&receiving, move || receiver.finish()).await
     };
