@@ -171,6 +171,7 @@ impl Node {
             dispatcher,
             clock,
             limits,
+            may_bootstrap_again: !config.join && config.members.is_empty() && config.cluster_id_file.is_none(),
             published,
             stopping,
             announcer,

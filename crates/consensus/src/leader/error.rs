@@ -37,6 +37,12 @@ pub enum MembershipError {
     /// The last voter of a group cannot be removed.
     #[error("cannot remove node {0} because it is the last voter")]
     LastVoter(NodeId),
+    /// A single node would bootstrap a second cluster if it lost its data after gaining peers.
+    #[error(
+        "node {0} would start as a new, empty cluster if its data were lost; set its `cluster_id_file` \
+         (`--cluster-id-file`) to a new file outside the data volume, restart it, then retry"
+    )]
+    MayBootstrapAgain(NodeId),
     /// Another member already uses the address.
     #[error("address {address} is already in use by node {node_id}")]
     AddressTaken {

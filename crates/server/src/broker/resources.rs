@@ -45,6 +45,8 @@ pub struct Resources {
     pub clock: ClusterClock,
     /// The configured limits for request validation.
     pub limits: Limits,
+    /// Whether this node would start as a new cluster if it lost its data.
+    pub may_bootstrap_again: bool,
     /// The metrics that count publishes by outcome.
     pub published: PublishMetrics,
     /// The shutdown signal, which makes streams redirect their clients to another node.

@@ -16,7 +16,7 @@ use dwell_proto::peer::{AppendRequest, ProposeRequest, Route};
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{DescribeQueueRequest, DescribeQueueResponse};
 use dwell_test_support::environment::{
-    READY_TIMEOUT, SILENCE_MAX, STEADY, STEADY_SILENCE_MAX, TestCluster, binary, leader_status, until,
+    READY_TIMEOUT, SILENCE_MAX, STEADY, STEADY_SILENCE_MAX, TestCluster, binary, leader_status, patient, until,
 };
 
 const QUEUE: &str = "identity";
@@ -71,10 +71,11 @@ impl StandaloneServer {
         let [client, peer, http] = addresses;
         let log = directory.join("lone.log");
         let output = File::create(&log).unwrap();
+        let has_members = additional.iter().any(|argument| argument == "--member");
         let child = Command::new(binary().unwrap())
             .env("DWELL_AMQP_ENABLED", "false")
             .env("DWELL_API_ENABLED", "false")
-            .env("DWELL_CLUSTER_ID_FILE", directory.join("lone.cluster-id"))
+            .envs(has_members.then(|| ("DWELL_CLUSTER_ID_FILE", directory.join("lone.cluster-id"))))
             .args(["server", "--node-id", &id.to_string(), "--data-dir"])
             .arg(data)
             .args(["--client-address", &client, "--peer-address", &peer, "--http-address", &http])
@@ -484,4 +485,15 @@ async fn a_lost_disk_is_noticed_and_the_node_is_replaced_under_load() {
     assert_eq!(after.cluster_id, before.cluster_id);
     let answer = client.create_snapshot(&moved.client).await.unwrap();
     assert!(answer.node_id == moving && answer.snapshot_index >= before.applied_index, "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_without_a_cluster_id_file_gains_no_peers() {
+    let directory = tempfile::tempdir().unwrap();
+    let single = StandaloneServer::start(1, directory.path(), &directory.path().join("data"), &[]);
+    let client = Client::connect_with([&single.client], patient()).unwrap();
+    known_holders(&client).await;
+    let refused = client.add_member(2, "127.0.0.1:1", "127.0.0.1:2", Duration::from_secs(1)).await.unwrap_err();
+    assert!(refused.to_string().contains("cluster_id_file"), "{refused}");
+    assert_eq!(leader_status(&client).await.members.len(), 1);
 }

@@ -118,6 +118,7 @@ pub fn of_membership(error: &MembershipError) -> Reason {
         MembershipError::NotCaughtUp { .. }
         | MembershipError::NoQuorum { .. }
         | MembershipError::LastVoter(_)
+        | MembershipError::MayBootstrapAgain(_)
         | MembershipError::NotVoter(_)
         | MembershipError::NoSuccessor(_)
         | MembershipError::Refused(_) => Reason::MembershipChangeRefused,

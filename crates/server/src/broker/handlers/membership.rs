@@ -1,5 +1,6 @@
 //! Membership and leadership changes.
 
+use dwell_consensus::leader::error::MembershipError;
 use dwell_consensus::types::NodeId;
 use dwell_proto::v1;
 
@@ -16,11 +17,16 @@ use crate::namespaces::majority::keeps_majority;
 pub struct MembershipHandler {
     executor: Executor,
     cluster_view: ClusterView,
+    may_bootstrap_again: bool,
 }
 
 impl MembershipHandler {
     pub fn new(resources: &Resources) -> Self {
-        Self { executor: Executor::new(resources), cluster_view: resources.cluster_view.clone() }
+        Self {
+            executor: Executor::new(resources),
+            cluster_view: resources.cluster_view.clone(),
+            may_bootstrap_again: resources.may_bootstrap_again,
+        }
     }
 
     #[tracing::instrument(skip_all, fields(node_id = request.node_id))]
@@ -33,6 +39,11 @@ impl MembershipHandler {
             return Err(RequestError::ManualClock("add a member"));
         }
         let member = validate::add_member(request)?;
+        // A cluster that already has peers is not refused, because it may be replacing a failed node.
+        let own_id = self.executor.group().node_id;
+        if self.may_bootstrap_again && member.node_id != own_id && self.cluster_view.members().len() == 1 {
+            return Err(MembershipError::MayBootstrapAgain(own_id).into());
+        }
         let added =
             self.executor.group().membership().add_member(member.node_id, member.address, member.catch_up_timeout);
         let changed = added.await?;
