@@ -12,7 +12,7 @@ use super::cluster::Identify;
 use super::kind::Command;
 
 /// The format of the log entries and stored data. A new cluster uses it from its first entry.
-pub const COMMAND_FORMAT: u32 = 26;
+pub const COMMAND_FORMAT: u32 = 27;
 
 /// A format that differs from [`COMMAND_FORMAT`] only in its number. Tests enable it to exercise rolling upgrades.
 pub const NEXT_FORMAT: u32 = COMMAND_FORMAT + 1;
