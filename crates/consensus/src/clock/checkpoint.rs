@@ -33,10 +33,6 @@ pub(super) struct Checkpoint {
     /// The number of times that cluster time had been set explicitly when this checkpoint was written.
     #[prost(uint64, tag = "4")]
     pub settings: u64,
-    /// Whether the checkpoint was written before a majority of the clocks had agreed on the time. Such a checkpoint is
-    /// reliable for measuring elapsed time, but its absolute time may be wrong.
-    #[prost(bool, tag = "5")]
-    pub is_provisional: bool,
 }
 
 impl Checkpoint {
@@ -81,18 +77,17 @@ impl Checkpoints {
     }
 
     /// Writes a checkpoint, unless the previous one is still recent and accurate.
-    pub fn write(&self, monotonic_us: i64, cluster_us: i64, settings: u64, is_provisional: bool) {
+    pub fn write(&self, monotonic_us: i64, cluster_us: i64, settings: u64) {
         let mut last = self.last.lock();
         let is_known = last.as_ref().is_some_and(|checkpoint| {
-            (checkpoint.settings, checkpoint.is_provisional) == (settings, is_provisional)
+            checkpoint.settings == settings
                 && (checkpoint.at(monotonic_us) - cluster_us).abs() < CHANGE_US
                 && checkpoint.age_us(monotonic_us) < AGE_US
         });
         if is_known {
             return;
         }
-        let checkpoint =
-            Checkpoint { boot_id: self.boot_id.clone(), monotonic_us, cluster_us, settings, is_provisional };
+        let checkpoint = Checkpoint { boot_id: self.boot_id.clone(), monotonic_us, cluster_us, settings };
         if let Err(error) = in_place(|| (self.persist)(&checkpoint.encode_to_vec())) {
             tracing::debug!(%error, "failed to write the clock checkpoint; a restart will rely on the wall clocks");
         }
@@ -119,27 +114,22 @@ mod tests {
             Checkpoints::new(boot_id.into(), Box::new(persist))
         };
         let first = checkpoints("one");
-        for (monotonic_us, cluster_us, settings, is_provisional) in [
-            (9 * SECOND, 999 * SECOND, 0, true),
-            (10 * SECOND, 1000 * SECOND, 0, false),
-            (11 * SECOND, 1001 * SECOND + 1000, 0, false),
-            (12 * SECOND, 1003 * SECOND, 0, false),
-            (13 * SECOND, 1004 * SECOND, 1, false),
-            (14 * SECOND, 1005 * SECOND, 1, false),
-            (73 * SECOND, 1064 * SECOND, 1, false),
+        for (monotonic_us, cluster_us, settings) in [
+            (10 * SECOND, 1000 * SECOND, 0),
+            (11 * SECOND, 1001 * SECOND + 1000, 0),
+            (12 * SECOND, 1003 * SECOND, 0),
+            (13 * SECOND, 1004 * SECOND, 1),
+            (14 * SECOND, 1005 * SECOND, 1),
+            (73 * SECOND, 1064 * SECOND, 1),
         ] {
-            first.write(monotonic_us, cluster_us, settings, is_provisional);
+            first.write(monotonic_us, cluster_us, settings);
         }
         let kept = kept.lock().clone();
-        assert_eq!(
-            kept.len(),
-            5,
-            "expected one write each for startup, agreement, deviation, setting the time, and age"
-        );
-        let checkpoint = checkpoints("one").read(&kept[4], 80 * SECOND).unwrap();
+        assert_eq!(kept.len(), 4, "expected one write each for startup, deviation, setting the time, and age");
+        let checkpoint = checkpoints("one").read(&kept[3], 80 * SECOND).unwrap();
         assert_eq!((checkpoint.at(80 * SECOND), checkpoint.settings), (1071 * SECOND, 1));
-        assert_eq!(checkpoints("two").read(&kept[4], 80 * SECOND), None, "the host has rebooted");
-        assert_eq!(checkpoints("one").read(&kept[4], 72 * SECOND), None, "the monotonic clock was reset");
+        assert_eq!(checkpoints("two").read(&kept[3], 80 * SECOND), None, "the host has rebooted");
+        assert_eq!(checkpoints("one").read(&kept[3], 72 * SECOND), None, "the monotonic clock was reset");
         assert_eq!(checkpoints("one").read(b"what", 80 * SECOND), None);
     }
 }

@@ -7,16 +7,15 @@
 //!   it advances with the monotonic clock.
 //! - Cluster time jumps only after a full cluster shutdown, when the first leader starts to timestamp log entries. It
 //!   jumps from the time of the last entry to the time that the clocks agree on, and never backward. Even that jump is
-//!   skipped if the leader's monotonic clock contradicts the apparent downtime. If the clocks do not agree yet, time
-//!   resumes provisionally from the last entry, and the jump happens when they first agree.
+//!   skipped if the leader's monotonic clock contradicts the apparent downtime.
 //! - After that, only an administrator can make cluster time jump. A clock correction looks the same as a clock fault,
 //!   and following either with a jump would end running delays early.
 //! - A new leader continues from the previous leader's time, regardless of its own wall clock.
 //! - A namespace leader timestamps entries with the time obtained from the cluster leader. While the cluster leader is
 //!   unreachable, the namespace leader keeps time by these same rules.
-//! - A node does not timestamp entries if it has no cluster time and cannot reach a majority to obtain it, unless
-//!   it was told to trust its own clock. Agreement within a namespace is not enough, because a minority of wrong clocks
-//!   that boots first would release the backlog.
+//! - A node timestamps no entries until it obtains cluster time from a peer, an agreeing majority of the clocks or its
+//!   checkpoint, unless it was told to trust its own clock. Agreement within a namespace is not enough, because a
+//!   minority of wrong clocks that boots first would release the backlog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,8 +59,6 @@ pub(crate) struct Reading {
     wall_us: i64,
     /// The node's cluster time in microseconds, and its slew rate in parts per million.
     pub(super) machine: Option<(i64, i64)>,
-    /// Whether cluster time is still provisional. It is provisional until the nodes' clocks first agree.
-    pub(super) is_provisional: bool,
     /// The number of times that cluster time has been set explicitly.
     settings: u64,
 }
@@ -74,7 +71,7 @@ impl From<Reading> for wire::ClockReading {
             cluster_us: cluster_us.unsigned_abs(),
             slew_ppm,
             settings: reading.settings,
-            provisional: reading.is_provisional,
+            provisional: false,
         }
     }
 }
@@ -83,8 +80,7 @@ impl From<wire::ClockReading> for Reading {
     fn from(reading: wire::ClockReading) -> Reading {
         let slew_ppm = reading.slew_ppm.clamp(-SLEW_PPM_MAX, SLEW_PPM_MAX);
         let machine = Some((bounded(reading.cluster_us), slew_ppm)).filter(|(cluster_us, _)| *cluster_us > 0);
-        let (wall_us, is_provisional) = (bounded(reading.wall_us), reading.provisional);
-        Reading { wall_us, machine, is_provisional, settings: reading.settings }
+        Reading { wall_us: bounded(reading.wall_us), machine, settings: reading.settings }
     }
 }
 
@@ -178,7 +174,7 @@ impl ClusterClock {
 
     /// Returns the timestamp for a new log entry, or `None` if no source of cluster time is reachable.
     ///
-    /// If cluster time is not initialized yet, this waits for up to twice [`STARTUP_TIMEOUT`]. Otherwise it returns
+    /// If cluster time is not initialized yet, this waits for up to [`STARTUP_TIMEOUT`]. Otherwise it returns
     /// immediately.
     pub(crate) async fn stamp(&self) -> Option<Stamp> {
         if let Some(manual) = &self.manual {
@@ -209,8 +205,7 @@ impl ClusterClock {
         let state = self.state.lock();
         let machine = state.cluster_us(moment.monotonic_us);
         let machine = machine.zip(state.model).map(|(cluster_us, model)| (cluster_us, model.slew_ppm()));
-        let is_provisional = state.is_provisional;
-        Reading { wall_us: moment.wall_us, machine, is_provisional, settings: state.settings }
+        Reading { wall_us: moment.wall_us, machine, settings: state.settings }
     }
 
     /// Returns the local monotonic time in microseconds.
@@ -226,8 +221,7 @@ impl ClusterClock {
         match reading.machine {
             Some((cluster_us, slew_ppm)) => {
                 let sample = Sample::new(cluster_us, asked_us, answered_us);
-                let Reading { is_provisional, settings, .. } = reading;
-                state.reported.insert(node_id, PeerTime { sample, slew_ppm, is_provisional, settings });
+                state.reported.insert(node_id, PeerTime { sample, slew_ppm, settings: reading.settings });
             }
             None => {
                 state.reported.remove(&node_id);
@@ -282,11 +276,10 @@ impl ClusterClock {
         let is_known = state.model.is_some();
         let status = state.status(self.node_id, moment);
         state.log_changes(self.node_id, now, &status);
-        let is_provisional = state.is_provisional;
         drop(state);
         self.metrics.export(&status, moment);
         if let Some((checkpoints, cluster_us)) = self.checkpoints.as_ref().zip(status.cluster_us) {
-            checkpoints.write(moment.monotonic_us, cluster_us, status.settings, is_provisional);
+            checkpoints.write(moment.monotonic_us, cluster_us, status.settings);
         }
         self.begun.send_if_modified(|begun| !std::mem::replace(begun, is_known) && is_known);
     }
@@ -309,25 +302,18 @@ impl ClusterClock {
 
     async fn begin(&self) {
         let mut begun = self.begun.subscribe();
-        // Count the time spent with and without a reachable majority separately. This gives the remaining nodes a full
-        // timeout period to report their clocks, even if a majority becomes reachable late.
-        let (mut in_reach, mut out_of_reach) = (0, 0);
-        while in_reach < STARTUP_TIMEOUT_STEPS && out_of_reach < STARTUP_TIMEOUT_STEPS {
+        for _ in 0..STARTUP_TIMEOUT_STEPS {
             if tokio::time::timeout(STARTUP_TIMEOUT / STARTUP_TIMEOUT_STEPS, begun.wait_for(|begun| *begun))
                 .await
                 .is_ok()
             {
                 return;
             }
-            match self.state.lock().may_begin_without_agreement() {
-                true => in_reach += 1,
-                false => out_of_reach += 1,
-            }
         }
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
         state.adopt_time(moment.monotonic_us);
-        if state.model.is_none() && in_reach == STARTUP_TIMEOUT_STEPS {
+        if state.model.is_none() {
             state.begin_without_agreement(moment);
         }
         let is_known = state.model.is_some();

@@ -57,8 +57,8 @@ impl ClockMetrics {
             )?,
             holdover: single(
                 "dwell_clock_holdover",
-                "1 while no majority of the voters' clocks agrees and cluster time advances with the leader's \
-                 monotonic clock, otherwise 0.",
+                "1 while no majority of the voters' clocks agrees, otherwise 0. Cluster time then advances with the \
+                 leader's monotonic clock, or is still unknown after startup.",
             )?,
             slew: single(
                 "dwell_clock_slew_ratio",
@@ -98,7 +98,7 @@ impl ClockMetrics {
             self.cluster_minus_wall.set(seconds(cluster_us - moment.wall_us));
         }
         self.error.set(seconds(status.error_us.unwrap_or_default()));
-        self.holdover.set(f64::from(status.mode == ClockMode::Holdover));
+        self.holdover.set(f64::from(status.mode != ClockMode::Agreed));
         self.slew.set(status.slew_ppm as f64 / 1e6);
         self.jump.set(seconds(status.jumped_us));
     }

@@ -40,8 +40,6 @@ pub(crate) struct GroupView {
     pub leader: Option<NodeId>,
     /// Whether this node is the leader.
     pub leads: bool,
-    /// Whether this node is the leader and a majority has recently acknowledged it.
-    pub is_confirmed: bool,
 }
 
 /// The cluster time that another node reported.
@@ -50,8 +48,6 @@ pub(super) struct PeerTime {
     /// The peer's cluster time minus the local monotonic time.
     pub sample: Sample,
     pub slew_ppm: i64,
-    /// See [`State::is_provisional`].
-    pub is_provisional: bool,
     /// The number of times that cluster time had been set, according to the peer.
     pub settings: u64,
 }
@@ -70,9 +66,6 @@ pub(super) struct State {
     pub reported: BTreeMap<NodeId, PeerTime>,
     drift: DriftEstimator,
     pub model: Option<LinearModel>,
-    /// Whether cluster time is only a guess based on the last log entry. If so, it jumps forward once a majority of the
-    /// clocks agree.
-    pub is_provisional: bool,
     /// Cluster time as of the last applied entry, in microseconds.
     pub applied_us: i64,
     /// The number of times that cluster time has been set explicitly, as of the last applied log entry.
@@ -87,12 +80,8 @@ pub(super) struct State {
     agreement: Option<Agreement>,
     /// The time according to a majority of the clocks, expressed as an offset from the local monotonic clock.
     pub agreed_offset_us: Option<i64>,
-    /// The monotonic time since which the nodes' clocks have agreed without interruption.
-    agreed_since_us: Option<i64>,
     /// The monotonic time at which this node first declined an imprecise sample of cluster time.
     declined_at_us: Option<i64>,
-    /// Whether a majority of the voters has responded recently, even if their clocks disagree.
-    reaches_majority: bool,
     /// Whether the operator vouches for the local wall clock at startup.
     pub trusts_local_clock: bool,
     logged: Logged,
@@ -104,6 +93,7 @@ struct Logged {
     mode: Option<ClockMode>,
     wrong: BTreeSet<NodeId>,
     is_off: bool,
+    is_unknown: bool,
 }
 
 impl State {
@@ -133,11 +123,8 @@ impl State {
             Some(Source { node_id: *node_id, lower_us: sample.lower_us, upper_us: sample.upper_us })
         };
         let sources: Vec<Source> = now.voters.iter().filter_map(source).collect();
-        // If a quorum recently acknowledged this leader, treat the majority as reachable even if requests for clock
-        // readings time out.
-        self.reaches_majority = sources.len() >= quorum || now.is_confirmed;
         self.agreement = agree(&sources, quorum);
-        let saved = self.saved().filter(|checkpoint| self.model.is_none() && !checkpoint.is_provisional);
+        let saved = self.saved().filter(|_| self.model.is_none());
         let saved_offset_us = saved.map(|checkpoint| checkpoint.at(now_us) - now_us);
         self.agreed_offset_us = self.agreement.as_ref().map(|agreed| {
             // A majority of the clocks agree on a range of times. Pick a point in that range. Prefer the local clock if
@@ -147,7 +134,6 @@ impl State {
             let middle_us = agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2;
             known_us.map_or(middle_us, |known_us| known_us.clamp(agreed.lower_us, agreed.upper_us))
         });
-        self.agreed_since_us = self.agreed_offset_us.map(|_| self.agreed_since_us.unwrap_or(now_us));
     }
 
     /// Updates the drift estimate and detects jumps in the agreed time.
@@ -175,11 +161,6 @@ impl State {
         let is_led = reported.is_some_and(|reported| now_us - reported.sample.at_us < LEADER_SAMPLE_AGE_US);
         if now.leads || self.model.is_some() && !is_led {
             self.adopt_time(now_us);
-            // The cluster leader may jump to the agreed time immediately. Other nodes wait briefly first, so that all
-            // peers can report their cluster time.
-            if now.leads || self.agreed_since_us.is_some_and(|since_us| now_us - since_us >= LEADER_SAMPLE_AGE_US) {
-                self.step_to_agreement(now_us);
-            }
             self.steer(now_us, now.voters.len() < 2);
         } else {
             self.follow(now_us, now.leader);
@@ -195,39 +176,27 @@ impl State {
             && now_us - *self.declined_at_us.get_or_insert(now_us) < PRECISE_WAIT_US
     }
 
-    /// Returns the most precise cluster time that a peer has reported, preferring confirmed times to provisional ones.
+    /// Returns the most precise cluster time that a peer has reported.
     fn best_report(&self, now_us: i64) -> Option<PeerTime> {
         self.reported
             .values()
             .filter(|reported| reported.sample.is_current(now_us) && self.is_current_epoch(reported))
-            .min_by_key(|reported| (reported.is_provisional, reported.uncertainty_us(now_us)))
+            .min_by_key(|reported| reported.uncertainty_us(now_us))
             .copied()
     }
 
     /// Initializes cluster time from a peer's report. If no peer has reported, uses the time shown by a majority of the
-    /// nodes' clocks. A provisional cluster time is replaced as soon as a peer reports a confirmed one.
+    /// nodes' clocks. Does nothing if cluster time is already known.
     pub fn adopt_time(&mut self, now_us: i64) {
-        // Prefer a peer's cluster time, so that time continues from where the previous leader left off.
-        let reported = self.best_report(now_us);
-        let knows_better = self.is_provisional && reported.is_some_and(|reported| !reported.is_provisional);
-        if self.model.is_some() && !knows_better {
+        if self.model.is_some() {
             return;
         }
+        // Prefer a peer's cluster time, so that time continues from where the previous leader left off.
+        let reported = self.best_report(now_us);
         let agreed_us = self.agreed_offset_us.map(|offset_us| now_us + offset_us);
         let reported_us = reported.map(|reported| now_us + self.within(&reported.sample));
         let begin_us = reported_us.or_else(|| Some(self.begin(now_us, agreed_us?)));
-        self.is_provisional = reported.is_some_and(|reported| reported.is_provisional);
         self.model = begin_us.map(|begin_us| LinearModel::through(now_us, begin_us));
-    }
-
-    /// If cluster time is still provisional, advances it to match the majority of the nodes' clocks.
-    fn step_to_agreement(&mut self, now_us: i64) {
-        let Some((model, offset_us)) = self.model.as_mut().zip(self.agreed_offset_us) else { return };
-        let stopped_us = now_us + offset_us - model.at(now_us);
-        if std::mem::take(&mut self.is_provisional) && stopped_us > 0 {
-            model.set(now_us, now_us + offset_us);
-            self.record_downtime(stopped_us);
-        }
     }
 
     /// Speeds up or slows down cluster time until it matches a majority of the nodes' clocks.
@@ -242,7 +211,7 @@ impl State {
     }
 
     /// Returns the clock checkpoint that was saved before the node restarted. Returns `None` if there is no checkpoint,
-    /// or if cluster time has been set explicitly since then. The saved time may be provisional.
+    /// or if cluster time has been set explicitly since then.
     fn saved(&self) -> Option<&Checkpoint> {
         self.checkpoint.as_ref().filter(|checkpoint| checkpoint.settings == self.settings)
     }
@@ -250,8 +219,7 @@ impl State {
     /// Returns the cluster time to resume from after a full cluster shutdown. This is the agreed wall-clock time
     /// (`agreed_us`), unless the saved checkpoint shows that the wall clocks have jumped.
     fn begin(&mut self, now_us: i64, agreed_us: i64) -> i64 {
-        let saved = self.saved().filter(|checkpoint| !checkpoint.is_provisional);
-        let saved = saved.map(|checkpoint| (checkpoint.at(now_us), checkpoint.uncertainty_us(now_us)));
+        let saved = self.saved().map(|checkpoint| (checkpoint.at(now_us), checkpoint.uncertainty_us(now_us)));
         if let Some((saved_us, uncertainty_us)) = saved
             && (agreed_us - saved_us).abs() > uncertainty_us
         {
@@ -266,34 +234,29 @@ impl State {
         agreed_us.max(self.applied_us)
     }
 
-    /// Returns whether this node may initialize cluster time without agreement from a majority of the clocks.
+    /// Initializes cluster time from the checkpoint or a trusted wall clock. Without either, it stays unknown.
     ///
-    /// Guessing the time is unsafe while a majority of the nodes are unreachable, because they may know the real
-    /// cluster time. This node would later jump forward to that time, and delays based on the guessed time would expire
-    /// early.
-    pub fn may_begin_without_agreement(&self) -> bool {
-        self.saved().is_some() || self.reaches_majority || self.trusts_local_clock
-    }
-
-    /// Initializes cluster time without agreement from a majority of the nodes' clocks.
+    /// The time of the last log entry is no substitute. Catching up from there would either take a jump, which ends
+    /// running delays early, or about 33 times as long as the outage.
     pub fn begin_without_agreement(&mut self, moment: Moment) {
         let now_us = moment.monotonic_us;
-        let saved = self.saved().map(|checkpoint| (checkpoint.at(now_us), checkpoint.is_provisional));
-        let last_us = self.last_entry_us();
-        let from_us = match saved {
-            Some((saved_us, _)) => saved_us.max(last_us),
-            // A new cluster has no log entries, so it starts from the wall clock. An existing cluster resumes from the
-            // time of its last entry, unless the wall clock is trusted to measure the downtime.
-            None if last_us == 0 || self.trusts_local_clock => moment.wall_us.max(last_us),
-            None => last_us,
+        let saved_us = self.saved().map(|checkpoint| checkpoint.at(now_us));
+        let Some(from_us) = saved_us.or(self.trusts_local_clock.then_some(moment.wall_us)) else {
+            if !std::mem::replace(&mut self.logged.is_unknown, true) {
+                tracing::warn!(
+                    "cluster time is unknown; rejecting commands until a majority of the nodes is running with \
+                     synchronized clocks"
+                );
+            }
+            return;
         };
+        let from_us = from_us.max(self.last_entry_us());
         tracing::warn!(
             cluster_us = from_us,
-            from_checkpoint = saved.is_some(),
-            "no majority agreement among node clocks; resuming from the last known cluster time"
+            from_checkpoint = saved_us.is_some(),
+            "no majority agreement among node clocks; resuming cluster time from this node's clock"
         );
         self.model = Some(LinearModel::through(now_us, from_us));
-        self.is_provisional = saved.is_none_or(|(_, is_provisional)| is_provisional);
     }
 
     /// Returns the timestamp of the latest log entry in any Raft group. The system group's last entry is not enough,
@@ -331,29 +294,24 @@ impl State {
         let reported = leader.and_then(|leader| self.reported.get(&leader)).copied();
         let reported = reported.filter(|reported| self.is_current_epoch(reported));
         let is_reported = reported.is_some();
-        // Ignore the leader's time if it is only provisional and this node already has a confirmed time.
-        let reported =
-            reported.filter(|reported| !reported.is_provisional || self.is_provisional || self.model.is_none());
         let reported = reported.filter(|reported| reported.sample.at_us >= began_us);
         let drift_ppm = self.drift.drift_ppm();
         match (&mut self.model, reported) {
-            (Some(model), Some(PeerTime { sample, slew_ppm, is_provisional, .. })) => {
+            (Some(model), Some(PeerTime { sample, slew_ppm, .. })) => {
                 // No adjustment is needed if the local estimate is already within the sample's bounds.
                 let known_us = model.at(sample.at_us);
                 let bounds = (sample.at_us + sample.lower_us, sample.at_us + sample.upper_us);
-                if self.is_provisional == is_provisional && (bounds.0..=bounds.1).contains(&known_us) {
+                if (bounds.0..=bounds.1).contains(&known_us) {
                     model.set_rate(now_us, drift_ppm, slew_ppm);
                     return;
                 }
                 *model = LinearModel::through(sample.at_us, known_us.clamp(bounds.0, bounds.1));
                 model.set_rate(sample.at_us, drift_ppm, slew_ppm);
-                self.is_provisional = is_provisional;
             }
-            (None, Some(PeerTime { sample, slew_ppm, is_provisional, .. })) => {
+            (None, Some(PeerTime { sample, slew_ppm, .. })) => {
                 let mut model = LinearModel::through(sample.at_us, sample.at_us + self.within(&sample));
                 model.set_rate(sample.at_us, drift_ppm, slew_ppm);
                 self.model = Some(model);
-                self.is_provisional = is_provisional;
             }
             (Some(model), None) => model.set_rate(now_us, drift_ppm, if is_reported { model.slew_ppm() } else { 0 }),
             (None, None) => {}

@@ -5,7 +5,7 @@ mod simulation;
 use proptest::prelude::*;
 
 use self::simulation::{BEGIN, Cluster, DAY, MS, ROUND, SECOND};
-use super::{ClockMode, GroupView, Round};
+use super::{ClockMode, Round};
 use crate::types::NodeId;
 
 #[test]
@@ -18,12 +18,12 @@ fn correct_clocks_are_followed_exactly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn provisional_time_is_continuous_across_leader_changes() {
+async fn time_from_a_trusted_clock_is_continuous_across_leader_changes() {
     let mut cluster = Cluster::new(3);
     cluster.sources[&2].set_wall(3 * SECOND);
     cluster.sources[&3].set_wall(-3 * SECOND);
     cluster.round();
-    cluster.nodes[&1].stamp().await.unwrap();
+    cluster.nodes[&1].clone().trusting_local_clock(true).stamp().await.unwrap();
     cluster.run(2 * SECOND);
     let assert_continuous = |cluster: &mut Cluster, leader: NodeId| {
         let before = cluster.error();
@@ -44,12 +44,12 @@ async fn provisional_time_is_continuous_across_leader_changes() {
     (1..=3).for_each(|node| cluster.restart(node, applied));
     cluster.nodes[&3].stamp().await.unwrap();
     assert!((cluster.error() - before).abs() < 20 * MS, "{} and {before}", cluster.error());
-    // Make two of the clocks agree on a time that is ahead of the provisional cluster time.
+    // Make two of the clocks agree on a time that is ahead of cluster time.
     cluster.sources[&2].set_wall(57 * SECOND);
     cluster.sources[&3].set_wall(63 * SECOND);
     cluster.run(SECOND);
-    let error = cluster.error() - 60 * SECOND;
-    assert!(error.abs() < 20 * MS, "time should step forward to the first agreement: {error}");
+    let error = cluster.error() - before;
+    assert!(error.abs() < 100 * MS, "time must not jump to the first agreement: {error}");
 }
 
 #[test]
@@ -370,19 +370,25 @@ fn a_restarted_node_adopts_the_time_of_its_peers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_agreement_resumes_from_the_last_entry_after_a_timeout() {
-    let mut cluster = Cluster::new(3);
-    cluster.restart(1, BEGIN - DAY);
-    cluster.down.insert(3);
-    cluster.sources[&2].set_wall(DAY);
-    cluster.round();
-    let stamp = cluster.nodes[&1].stamp().await.unwrap();
-    assert_eq!(stamp.at_ms as i64, (BEGIN - DAY) / MS);
-    assert_eq!(cluster.nodes[&1].status().mode, ClockMode::Holdover);
-    assert!(cluster.nodes[&1].reading().is_provisional, "the time should be reported as provisional");
-    cluster.down.clear();
-    cluster.round();
-    assert!(cluster.error().abs() < 10 * MS, "{}", cluster.error());
+async fn nothing_is_timestamped_at_bootstrap_or_after_a_reboot_until_the_clocks_agree() {
+    for last_us in [0, BEGIN - DAY] {
+        for (wrong, offset) in [(1, DAY), (1, -DAY), (2, DAY), (2, -DAY)] {
+            let mut cluster = Cluster::new(3);
+            (1..=3).for_each(|node| cluster.restart(node, last_us));
+            cluster.down.insert(3);
+            cluster.sources[&wrong].set_wall(offset);
+            cluster.round();
+            for node in [1, 2] {
+                assert!(cluster.nodes[&node].stamp().await.is_none(), "a delay based on a guess could end early");
+            }
+            cluster.down.clear();
+            cluster.round();
+            for node in 1..=3 {
+                cluster.nodes[&node].stamp().await.unwrap();
+                assert!(error_of(&cluster, node).abs() < 10 * MS, "{last_us}, {wrong}, {offset}");
+            }
+        }
+    }
 }
 
 proptest! {
@@ -430,22 +436,10 @@ async fn a_namespace_leader_without_a_cluster_leader_follows_the_clocks() {
     cluster.round();
     cluster.nodes[&2].stamp().await.unwrap();
     assert!(error_of(&cluster, 2).abs() < 5 * MS);
-
-    // The node also converges on the correct time if it had to start before the clocks agreed.
-    let mut cluster = without_their_leader(DAY);
-    cluster.sources[&3].set_wall(DAY);
-    cluster.round();
-    cluster.nodes[&2].stamp().await.unwrap();
-    cluster.sources[&3].set_wall(-DAY);
-    for _ in 0..3 {
-        cluster.pass(ROUND);
-        cluster.round();
-    }
-    assert!(error_of(&cluster, 2).abs() < 5 * MS);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_with_provisional_time_prefers_a_peer_to_stepped_clocks() {
+async fn a_rebooted_node_prefers_a_peer_to_stepped_clocks() {
     let mut cluster = Cluster::started(3);
     cluster.sources.values().for_each(|source| source.set_wall(DAY));
     cluster.run(SECOND);
@@ -458,23 +452,14 @@ async fn a_node_with_provisional_time_prefers_a_peer_to_stepped_clocks() {
         cluster.restart(node, last);
     }
     cluster.round();
-    cluster.nodes[&2].stamp().await.unwrap();
     cluster.down = [1].into();
+    cluster.round();
+    cluster.nodes[&2].stamp().await.unwrap();
     for _ in 0..4 {
         cluster.pass(ROUND);
         cluster.round();
         assert!(error_of(&cluster, 2).abs() < 100 * MS, "{}", error_of(&cluster, 2));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn provisional_time_starts_at_the_last_entry_of_any_group() {
-    let mut cluster = without_their_leader(DAY);
-    cluster.sources[&3].set_wall(DAY);
-    cluster.round();
-    let last_ms = ((BEGIN + DAY) / MS) as u64;
-    cluster.nodes[&2].applied_in_namespace(last_ms, 0);
-    assert_eq!(cluster.nodes[&2].stamp().await.unwrap().at_ms, last_ms);
 }
 
 #[tokio::test(start_paused = true)]
@@ -501,16 +486,6 @@ async fn an_isolated_node_resumes_from_a_trusted_clock() {
     cluster.conclude(2);
     cluster.nodes[&2].clone().trusting_local_clock(true).stamp().await.unwrap();
     assert!(error_of(&cluster, 2).abs() < 5 * MS);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_confirmed_leader_proceeds_when_clock_polls_time_out() {
-    let cluster = without_their_leader(DAY);
-    for is_confirmed in [false, true] {
-        let now = GroupView { voters: [1, 2, 3].into(), leader: Some(2), leads: true, is_confirmed };
-        cluster.nodes[&2].conclude(&now, Round::Over);
-        assert_eq!(cluster.nodes[&2].stamp().await.is_some(), is_confirmed);
-    }
 }
 
 #[test]

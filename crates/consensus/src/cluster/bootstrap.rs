@@ -43,7 +43,7 @@ use tonic::Code;
 
 use crate::identity::ClusterId;
 use crate::peer::PeerNetwork;
-use crate::peer::announcements::{Announcement, Announcements, fetch_announcement};
+use crate::peer::announcements::{Announcement, Announcements, RESPONSE_TIMEOUT, fetch_announcement};
 use crate::raft::handle::Raft;
 use crate::runtime::tasks::TaskScope;
 use crate::types::{NodeAddress, NodeId, TypeConfig};
@@ -191,14 +191,14 @@ impl Bootstrap {
 
     async fn poll_peers(&self, members: &BTreeMap<NodeId, NodeAddress>) -> BTreeMap<NodeId, PollResult> {
         let others = members.iter().filter(|(node_id, _)| **node_id != self.node_id);
-        let asked =
-            others.map(|(node_id, address)| {
-                let request = AnnounceRequest { route: Some(self.network.route_to(*node_id)), bootstraps: true };
-                let (node_id, address, links) = (*node_id, address.peer.clone(), self.network.links().clone());
-                async move {
-                    (node_id, fetch_announcement(&links, &address, request).await.map(|answer| answer.announcement))
-                }
-            });
+        let asked = others.map(|(node_id, address)| {
+            let request = AnnounceRequest { route: Some(self.network.route_to(*node_id)), bootstraps: true };
+            let (node_id, address, links) = (*node_id, address.peer.clone(), self.network.links().clone());
+            async move {
+                let answer = fetch_announcement(&links, &address, request, RESPONSE_TIMEOUT).await;
+                (node_id, answer.map(|answer| answer.announcement))
+            }
+        });
         join_all(asked).await.into_iter().collect()
     }
 

@@ -20,11 +20,12 @@ use tonic::Status;
 use super::links::PeerLinks;
 use crate::clock::{ClusterClock, GroupView, Reading, Round};
 use crate::raft::handle::{Raft, members};
-use crate::raft::leadership::since_quorum_ack;
 use crate::types::{GroupId, NodeAddress, NodeId};
 
 /// The timeout for an announcement request.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest timeout for an announcement request while cluster time is unknown.
+const STARTUP_RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// The number of consecutive polls that a member must miss before a warning is logged.
 const FAILURES_BEFORE_WARNING: u32 = 4;
 
@@ -204,15 +205,16 @@ impl Announcements {
         let others = members.into_iter().filter(|(node_id, _)| *node_id != own_id);
         let others: Vec<_> = others.map(|(node_id, address)| (node_id, address, route(node_id))).collect();
         clock.conclude(&group_view(raft), Round::InFlight);
+        // Cluster time cannot start without clock readings, so allow for a network as slow as Raft is configured for.
+        let timeout = match clock.is_initialized() {
+            true => RESPONSE_TIMEOUT,
+            false => Duration::from_millis(raft.config().election_timeout_max)
+                .clamp(RESPONSE_TIMEOUT, STARTUP_RESPONSE_TIMEOUT_MAX),
+        };
         let asked = others.into_iter().map(async |(node_id, address, route)| {
             let asked_us = clock.monotonic_us();
-            match fetch_announcement(
-                links,
-                &address.peer,
-                wire::AnnounceRequest { route: Some(route), bootstraps: false },
-            )
-            .await
-            {
+            let request = wire::AnnounceRequest { route: Some(route), bootstraps: false };
+            match fetch_announcement(links, &address.peer, request, timeout).await {
                 Ok(answer) => {
                     if let Some(reading) = answer.clock {
                         clock.record(node_id, reading, asked_us, clock.monotonic_us());
@@ -295,8 +297,9 @@ pub(crate) async fn fetch_announcement(
     links: &PeerLinks,
     address: &str,
     request: wire::AnnounceRequest,
+    timeout: Duration,
 ) -> Result<Answer, Status> {
-    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, links.calls(address)?.announce(request)).await;
+    let answer = tokio::time::timeout(timeout, links.calls(address)?.announce(request)).await;
     match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out"))) {
         Ok(response) => {
             let response = response.into_inner();
@@ -328,9 +331,7 @@ fn group_view(raft: &Raft) -> GroupView {
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let leads = metrics.state == openraft::ServerState::Leader;
-    let lease = Duration::from_millis(raft.config().election_timeout_max);
-    let is_confirmed = leads && since_quorum_ack(&metrics).is_some_and(|silence| silence < lease);
-    GroupView { voters, leader: metrics.current_leader, leads, is_confirmed }
+    GroupView { voters, leader: metrics.current_leader, leads }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::announcements::{Announcements, fetch_announcement};
+use super::announcements::{self, Announcements, fetch_announcement};
 use super::network::PeerNetwork;
 use super::reports::Reports;
 use super::voter_room::VoterRoom;
@@ -78,8 +78,13 @@ impl MemberHealth {
         let Some((_, address)) = members(&self.raft).into_iter().find(|(id, _)| *id == node_id) else { return false };
         let max_wait = Duration::from_millis(self.raft.config().election_timeout_min);
         let request = wire::AnnounceRequest { route: Some(self.network.route_to(node_id)), bootstraps: false };
-        let answer = fetch_announcement(self.network.links(), &address.peer, request);
-        tokio::time::timeout(max_wait, answer).await.is_ok_and(|answer| answer.is_ok_and(|answer| !answer.recovers))
+        let answer = fetch_announcement(
+            self.network.links(),
+            &address.peer,
+            request,
+            max_wait.min(announcements::RESPONSE_TIMEOUT),
+        );
+        answer.await.is_ok_and(|answer| !answer.recovers)
     }
 
     /// Returns the time since node `node_id` last responded to the local node. Returns `None` if it has never

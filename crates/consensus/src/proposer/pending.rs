@@ -21,11 +21,10 @@ pub enum ProposeError {
     /// Leadership was lost or storage failed while the command was in flight. The command may or may not be applied.
     #[error("request outcome unknown: {0}")]
     Unknown(String),
-    /// The command was not proposed, because this node's host was rebooted and the node does not know the cluster time
-    /// yet.
+    /// The command was not proposed, because this node has not obtained cluster time since it started.
     #[error(
-        "cluster time is unknown: this node has had no contact with a quorum since startup; start more nodes, or check \
-         its clock and restart it with `trust_clock_at_startup`"
+        "cluster time is unknown: this node has not found a majority of clocks that agree; start more nodes, \
+         synchronize their clocks, or check this node's clock and restart it with `trust_clock_at_startup`"
     )]
     TimeUnknown,
     /// A member does not support the command and would halt when applying it. The command was not proposed.

@@ -244,8 +244,8 @@ fn is_useful_without_default(node: &Node) -> bool {
     node.replicas.uptime() >= startup_time && node.replicas.serves_any(if is_scaled_down { 1 } else { 2 })
 }
 
-/// Describes any clock problems, one per line. Clock problems do not affect readiness, because cluster time continues
-/// to advance despite them.
+/// Describes any clock problems, one per line. Clock problems do not affect readiness, because sending clients to
+/// another node would not help.
 fn clock_detail(clock: &ClockStatus, own_id: NodeId) -> String {
     let mut detail = String::new();
     if clock.mode == ClockMode::Holdover {

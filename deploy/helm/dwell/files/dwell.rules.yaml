@@ -512,6 +512,7 @@ groups:
           summary: The clocks of the Dwell nodes disagree
           description: >-
             No majority of the wall clocks agrees, so cluster time relies on the leader's monotonic clock (holdover).
+            If they have not agreed since a cluster-wide reboot, writes are rejected.
           runbook_url: docs/operations/runbooks.md#dwellclocksdisagree
 
       - alert: DwellClusterTimeSkewed

@@ -56,11 +56,10 @@ pub(super) fn plan(random: &mut StdRng, nodes: u64, members: u64, extent: Extent
         _ => {
             let wrong = random.random_range(nodes / 2 + 1..=nodes) as usize;
             let (from, to) = span(random, duration);
-            // If the clocks are already wrong at bootstrap, cluster time jumps forward once they agree. Limit the error
-            // so that the jump does not expire data that the cluster must retain.
-            let most_ms = if from.is_zero() { STEP_MS_MAX as f64 } else { MOST_MS };
+            // A cluster does not start until its clocks agree, and faults heal only once the workload has started.
+            let from = from.max(Duration::from_millis(1));
             let mut clock = |node| {
-                let (jump_ms, drift_ms) = (error_ms(random, CLEAR_MS, most_ms), drift_ms(random, extent));
+                let (jump_ms, drift_ms) = (error_ms(random, CLEAR_MS, MOST_MS), drift_ms(random, extent));
                 Planned { from, to, fault: Fault::Clock { node, jump_ms, drift_ms } }
             };
             ids.into_iter().take(wrong).map(&mut clock).collect()

@@ -125,7 +125,7 @@ impl Cluster {
 
     pub fn conclude_in(&self, node: NodeId, round: Round) {
         let voters = self.nodes.keys().copied().collect();
-        let now = GroupView { voters, leader: Some(self.leader), leads: node == self.leader, is_confirmed: false };
+        let now = GroupView { voters, leader: Some(self.leader), leads: node == self.leader };
         self.nodes[&node].conclude(&now, round);
     }
 
