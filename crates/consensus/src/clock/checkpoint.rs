@@ -36,6 +36,11 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// Returns the `settings` and cluster time of an encoded checkpoint. They remain a lower bound after a reboot.
+    pub fn reached(saved: &[u8]) -> Option<(u64, i64)> {
+        Checkpoint::decode(saved).ok().map(|checkpoint| (checkpoint.settings, checkpoint.cluster_us))
+    }
+
     /// Extrapolates cluster time to `monotonic_us`, assuming no drift or adjustment.
     pub fn at(&self, monotonic_us: i64) -> i64 {
         self.cluster_us + self.age_us(monotonic_us)

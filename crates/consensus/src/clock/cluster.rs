@@ -26,7 +26,7 @@ use dwell_proto::peer as wire;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::checkpoint::Checkpoints;
+use super::checkpoint::{Checkpoint, Checkpoints};
 use super::linear_model::SLEW_PPM_MAX;
 use super::manual::ManualClock;
 use super::metrics::ClockMetrics;
@@ -149,13 +149,15 @@ impl ClusterClock {
             .zip(saved)
             .and_then(|(checkpoints, saved)| checkpoints.read(saved, self.monotonic_us()));
         self.state.lock().checkpoint = known;
+        // Cluster time may resume before the namespaces are open, and some have no replica on this node.
+        self.state.lock().reached = saved.and_then(Checkpoint::reached).unwrap_or_default();
         ClusterClock { checkpoints, ..self }
     }
 
     /// Returns this node's estimate of cluster time, in milliseconds since the Unix epoch.
     ///
     /// If cluster time is not initialized yet, returns the time on which a majority of the clocks agree. If there is no
-    /// such majority, returns the timestamp of the last log entry. The local wall clock is used only as a last resort,
+    /// such majority, returns the last recorded cluster time. The local wall clock is used only as a last resort,
     /// because it may be off by years.
     pub fn now_ms(&self) -> u64 {
         if let Some(manual) = &self.manual {
@@ -257,7 +259,7 @@ impl ClusterClock {
         if self.manual.is_some() {
             return;
         }
-        let furthest = &mut self.state.lock().applied_in_namespace;
+        let furthest = &mut self.state.lock().reached;
         *furthest = (settings, bounded(cluster_ms.saturating_mul(1000))).max(*furthest);
     }
 

@@ -70,9 +70,9 @@ pub(super) struct State {
     pub applied_us: i64,
     /// The number of times that cluster time has been set explicitly, as of the last applied log entry.
     pub settings: u64,
-    /// The timestamp of the latest log entry applied in any namespace. The first element is the number of times that
+    /// The latest time in any namespace's log or in the saved checkpoint. The first element is the number of times that
     /// cluster time had been set explicitly, and the second is the cluster time.
-    pub applied_in_namespace: (u64, i64),
+    pub reached: (u64, i64),
     /// The clock checkpoint that this node saved before it restarted.
     pub checkpoint: Option<Checkpoint>,
     /// The size of the last jump in cluster time, in microseconds.
@@ -105,7 +105,7 @@ impl State {
     /// the local wall clock.
     pub fn estimate_us(&self, now_us: i64) -> Option<i64> {
         let agreed_us = || self.agreed_offset_us.map(|offset_us| now_us + offset_us);
-        self.cluster_us(now_us).or_else(agreed_us).or_else(|| Some(self.last_entry_us()).filter(|last_us| *last_us > 0))
+        self.cluster_us(now_us).or_else(agreed_us).or_else(|| Some(self.last_known_us()).filter(|last_us| *last_us > 0))
     }
 
     /// Recomputes the agreed time from the voters' clocks.
@@ -226,12 +226,12 @@ impl State {
             // The wall clocks jumped while the node was down. Resume from the checkpoint and correct the difference
             // gradually, as if the process had kept running.
             self.drift.distrust(now_us);
-            return saved_us.max(self.applied_us);
+            return saved_us.max(self.last_known_us());
         }
         if saved.is_none() {
-            self.record_downtime(agreed_us - self.applied_us);
+            self.record_downtime(agreed_us - self.last_known_us());
         }
-        agreed_us.max(self.applied_us)
+        agreed_us.max(self.last_known_us())
     }
 
     /// Initializes cluster time from the checkpoint or a trusted wall clock. Without either, it stays unknown.
@@ -250,7 +250,7 @@ impl State {
             }
             return;
         };
-        let from_us = from_us.max(self.last_entry_us());
+        let from_us = from_us.max(self.last_known_us());
         tracing::warn!(
             cluster_us = from_us,
             from_checkpoint = saved_us.is_some(),
@@ -259,10 +259,10 @@ impl State {
         self.model = Some(LinearModel::through(now_us, from_us));
     }
 
-    /// Returns the timestamp of the latest log entry in any Raft group. The system group's last entry is not enough,
+    /// Returns the latest time that the cluster is known to have reached. The system group's last entry is not enough,
     /// because that group may have been idle for days.
-    fn last_entry_us(&self) -> i64 {
-        let (settings, cluster_us) = self.applied_in_namespace;
+    fn last_known_us(&self) -> i64 {
+        let (settings, cluster_us) = self.reached;
         if settings == self.settings { self.applied_us.max(cluster_us) } else { self.applied_us }
     }
 

@@ -462,6 +462,26 @@ async fn a_rebooted_node_prefers_a_peer_to_stepped_clocks() {
     }
 }
 
+#[test]
+fn clocks_that_boot_behind_do_not_rewind_time_to_an_idle_system_group() {
+    for has_recent_checkpoint in [false, true] {
+        let mut cluster = Cluster::started(1);
+        cluster.pass(DAY);
+        if has_recent_checkpoint {
+            cluster.round();
+        }
+        let last_ms = cluster.nodes[&1].now_ms();
+        cluster.sources[&1].reboot();
+        cluster.sources[&1].set_wall(-400 * DAY);
+        cluster.restart(1, BEGIN);
+        if !has_recent_checkpoint {
+            cluster.nodes[&1].applied_in_namespace(last_ms, 0);
+        }
+        cluster.round();
+        assert!(cluster.error().abs() < 5 * MS, "{has_recent_checkpoint}: {}", cluster.error());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_isolated_node_needs_a_checkpoint_to_timestamp_entries() {
     let mut cluster = without_their_leader(DAY);
