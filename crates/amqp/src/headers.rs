@@ -16,9 +16,9 @@ use crate::error::Failure;
 
 /// The maximum size, as JSON, of an array or table that is copied to a Dwell header. A copy stores the data twice.
 const COMPOUND_BYTES_MAX: usize = 1024;
-/// The maximum size of any other value that is copied. Spring republishes failed messages with a stack trace of up to
-/// about 110 KB, which must leave room for the other headers.
-const SCALAR_BYTES_MAX: usize = 48 * 1024;
+/// The maximum size of any other value that is copied. Spring and MassTransit republish a failed message with two
+/// headers that can be large, the exception's message and its stack trace. Both must fit beside the other headers.
+const SCALAR_BYTES_MAX: usize = 24 * 1024;
 /// The dead-letter reasons that RabbitMQ names differently, as (Dwell, RabbitMQ) pairs.
 const REASONS: [(&str, &str); 2] = [("exhausted", "delivery_limit"), ("overflow", "maxlen")];
 

@@ -272,6 +272,19 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_message_can_be_republished_with_an_exception_of_any_size() {
+        for kib in 1..=55 {
+            let exception = "x".repeat(kib * 1024);
+            let properties = headers(|table| {
+                table.text("x-exception-message", &exception);
+                table.text("x-exception-stacktrace", &exception);
+                table.text("baggage", &"x".repeat(8192));
+            });
+            assert_eq!(of(properties).err(), None, "{kib} KiB");
+        }
+    }
+
+    #[test]
     fn a_large_header_matches_only_a_binding_with_the_same_value() {
         let list = |number| Value::List(vec![Value::Integer(number); 1000]);
         let trace = |line: &str| Value::Text(line.repeat(110_000).into());
