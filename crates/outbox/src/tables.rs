@@ -14,7 +14,7 @@ const BEGIN: &str = "UPDATE outbox_journal SET row_ids = $3, request_rows = $4, 
     WHERE producer_id = $1 AND next_sequence = $2 AND row_ids IS NULL RETURNING true";
 // With `=` on `waits_for`, PostgreSQL could choose the primary key for the order, and step over all waiting rows.
 const IS_READY: &str = "waits_for <= '' AND id NOT IN (SELECT unnest($1::bigint[]))";
-const RESUME: &str = "UPDATE outbox SET waits_for = '' WHERE id = ANY(ARRAY(
+const RESUME: &str = "UPDATE outbox SET waits_for = '', follows = NULL WHERE id = ANY(ARRAY(
     SELECT id FROM outbox WHERE waits_for BETWEEN $1 AND $1 ORDER BY waits_for, id LIMIT $2))";
 
 /// A session on the tables of one outbox.

@@ -16,6 +16,8 @@ WITH journal AS (
     RETURNING *, ($8::text[])[array_position($7, id)]
 ), waiting AS (
     UPDATE outbox SET waits_for = ($11::text[])[array_position($10::bigint[], id)] WHERE id = ANY($10::bigint[]) AND EXISTS (TABLE journal)
+), released AS (
+    UPDATE outbox SET waits_for = '', follows = NULL WHERE follows = ANY($4 || $5 || $7) AND follows IS NOT NULL AND EXISTS (TABLE journal)
 ), keep_missed AS (
     INSERT INTO outbox_missed SELECT *, now(), id <> ALL($9) FROM missed
 ), keep_failed AS (

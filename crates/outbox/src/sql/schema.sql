@@ -22,14 +22,20 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox (
     on_conflict text,
     ttl interval,
     -- Set by the relay: the full destination for which the row waits, such as 'queue orders'.
-    waits_for text COLLATE "C" NOT NULL DEFAULT ''
+    waits_for text COLLATE "C" NOT NULL DEFAULT '',
+    -- Set by the relay if the row waits only to keep its order: the row whose removal ends the wait.
+    follows bigint
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
 -- The predicate keeps PostgreSQL from scanning this index to find an ID.
 CREATE INDEX IF NOT EXISTS outbox_order ON {schema}.outbox (waits_for, id) WHERE waits_for IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_followers ON {schema}.outbox (follows) WHERE follows IS NOT NULL;
 -- An invalid row can have names that are too long for an index.
 CREATE INDEX IF NOT EXISTS outbox_waiting_message ON {schema}.outbox (left(message_id, 255), id)
     WHERE waits_for <> '' AND message_id <> '';
 CREATE INDEX IF NOT EXISTS outbox_waiting_group ON {schema}.outbox (left(coalesce(queue, ''), 255), left(group_key, 255), id)
+    WHERE waits_for <> '' AND group_key <> '';
+-- The collation keeps PostgreSQL from using this index instead of the previous one.
+CREATE INDEX IF NOT EXISTS outbox_waiting_group_anywhere ON {schema}.outbox (left(group_key, 255) COLLATE "C", id)
     WHERE waits_for <> '' AND group_key <> '';
 
 -- Rows that were invalid or refused. They stay until you delete them.
@@ -69,43 +75,53 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox_journal (
 ALTER TABLE {schema}.outbox_journal ALTER row_ids SET STORAGE EXTERNAL;
 
 -- Examines the first rows that do not wait. Those that would overtake a waiting row of their destination, message ID or
--- group start to wait with it. With `=` instead of BETWEEN, PostgreSQL could scan all waiting rows by primary key.
+-- group start to wait with it. A publish to an exchange has no queue, and can reach any.
+-- With `=` instead of ranges, PostgreSQL could scan all waiting rows by primary key.
 CREATE OR REPLACE FUNCTION {schema}.outbox_mark_blocked(rows_max integer, OUT unblocked bigint[], OUT examined integer)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     this record;
     blocker text;
+    predecessor bigint;
 BEGIN
     unblocked := '{}';
     examined := 0;
     FOR this IN
-        SELECT id, action, queue, message_id, group_key,
+        SELECT id, action, queue, left(message_id, 255) AS message_id,
+            CASE WHEN action = 'publish' THEN left(group_key, 255) END AS group_key,
             coalesce('exchange ' || left(exchange, 255), 'queue ' || left(queue, 255)) AS destination
         FROM {schema}.outbox WHERE waits_for <= '' ORDER BY waits_for, id LIMIT rows_max
     LOOP
         examined := examined + 1;
         blocker := NULL;
+        predecessor := NULL;
         IF this.action = 'publish' THEN
             SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
             WHERE waits_for BETWEEN this.destination AND this.destination ORDER BY outbox.waits_for, id LIMIT 1;
         END IF;
         IF blocker IS NULL AND this.message_id <> '' THEN
-            -- A publish to an exchange has no queue, and can reach any.
-            SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
+            SELECT waits_for, coalesce(follows, id) INTO blocker, predecessor FROM {schema}.outbox
             WHERE waits_for <> '' AND message_id <> '' AND (queue = this.queue) IS NOT FALSE
-                AND left(message_id, 255) BETWEEN left(this.message_id, 255) AND left(this.message_id, 255)
-            ORDER BY left(message_id, 255), id LIMIT 1;
+                AND left(message_id, 255) >= this.message_id AND (left(message_id, 255), id) < (this.message_id, this.id)
+            ORDER BY left(message_id, 255) DESC, id DESC LIMIT 1;
         END IF;
-        IF blocker IS NULL AND this.group_key <> '' THEN
-            SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
-            WHERE waits_for <> '' AND group_key <> '' AND left(coalesce(queue, ''), 255) = left(coalesce(this.queue, ''), 255)
-                AND left(group_key, 255) BETWEEN left(this.group_key, 255) AND left(this.group_key, 255)
-            ORDER BY left(group_key, 255), id LIMIT 1;
+        IF blocker IS NULL AND this.group_key <> '' AND this.queue IS NULL THEN
+            SELECT waits_for, coalesce(follows, id) INTO blocker, predecessor FROM {schema}.outbox
+            WHERE waits_for <> '' AND group_key <> '' AND left(group_key, 255) COLLATE "C" >= this.group_key
+                AND (left(group_key, 255) COLLATE "C", id) < (this.group_key, this.id)
+            ORDER BY left(group_key, 255) COLLATE "C" DESC, id DESC LIMIT 1;
+        ELSIF blocker IS NULL AND this.group_key <> '' THEN
+            SELECT earlier.* INTO blocker, predecessor FROM (VALUES (''), (left(this.queue, 255))) AS queues (name), LATERAL (
+                SELECT waits_for, coalesce(follows, id) FROM {schema}.outbox
+                WHERE waits_for <> '' AND group_key <> '' AND left(coalesce(queue, ''), 255) = name
+                    AND left(group_key, 255) >= this.group_key AND (left(group_key, 255), id) < (this.group_key, this.id)
+                ORDER BY left(group_key, 255) DESC, id DESC LIMIT 1
+            ) AS earlier LIMIT 1;
         END IF;
         IF blocker IS NULL THEN
             unblocked := unblocked || this.id;
         ELSE
-            UPDATE {schema}.outbox SET waits_for = blocker WHERE id = this.id;
+            UPDATE {schema}.outbox SET waits_for = blocker, follows = predecessor WHERE id = this.id;
         END IF;
     END LOOP;
 END $$;

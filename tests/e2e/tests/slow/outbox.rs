@@ -2,7 +2,7 @@
 
 mod fixture;
 
-use dwell_client::{Client, ExchangeSettings, Overflow, Permission, QueueSettings};
+use dwell_client::{Binding, Client, ExchangeSettings, Overflow, Permission, QueueSettings};
 use dwell_test_support::certificates::Authority;
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, patient};
 use dwell_test_support::login::known;
@@ -144,6 +144,44 @@ async fn a_recall_follows_a_publish_that_commits_late_or_waits_for_room() {
     fixture.sql(&insert("small", "recall first"));
     fixture.until_count("dwell.outbox", 0).await;
     assert_eq!(fixture.ids("small").await, ["third"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_recall_waits_for_its_publish_but_not_for_the_rest_of_the_backlog() {
+    let mut fixture = Fixture::start().await;
+    let settings = QueueSettings::default().messages_max(1).overflow(Overflow::Reject);
+    fixture.client.declare_queue("small", settings).await.unwrap();
+    for action in ["publish", "reschedule", "recall"] {
+        fixture.sql(&insert("small", &Vec::from_iter((0..10).map(|id| format!("{action} {id}"))).join(", ")));
+    }
+    fixture.drain().await;
+    assert!(fixture.ids("small").await.is_empty());
+    assert_eq!(fixture.sql("SELECT count(*) FROM dwell.outbox_missed"), ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_group_keeps_its_order_between_a_full_queue_and_its_exchange() {
+    let mut fixture = Fixture::start().await;
+    let settings = QueueSettings::default().bytes_max(1000).overflow(Overflow::Reject);
+    fixture.client.declare_queue("small", settings).await.unwrap();
+    fixture.client.declare_exchange("all", ExchangeSettings::fanout()).await.unwrap();
+    fixture.client.bind(Binding::to_queue("all", "small")).await.unwrap();
+    let _relay = fixture.relay();
+    let (direct, routed) = ("'small', NULL", "NULL, 'all'");
+    for (first, then) in [(direct, routed), (routed, direct)] {
+        for (destination, size) in [(first, 500), (first, 600), (then, 7)] {
+            fixture.sql(&format!(
+                "INSERT INTO dwell.outbox (queue, exchange, delay, group_key, message_id, body)
+                VALUES ({destination}, '1 hour', 'g', {size}, repeat('x', {size})::bytea)"
+            ));
+        }
+        fixture.until_count("dwell.outbox WHERE waits_for = ''", 0).await;
+        assert_eq!(fixture.ids("small").await, ["500"]);
+        fixture.sql(&insert("small", "recall 500, recall 600, recall 7"));
+        fixture.until_count("dwell.outbox", 0).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
