@@ -71,7 +71,6 @@ impl From<Reading> for wire::ClockReading {
             cluster_us: cluster_us.unsigned_abs(),
             slew_ppm,
             settings: reading.settings,
-            provisional: false,
         }
     }
 }
