@@ -1431,12 +1431,6 @@ type Attach struct {
 	// If true, a resumed consumer stays cancelled. Set this field when resuming a consumer that was cancelled with
 	// `SetCredit.cancel`.
 	Cancelled bool `protobuf:"varint,10,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
-	// If set, attaching fails with `NOT_FOUND` unless the queue's exclusive owner has this `consumer_id`. The leader
-	// checks this just before attaching.
-	//
-	// Use this field to avoid attaching to a new queue that was created under the same name after the owner's session
-	// expired. An owner passes its own ID when it resumes, and the queue's consumers can also pass the owner's ID.
-	ExclusiveOwnerId string `protobuf:"bytes,11,opt,name=exclusive_owner_id,json=exclusiveOwnerId,proto3" json:"exclusive_owner_id,omitempty"`
 	// If true, the consumer receives no new messages until its credit is set.
 	Paused bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
 	// If true, the consumer is in on-demand mode while its queue has a `work_timeout_ms`, a `rate_limit`, a
@@ -1458,6 +1452,9 @@ type Attach struct {
 	Worker string `protobuf:"bytes,17,opt,name=worker,proto3" json:"worker,omitempty"`
 	// The IP address and port of the client for which a gateway consumes. It is shown with the gateway's own address.
 	ClientAddress string `protobuf:"bytes,18,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
+	// If set, attaching fails with `NOT_FOUND` unless this is the queue's `Queue.id`. An exclusive owner must set it, so
+	// that a late request cannot take over a new queue with the same name.
+	QueueId       *uint64 `protobuf:"varint,19,opt,name=queue_id,json=queueId,proto3,oneof" json:"queue_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1555,13 +1552,6 @@ func (x *Attach) GetCancelled() bool {
 	return false
 }
 
-func (x *Attach) GetExclusiveOwnerId() string {
-	if x != nil {
-		return x.ExclusiveOwnerId
-	}
-	return ""
-}
-
 func (x *Attach) GetPaused() bool {
 	if x != nil {
 		return x.Paused
@@ -1609,6 +1599,13 @@ func (x *Attach) GetClientAddress() string {
 		return x.ClientAddress
 	}
 	return ""
+}
+
+func (x *Attach) GetQueueId() uint64 {
+	if x != nil && x.QueueId != nil {
+		return *x.QueueId
+	}
+	return 0
 }
 
 // A request for more messages in on-demand mode. It has no effect outside that mode.
@@ -3990,7 +3987,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\astarted\x18\t \x01(\x04H\x01R\astarted\x88\x01\x01B\t\n" +
 	"\arequestB\n" +
 	"\n" +
-	"\b_started\"\xc0\x04\n" +
+	"\b_started\"\xc5\x04\n" +
 	"\x06Attach\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vconsumer_id\x18\x03 \x01(\tR\n" +
@@ -4002,8 +3999,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\texclusive\x18\b \x01(\bR\texclusive\x12'\n" +
 	"\x0fexclusive_owner\x18\t \x01(\bR\x0eexclusiveOwner\x12\x1c\n" +
 	"\tcancelled\x18\n" +
-	" \x01(\bR\tcancelled\x12,\n" +
-	"\x12exclusive_owner_id\x18\v \x01(\tR\x10exclusiveOwnerId\x12\x16\n" +
+	" \x01(\bR\tcancelled\x12\x16\n" +
 	"\x06paused\x18\f \x01(\bR\x06paused\x12'\n" +
 	"\x0fsupports_demand\x18\r \x01(\bR\x0esupportsDemand\x12\"\n" +
 	"\freconnecting\x18\x0e \x01(\bR\freconnecting\x12\x14\n" +
@@ -4011,7 +4007,9 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\vinstance_id\x18\x10 \x01(\x06R\n" +
 	"instanceId\x12\x16\n" +
 	"\x06worker\x18\x11 \x01(\tR\x06worker\x12%\n" +
-	"\x0eclient_address\x18\x12 \x01(\tR\rclientAddressJ\x04\b\x01\x10\x02\"\x1e\n" +
+	"\x0eclient_address\x18\x12 \x01(\tR\rclientAddress\x12\x1e\n" +
+	"\bqueue_id\x18\x13 \x01(\x04H\x00R\aqueueId\x88\x01\x01B\v\n" +
+	"\t_queue_idJ\x04\b\x01\x10\x02J\x04\b\v\x10\f\"\x1e\n" +
 	"\x06Demand\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"S\n" +
 	"\tSettleAck\x12\x1d\n" +
@@ -4403,6 +4401,7 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeRequest_Detach)(nil),
 		(*ConsumeRequest_Demand)(nil),
 	}
+	file_dwell_v1_messages_proto_msgTypes[11].OneofWrappers = []any{}
 	file_dwell_v1_messages_proto_msgTypes[14].OneofWrappers = []any{}
 	file_dwell_v1_messages_proto_msgTypes[19].OneofWrappers = []any{
 		(*ConsumeResponse_Attached)(nil),

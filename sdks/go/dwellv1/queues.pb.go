@@ -765,7 +765,8 @@ type PushSettings struct {
 	// Required. The `http` or `https` URL, at most 2,048 bytes. The server's `push_allow` setting must permit it. It is
 	// visible to every user who can view the queue.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
-	// The maximum number of requests in progress, at most 1,000. If 0, the default of 16 is used.
+	// The maximum number of requests in progress, at most 1,000. If 0, the default of 16 is used. Messages that are
+	// leased to other consumers count toward it.
 	Concurrency uint32 `protobuf:"varint,2,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
 	// The time limit of each request, from 100 ms to 30 minutes. If 0, the default of 30 seconds is used.
 	TimeoutMs int64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
@@ -1588,7 +1589,13 @@ type Queue struct {
 	PushSigned bool `protobuf:"varint,39,opt,name=push_signed,json=pushSigned,proto3" json:"push_signed,omitempty"`
 	// The user who last set `QueueSettings.push`, or empty if authentication was disabled. Messages are pushed only while
 	// this user has read permission on the queue.
-	PushOwner     string `protobuf:"bytes,40,opt,name=push_owner,json=pushOwner,proto3" json:"push_owner,omitempty"`
+	PushOwner string `protobuf:"bytes,40,opt,name=push_owner,json=pushOwner,proto3" json:"push_owner,omitempty"`
+	// The ID that distinguishes the queue from earlier and later queues with its name. Never 0.
+	//
+	// With the metadata `dwell-queue-id`, a call that deletes, binds, unbinds or receives from a queue, or that recalls,
+	// reschedules, expires or redrives its messages, treats a queue with any other ID as missing. The check is atomic
+	// with the change. Other calls and dry runs ignore the metadata. For consumers, see `Attach.queue_id`.
+	Id            uint64 `protobuf:"varint,45,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1789,6 +1796,13 @@ func (x *Queue) GetPushOwner() string {
 		return x.PushOwner
 	}
 	return ""
+}
+
+func (x *Queue) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
 }
 
 // Request message for `Queues.DeclareQueue`.
@@ -2527,7 +2541,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\breplaced\x18\x1a \x01(\x04R\breplaced\x12\x18\n" +
 	"\arevoked\x18\x1b \x01(\x04R\arevoked\x12\x18\n" +
 	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\x12%\n" +
-	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xbd\a\n" +
+	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xcd\a\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12-\n" +
@@ -2556,7 +2570,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\vpush_signed\x18' \x01(\bR\n" +
 	"pushSigned\x12\x1d\n" +
 	"\n" +
-	"push_owner\x18( \x01(\tR\tpushOwner\"\xa5\x01\n" +
+	"push_owner\x18( \x01(\tR\tpushOwner\x12\x0e\n" +
+	"\x02id\x18- \x01(\x04R\x02id\"\xa5\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +

@@ -214,7 +214,7 @@ const (
 	FiringOutcome_FIRING_OUTCOME_DUPLICATE FiringOutcome = 2
 	// The message was not routed to any queue, or the target queue or exchange does not exist.
 	FiringOutcome_FIRING_OUTCOME_UNROUTABLE FiringOutcome = 3
-	// The message was rejected because a queue was full or a limit was reached.
+	// The message was rejected because a queue was full, a limit was reached, or the schedule's owner was removed.
 	FiringOutcome_FIRING_OUTCOME_REJECTED FiringOutcome = 4
 	// The firing was skipped because its due time was missed.
 	FiringOutcome_FIRING_OUTCOME_SKIPPED FiringOutcome = 5
