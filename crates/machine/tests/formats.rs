@@ -4,7 +4,7 @@
 //! After a deliberate change, raise `COMMAND_FORMAT` and record all golden files again:
 //!
 //! ```sh
-//! WRITE_GOLDEN=1 cargo test -p dwell-machine recorded
+//! WRITE_GOLDEN=1 cargo test recorded
 //! ```
 
 mod amqp;
@@ -18,6 +18,7 @@ mod queues;
 mod routing;
 mod scenario;
 mod schedules;
+mod schema;
 mod unsupported;
 mod users;
 

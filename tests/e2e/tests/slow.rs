@@ -40,6 +40,7 @@ mod s3;
 mod schedule_failover;
 mod snapshot_catch_up;
 mod stale_catalog;
+mod stored_files;
 mod tenants;
 mod transfer;
 mod upgrade;

@@ -119,3 +119,15 @@ fn a_restored_namespace_drops_users_and_follows_the_new_cluster_time() {
         assert_eq!((machine.now_ms(), machine.time_changes()), (at_ms, settings));
     }
 }
+
+#[test]
+fn maintenance_commands_match_the_recorded_files() {
+    let limits = StorageLimits { is_at_watermark: true, is_disk_critical: true, messages_max: 10, bytes_max: 1000 };
+    let commands = vec![
+        Command::AdvanceIds(AdvanceIds { wall_ms: START_MS, term: 3, loss_accepted_in_term: Some(2) }),
+        Command::SetStorageLimits(limits),
+        Command::RequestErasure(()),
+        Command::ResumeNamespace(ResumeNamespace {}),
+    ];
+    check_log("maintenance", vec![(START_MS, commands)]);
+}

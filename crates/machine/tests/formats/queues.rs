@@ -203,3 +203,30 @@ fn eviction_under_a_byte_limit_matches_the_recorded_files() {
     let totals = Machine::open(&golden::rows("eviction")).unwrap().queue("orders").unwrap().totals;
     assert_eq!((totals.refused, totals.overflowed), (1, 1));
 }
+
+#[test]
+fn a_push_queue_and_a_pinned_command_match_the_recorded_files() {
+    let with_secret = |key: u8| {
+        let push = PushSettings {
+            url: "https://example.com/hook".into(),
+            concurrency: 4,
+            timeout_ms: 5_000,
+            format: PushFormat::Envelope.into(),
+            retry_after_max_ms: 60_000,
+            secret: Some(PushSecret { key: vec![key; 24] }),
+            keep_previous_secret: true,
+            owner: "ann".into(),
+        };
+        QueueSettings { lease_timeout_ms: 30_000, push: Some(Box::new(push)), ..QueueSettings::default() }
+    };
+    let receive = Command::Receive(Receive { queue: orders(), messages_max: 1, ..Default::default() });
+    let commands = vec![
+        Command::DeclareQueue(DeclareQueue { queue: orders(), settings: with_secret(1), ..Default::default() }),
+        Command::UpdateQueue(UpdateQueue { queue: orders(), settings: with_secret(2), fields: vec!["push".into()] }),
+        Command::Publish(Publish { messages: vec![message("a"), message("b")], producer: None }),
+        receive.clone().pinned_to(Some(1)),
+        receive.pinned_to(Some(9)),
+    ];
+    check_log("push", vec![(START_MS, commands)]);
+    assert_eq!(Machine::open(&golden::rows("push")).unwrap().push_queues()[0].secrets.len(), 2);
+}
