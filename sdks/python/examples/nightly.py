@@ -1,11 +1,11 @@
-"""Schedules a nightly job at 02:30 Berlin time."""
+"""Schedules a nightly job at 02:30 Vienna time."""
 
 import dwell
 
 with dwell.connect() as client:
     batches = client.queue("batches").declare()
     nightly = client.schedule("nightly")
-    nightly.declare(dwell.cron("30 2 * * *", "Europe/Berlin"), batches, {"job": "close the books"}, misfire="skip")
+    nightly.declare(dwell.cron("30 2 * * *", "Europe/Vienna"), batches, "backup", replace=True)
     for time in nightly.next(3):
         print(f"due on {time:%A at %H:%M}")
     nightly.pause()

@@ -1,17 +1,28 @@
-"""Cancels orders that are not paid in time.
-
-When an order is paid, its timeout message is recalled. The result of the recall shows whether the payment was on time.
-"""
+"""Cancels orders that are not paid in time. Runs until Ctrl-C."""
 
 import dwell
 
-with dwell.connect() as client:
-    timeouts = client.queue("order-timeouts").declare()
-    timeouts.publish({"order": 7}, id="order-7", delay="15m")
-    timeouts.publish({"order": 8}, id="order-8", delay="1s")
+client = dwell.connect()
+timeouts = client.queue("timeouts").declare()
 
-    if timeouts.recall(id="order-7"):
-        print("order 7 is paid and shipped")
 
-    with next(timeouts.consume()) as timeout:
-        print(f"order {timeout.json()['order']} is cancelled")
+def place(order: str) -> None:
+    timeouts.publish(order, id=order, delay="1h")
+
+
+def should_ship(order: str) -> bool:
+    return timeouts.recall(id=order).outcome == "done"
+
+
+@dwell.worker(timeouts)
+def cancel(timeout: dwell.Message) -> None:
+    print("cancelled", timeout.id)
+
+
+with client:
+    place("order-7")
+    place("order-8")
+    timeouts.reschedule(id="order-8", delay="1s")  # Saves waiting for an hour.
+    if should_ship("order-7"):
+        print("shipped order-7")
+    dwell.run(cancel, client=client)

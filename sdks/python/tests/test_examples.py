@@ -3,26 +3,39 @@
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 import pytest
 
 import dwell
-from dwell.testing import DevServer
+from dwell.testing import DevServer, TestServer
 
 _EXAMPLES = Path(__file__).parent.parent / "examples"
 
 
-def start(name: str, *arguments: str) -> "subprocess.Popen[str]":
-    return subprocess.Popen(
-        [sys.executable, str(_EXAMPLES / name), *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-    )
+@contextmanager
+def start(name: str, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+    command = [sys.executable, "-u", str(_EXAMPLES / name), *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def read_line(process: subprocess.Popen[str]) -> str:
+    assert process.stdout
+    return str(process.stdout.readline()).rstrip()
 
 
 def run(name: str, *arguments: str) -> str:
     with start(name, *arguments) as process:
-        output, error_messages = process.communicate()
-    assert process.returncode == 0, error_messages
+        output, _ = process.communicate()
+    assert process.returncode == 0
     return output
 
 
@@ -30,7 +43,6 @@ def run(name: str, *arguments: str) -> str:
 @pytest.mark.parametrize(
     ("name", "expected"),
     [
-        ("order_timeout.py", ["order 7 is paid and shipped", "order 8 is cancelled"]),
         ("nightly.py", ["at 02:30", "next: None", "triggered manually: stored"]),
         ("soon.py", ["30 timers and 5 messages"]),
         ("support.py", ["r2: 'reminder 2', scheduled", "r0 rescheduled", "would recall: 3", "recalled: 3"]),
@@ -53,15 +65,42 @@ def test_import_example_is_idempotent() -> None:
     assert run("import_orders.py") == "0 are new\nthe sum is 0\n"
 
 
-@pytest.mark.usefixtures("dwell_server")
-def test_pool_example_runs_until_signalled() -> None:
-    with start("pool.py") as process:
-        assert process.stdout
-        sent = {process.stdout.readline() for _ in range(2)}
+@pytest.mark.parametrize(
+    ("name", "queue_name", "lines"),
+    [
+        ("order_timeout.py", "timeouts", ["shipped order-7", "cancelled order-8"]),
+        ("retries.py", "invoices", ["the mail server is down", "sent to ada@example.com"]),
+        ("jobs.py", "reindex", ["saved two drafts", "the index is busy", "indexed draft 2"]),
+    ],
+)
+def test_worker_example_runs_until_signalled(
+    dwell_test_server: TestServer, client: dwell.Client, name: str, queue_name: str, lines: list[str]
+) -> None:
+    with start(name) as process:
+        assert read_line(process) == lines[0]
+        # Between two lines of output, one message waits for the clock.
+        for line in lines[1:]:
+            while not client.queue(queue_name).describe().scheduled:
+                assert process.poll() is None
+            dwell_test_server.advance("2s")
+            assert read_line(process) == line
         process.terminate()
-        letters, _ = process.communicate()
-    assert sent == {"sent to ada on attempt 1\n", "sent to ben on attempt 3\n"}
-    assert (process.returncode, letters) == (0, "missing recipient\n")
+        assert process.wait() == 0
+
+
+@pytest.mark.usefixtures("dwell_test_server")
+def test_webhook_example_accepts_only_signed_requests(queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    secret = "whsec_" + "A" * 32
+    monkeypatch.setenv("WEBHOOK_SECRET", secret)
+    monkeypatch.setenv("PORT", "0")
+    with start("webhook.py") as process:
+        url = read_line(process)
+        with pytest.raises(HTTPError) as refusal:
+            urlopen(url, b'{"body_base64": ""}')
+        assert refusal.value.code == 401
+        queue.update(push=dwell.PushSettings(url, secret=secret))
+        queue.publish("order 17")
+        assert read_line(process) == "received order 17"
 
 
 @pytest.mark.usefixtures("dwell_server")
