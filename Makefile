@@ -20,9 +20,10 @@ test test-cluster: export PROPTEST_RNG_SEED ?= 1
 test: setup ## run the unit, model, transcript and API tests, and the main end-to-end tests; needs only Rust
 	$(CARGO) test --quiet --no-fail-fast -- --test-threads=3 --skip slow::
 
-check: setup setup-check ## check formatting, module layers, protobuf, licenses, links, Clippy and rustdoc
+check: setup setup-check ## check formatting, module layers, protobuf, licenses, links, code excerpts, Clippy and rustdoc
 	cargo fmt --all --check
 	tools/check-layers
+	tools/check-excerpts
 	buf lint proto
 	buf breaking proto --against proto/baseline.binpb
 	cargo-deny --locked check bans licenses sources

@@ -37,7 +37,7 @@ conformance-typescript:
 	DWELL_CONFORMANCE_PROGRAM="node '$(CURDIR)/typescript/build/conformance.js'" $(DRIVER)
 
 # The optimizing JIT compiler only slows a run this short.
-java: server setup-java ## test the Spring Boot example and its guide against a three-node cluster
+java: server setup-java ## test the Spring Boot example against a three-node cluster
 	JDK_JAVA_OPTIONS=-XX:TieredStopAtLevel=1 mvn --batch-mode --quiet --file $(ROOT)/examples/java test
 
 celery-suites: server setup-celery-suites ## run the test suites of kombu and Celery with dwell://: SUITES (all)
