@@ -4,7 +4,7 @@ mod demo;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -12,6 +12,7 @@ use clap::Args;
 use dwell_client::{Client, ClientOptions, TlsFiles};
 use dwell_credentials::local::{self, ADMINISTRATOR, Certificates};
 use dwell_local_cluster::{FirstPort, LocalCluster, LocalClusterOptions, LocalNode};
+use dwell_storage::data_directory::DataDirectory;
 use futures::future::join_all;
 
 use crate::arguments::local_directory;
@@ -101,7 +102,7 @@ impl ClientAccess {
 }
 
 /// Quotes a path as a single shell word.
-fn quoted(path: &std::path::Path) -> String {
+fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
     if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
@@ -111,6 +112,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let binary = std::env::current_exe().context("cannot locate the dwell executable")?;
     // Make the path absolute, because it is saved in each node's files and must work from any working directory.
     let directory = std::path::absolute(&arguments.data_dir).context("invalid --data-dir")?;
+    check_not_a_node(&directory)?;
     let mut options = LocalClusterOptions::new(binary, arguments.nodes, &directory);
     options.first_port = match arguments.port {
         Some(port) => FirstPort::Required(port),
@@ -155,6 +157,16 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let _ = output::line("stopping the cluster; its data is kept");
     cluster.stop_all().await?;
     watched
+}
+
+/// Refuses the data directory of a single server, such as a restored one, beside whose files an empty cluster would start.
+fn check_not_a_node(directory: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !DataDirectory::new(directory).groups().exists(),
+        "{0} is the data directory of one server; run `dwell server --data-dir {0}`, or choose another --data-dir",
+        quoted(directory)
+    );
+    Ok(())
 }
 
 fn describe(cluster: &LocalCluster, access: &ClientAccess) -> anyhow::Result<()> {
@@ -226,6 +238,14 @@ async fn watch(cluster: &LocalCluster, client: &Client) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_data_directory_of_a_server_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        check_not_a_node(directory.path()).unwrap();
+        std::fs::create_dir(DataDirectory::new(directory.path()).groups()).unwrap();
+        check_not_a_node(directory.path()).unwrap_err();
+    }
 
     #[test]
     fn client_variables_fit_one_export_line() {
