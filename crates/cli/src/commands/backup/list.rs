@@ -28,8 +28,11 @@ fn show(format: OutputFormat, backups: &[Backup], archived: &[ArchivedNamespace]
         let archive: Vec<Value> = periods.iter().map(Period::to_json).collect();
         return output::line(json!({ "backups": backups, "archive": archive }));
     }
-    output::list(format, backups)?;
-    output::line("")?;
+    // "No backups" would suggest that an archive cannot be restored.
+    if !backups.is_empty() || periods.is_empty() {
+        output::list(format, backups)?;
+        output::line("")?;
+    }
     output::list(format, &periods)
 }
 
