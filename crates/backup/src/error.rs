@@ -47,6 +47,26 @@ pub enum Error {
         /// The repository's URL or path.
         location: String,
     },
+    /// The bucket or container does not exist.
+    #[error("the bucket `{bucket}` does not exist; create it in the object store, or correct the URL {location}")]
+    NoBucket {
+        /// The repository's URL.
+        location: String,
+        /// The name of the bucket.
+        bucket: String,
+    },
+    /// The credentials are invalid, or lack a permission.
+    #[error(
+        "access to {object} is denied: {reason}; check the credentials in {variables}, and their permissions on the bucket"
+    )]
+    AccessDenied {
+        /// The object's URL.
+        object: String,
+        /// The store's explanation.
+        reason: String,
+        /// The environment variables that hold the credentials.
+        variables: &'static str,
+    },
     /// A request to the store failed. A retry may succeed.
     #[error("cannot access {object}: {reason}")]
     Store {

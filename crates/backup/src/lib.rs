@@ -23,6 +23,7 @@
 //! The store must support create-only writes, and must list an object as soon as it has been written.
 
 mod error;
+mod response;
 
 mod envelope;
 mod hedge;

@@ -19,6 +19,7 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use reqwest::Url;
 
 use crate::error::{Error, Result};
+use crate::response::ErrorResponse;
 
 /// The address of a repository: a directory, or an `s3://`, `gs://`, `az://` or `file://` URL.
 ///
@@ -123,21 +124,32 @@ impl Location {
         }
     }
 
-    /// Describes a failed request with its root cause, such as a refused connection.
-    pub(crate) fn failed(&self, name: &str, error: &dyn std::error::Error) -> Error {
-        let mut reason = error.to_string();
-        let cause = std::iter::successors(error.source(), |error| error.source()).last().map(ToString::to_string);
-        if let Some(cause) = cause.filter(|cause| !reason.contains(cause)) {
-            reason = format!("{reason}: {cause}");
-        }
-        let mut reason = redact(&reason);
+    /// Returns the error for a failed request.
+    pub(crate) fn failed(&self, name: &str, error: &(dyn std::error::Error + 'static)) -> Error {
+        let (object, response) = (self.url(name), ErrorResponse::find(error));
+        let mut reason = redact(&response.and_then(ErrorResponse::summary).unwrap_or_else(|| with_root_cause(error)));
+        let Kind::Bucket { service, bucket, .. } = &self.kind else { return Error::Store { object, reason } };
         // Without a key, the error names only the cloud's metadata service, which the user never configured.
-        if matches!(self.kind, Kind::Bucket { service: Service::S3, .. })
-            && std::env::var_os("AWS_ACCESS_KEY_ID").is_none()
-        {
+        if *service == Service::S3 && std::env::var_os("AWS_ACCESS_KEY_ID").is_none() {
             reason.push_str(" (AWS_ACCESS_KEY_ID is not set, so the machine's cloud identity applies)");
         }
-        Error::Store { object: self.url(name), reason }
+        if response.is_some_and(ErrorResponse::is_bucket_missing) {
+            Error::NoBucket { location: self.to_string(), bucket: bucket.clone() }
+        } else if response.is_some_and(ErrorResponse::is_access_denied) {
+            Error::AccessDenied { object, reason, variables: service.credential_variables() }
+        } else {
+            Error::Store { object, reason }
+        }
+    }
+}
+
+/// Describes an error with its root cause, such as a refused connection.
+fn with_root_cause(error: &dyn std::error::Error) -> String {
+    let reason = error.to_string();
+    let cause = std::iter::successors(error.source(), |error| error.source()).last().map(ToString::to_string);
+    match cause.filter(|cause| !reason.contains(cause)) {
+        Some(cause) => format!("{reason}: {cause}"),
+        None => reason,
     }
 }
 
@@ -156,6 +168,14 @@ fn redact(reason: &str) -> String {
 }
 
 impl Service {
+    fn credential_variables(self) -> &'static str {
+        match self {
+            Service::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            Service::Google => "the GOOGLE_* environment variables",
+            Service::Azure => "the AZURE_* environment variables",
+        }
+    }
+
     fn connect(self, bucket: &str) -> object_store::Result<Box<dyn ObjectStore>> {
         // This fails only if a provider is already installed.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_backup::{Archive, Claim, Repository, Transferred};
+use dwell_backup::{Archive, Claim, Error, Repository, Transferred};
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::DEFAULT_GROUP;
 use dwell_machine::{Command, Identify};
@@ -35,8 +35,9 @@ pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
             Some(archive) => exchange(&context, &archive, &cluster_view, &mut written).await,
             None => connect(&context, claim, &mut archive_id).await,
         };
-        // Any error other than an outage can mean that the archive has been replaced.
-        if !matches!(outcome, Ok(()) | Err(ArchiveError::Repository(dwell_backup::Error::Store { .. }))) {
+        // Any error other than an inaccessible store can mean that the archive has been replaced.
+        if !matches!(outcome, Ok(()) | Err(ArchiveError::Repository(Error::Store { .. } | Error::AccessDenied { .. })))
+        {
             context.claimed.send_if_modified(|claimed| claimed.take().is_some());
         }
         // A round without requests must not clear the error.

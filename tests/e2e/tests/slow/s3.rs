@@ -71,6 +71,19 @@ async fn wait_archived(cluster: &LocalCluster) {
     until("the archive catches up", async || start.elapsed().as_secs_f64() > lag_seconds(cluster).await + 1.0).await;
 }
 
+fn check_setup_errors(bucket: &Bucket) {
+    for (location, variable, remedy) in [
+        ("s3://absent/site".to_owned(), None, "the bucket `absent` does not exist; create it"),
+        (url(REPOSITORY), Some("AWS_ACCESS_KEY_ID"), "check the credentials"),
+        (url(REPOSITORY), Some("AWS_SECRET_ACCESS_KEY"), "check the credentials"),
+    ] {
+        let mut command = dwell_command().unwrap();
+        command.envs(environment(bucket.server.address())).envs(variable.map(|name| (name, "wrong")));
+        let error = String::from_utf8(command.args(["backup", "list", &location]).output().unwrap().stderr).unwrap();
+        assert!(error.contains(remedy) && !error.contains('<'), "{error}");
+    }
+}
+
 async fn check_backups(bucket: &Bucket, cluster: &TestCluster) {
     let client = cluster.client();
     client.declare_queue("backlog", QueueSettings::default()).await.unwrap();
@@ -123,6 +136,7 @@ async fn check_restore(bucket: &Bucket, expected: &[&str]) {
 #[ignore = "needs SeaweedFS"]
 async fn an_encrypted_repository_on_s3_survives_an_outage_and_a_second_cluster() {
     let bucket = Bucket::start().await;
+    check_setup_errors(&bucket);
     let cluster = bucket.start_cluster(3).await;
     let client = cluster.client();
     publish(&client, "before the backup").await;
