@@ -2,12 +2,18 @@ include tools/common.mk
 
 PREFIX ?= /usr/local
 
+# `full` leaves this file, so that `run` and `test` do not replace its binary with one that lacks the features.
+FULL_MARKER = $(TARGET)/full-enabled
+FULL = --features dwell-cli/full
+KEPT_FEATURES = $(shell [ ! -e $(FULL_MARKER) ] || echo $(FULL))
+# `test` reuses this build, because an example gives dependencies the features that they have in tests.
+DEMO = --bin dwell --example failover
+
 ## Try and test. `.ci/run` calls all five.
 
-# `test` reuses this build, because an example gives dependencies the features that they have in tests.
 run: setup ## start three servers, publish and recall delayed messages, kill the leader, and report what arrived
 	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. On two cores, the first build takes 9 to 14 minutes."
-	@[ ! -t 2 ] || export $(PROGRESS_BAR); $(CARGO) build --quiet --bin dwell --example failover
+	@[ ! -t 2 ] || export $(PROGRESS_BAR); $(CARGO) build --quiet $(DEMO) $(KEPT_FEATURES)
 	@sync # Otherwise, writing the build to disk delays the servers' own writes.
 	@$(TARGET)/debug/examples/failover
 
@@ -18,7 +24,7 @@ test test-cluster: export PROPTEST_RNG_SEED ?= 1
 
 # .config/nextest.toml explains the number of threads.
 test: setup ## run the unit, model, transcript and API tests, and the main end-to-end tests; needs only Rust
-	$(CARGO) test --quiet --no-fail-fast -- --test-threads=3 --skip slow::
+	$(CARGO) test --quiet --no-fail-fast $(KEPT_FEATURES) -- --test-threads=3 --skip slow::
 
 check: setup setup-check ## check formatting, module layers, protobuf, licenses, links, code excerpts, Clippy and rustdoc
 	cargo fmt --all --check
@@ -63,6 +69,10 @@ book: setup-book ## build docs/ as a website in target/book
 	mdbook build docs --dest-dir $(TARGET)/book
 
 ## Build
+
+full: setup ## add the outbox, push and the other optional features to target/debug/dwell; `run` and `test` keep them
+	$(CARGO) build $(DEMO) $(FULL)
+	@touch $(FULL_MARKER)
 
 build: setup ## build target/release/dwell for this machine; FEATURES=full adds all optional features
 	$(CARGO) build --release --package dwell-cli $(FEATURES:%=--features %)

@@ -4,7 +4,7 @@
 #[derive(Debug, thiserror::Error)]
 #[error(
     "`dwell {command}` needs the `{feature}` feature, which this build lacks; use a release package, or build with \
-     `cargo build --package dwell-cli --features full`"
+     `make full`"
 )]
 pub struct MissingFeature {
     pub command: &'static str,

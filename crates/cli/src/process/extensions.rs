@@ -22,6 +22,6 @@ fn with_pusher(extensions: Extensions, config: &Config) -> anyhow::Result<Extens
 fn with_pusher(_: Extensions, _: &Config) -> anyhow::Result<Extensions> {
     anyhow::bail!(
         "`push_allow` needs the `push` feature, which this build lacks; use a release package, or build with \
-         `cargo build --package dwell-cli --features full`"
+         `make full`"
     )
 }

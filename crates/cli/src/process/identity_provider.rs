@@ -16,7 +16,7 @@ pub fn open(config: &Config) -> anyhow::Result<Option<Arc<dyn IdentityProvider>>
     anyhow::ensure!(
         config.oidc_issuer.is_none(),
         "`oidc_issuer` needs the `oidc` feature, which this build lacks; use a release package, or build with \
-         `cargo build --package dwell-cli --features full`"
+         `make full`"
     );
     Ok(None)
 }
