@@ -223,6 +223,21 @@ mod tests {
         assert_eq!(parse(br#"{"json":null}"#).unwrap().message.unwrap().body, "null");
     }
 
+    /// Exported files outlive the release that wrote them, so this line must not change.
+    #[test]
+    fn an_exported_line_keeps_its_format() {
+        let line = concat!(
+            r#"{"id":"a","due_at":"2027-01-15T08:00:00.000Z","body":"/w==","encoding":"base64","#,
+            r#""content_type":"image/png","headers":{"n":"1"},"header_types":{"n":"integer"},"properties":"AQI=","#,
+            r#""correlation_id":"c","reply_to":"r","priority":2,"group":"g","ttl":"1500ms","zero_ttl":true,"#,
+            r#""expires_at":"2027-01-16T08:00:00.000Z","dedupe_id":"d","unique":true,"on_conflict":"replace_body","#,
+            r#""exchange":"e","routing_key":"k","additional_routing_keys":["l"]}"#,
+        );
+        let mut written = Vec::new();
+        write(&mut written, parse(line.as_bytes()).unwrap(), 1_800_000_000_000).unwrap();
+        assert_eq!(String::from_utf8(written).unwrap(), format!("{line}\n"));
+    }
+
     #[test]
     fn an_ambiguous_line_is_rejected_with_its_cause() {
         for (text, cause) in [

@@ -12,6 +12,7 @@ mod groups;
 mod idle_cost;
 mod integrity;
 mod kill;
+mod metadata_files;
 mod model;
 mod shuffled_backlog;
 mod snapshot;
