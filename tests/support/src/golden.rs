@@ -16,15 +16,22 @@ pub fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file)
 }
 
-/// Reads a golden file. If `WRITE_GOLDEN` is set, replaces it with `current` first.
+/// Returns whether `WRITE_GOLDEN` is set and a golden file is missing. An existing file is never overwritten, because
+/// it stands for data that a release has written.
+pub fn should_record(file: &str) -> bool {
+    std::env::var_os("WRITE_GOLDEN").is_some() && !path(file).exists()
+}
+
+/// Reads a golden file, after creating it from `current` if it [should be recorded](should_record).
 pub fn read_or_record(file: &str, current: impl FnOnce() -> String) -> String {
     let path = path(file);
-    if std::env::var_os("WRITE_GOLDEN").is_some() {
+    if should_record(file) {
         // Other tests may be reading the file.
         let new = path.with_added_extension("new");
         fs::write(&new, current()).unwrap();
         fs::rename(new, &path).unwrap();
     }
+    assert!(path.exists(), "the golden file {file} is missing; set WRITE_GOLDEN=1 to record it");
     fs::read_to_string(&path).unwrap()
 }
 

@@ -4,14 +4,15 @@
 //! command only when every member supports the command's [format](Command::format). Applying the first command in a
 //! newer format *adopts* that format. A node that does not support the format can then no longer open the data.
 //!
-//! There is one format, [`COMMAND_FORMAT`]. Raising it makes nodes refuse all existing data and peers. A change that
-//! must allow a rolling upgrade instead takes the place of [`NEXT_FORMAT`], and [`Command::format`] returns that format
-//! for the commands that depend on the change.
+//! A released format is frozen: its commands keep their encoding and their effect. A change takes the place of
+//! [`NEXT_FORMAT`], and [`Command::format`] returns that format for the commands that depend on the change. That
+//! includes a command that only sets a new field, which an older node would silently ignore.
 
 use super::cluster::Identify;
 use super::kind::Command;
 
-/// The format of the log entries and stored data. A new cluster uses it from its first entry.
+/// The format of release 0.3.0, in which every cluster starts. File headers and peer requests carry this number even
+/// after an upgrade, so raising it would make nodes refuse all existing data and peers.
 pub const COMMAND_FORMAT: u32 = 27;
 
 /// A format that differs from [`COMMAND_FORMAT`] only in its number. Tests enable it to exercise rolling upgrades.

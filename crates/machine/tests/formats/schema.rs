@@ -42,6 +42,8 @@ fn field_numbers_and_enum_values_match_the_recorded_file() {
     }
     let recorded = golden::read_or_record("fields.txt", || lines.iter().cloned().collect());
     let recorded: BTreeSet<String> = recorded.split_inclusive('\n').map(str::to_owned).collect();
-    let changed: Vec<&String> = lines.symmetric_difference(&recorded).collect();
-    assert!(changed.is_empty(), "{changed:#?}");
+    let removed: Vec<&String> = recorded.difference(&lines).collect();
+    assert!(removed.is_empty(), "released fields must keep their numbers and types: {removed:#?}");
+    let added: Vec<&String> = lines.difference(&recorded).collect();
+    assert!(added.is_empty(), "set new fields only in `NEXT_FORMAT`, and add them to fields.txt: {added:#?}");
 }

@@ -1,7 +1,7 @@
 //! Replays random workloads that were recorded earlier, to detect any change in the effect of its log entries.
 //!
 //! Each line of a golden file is a log entry in hexadecimal, followed by a checksum of the state store after that
-//! entry. An empty line separates workloads. `tests/formats` explains how to record them again.
+//! entry. An empty line separates workloads. `tests/formats.rs` explains what to do if this test fails.
 
 #![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 

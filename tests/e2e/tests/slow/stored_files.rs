@@ -11,6 +11,8 @@ use dwell_test_support::golden;
 use crate::command_line::Shell;
 use crate::slow::backup::{Fresh, create};
 
+const FILE: &str = "node.tar.gz";
+
 /// Returns a body that is stored in a blob file of a snapshot, and one that is only in the Raft log.
 fn bodies() -> [String; 2] {
     ["x".repeat(100_000), "logged".to_owned()]
@@ -23,7 +25,7 @@ fn directory_of(node: &Fresh) -> PathBuf {
 }
 
 fn tar(directory: &Path, arguments: &[&str]) {
-    let file = golden::path("node.tar.gz");
+    let file = golden::path(FILE);
     let status = Command::new("tar").current_dir(directory).arg("-zf").arg(file).args(arguments).status();
     assert!(status.unwrap().success());
 }
@@ -62,7 +64,7 @@ async fn start_and_check(node: &Fresh) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recorded_data_directory_backup_and_archive_keep_their_messages() {
-    if std::env::var_os("WRITE_GOLDEN").is_some() {
+    if golden::should_record(FILE) {
         record().await;
     }
     let node = Fresh::new(1);
