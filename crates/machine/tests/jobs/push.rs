@@ -125,3 +125,21 @@ fn a_pusher_and_its_successor_share_the_concurrency() {
     node.ack(0);
     assert_eq!(node.runs.len(), 3);
 }
+
+#[test]
+fn a_zero_ttl_message_waits_for_push_as_for_a_busy_consumer() {
+    let message = |body| [PublishMessage { zero_ttl: true, ttl_ms: 100, ..job(body) }];
+    let mut node = Node::new(pushing("u", None, false));
+    node.publish(message("attempted"));
+    node.attach(1, 1);
+    node.snooze(0, 0);
+    node.fail(1, 0);
+
+    node.publish(message("late"));
+    node.apply(Command::SetCredit(SetCredit { consumer: 1, attachment: 1, credit: 0, cancel: false }));
+    node.snooze(2, 0);
+    assert_eq!(node.view().counts.ready, 1);
+    node.run_until(101);
+    node.attach(2, 1);
+    assert_eq!(node.bodies(), ["attempted", "attempted", "late"]);
+}

@@ -80,7 +80,9 @@ pub fn admit(
 /// limits of an empty classic queue, it overflows instead, as in RabbitMQ.
 fn expires_on_arrival(queue: &Queue, ticket: &Ticket) -> bool {
     let trims_first = queue.settings().trims_front() && !queue.settings().is_quorum() && !queue.ready.has_deliverable();
-    queue.roster.subscriber_count() == 0 && (!trims_first || queue.fits(Load::single(ticket.bytes, 0), Load::default()))
+    // A push queue has no session for a moment after each change of its settings.
+    let has_consumer = queue.roster.subscriber_count() > 0 || queue.settings().push.is_some();
+    !has_consumer && (!trims_first || queue.fits(Load::single(ticket.bytes, 0), Load::default()))
 }
 
 /// Delivers ready messages until none are left or no consumer has credit.

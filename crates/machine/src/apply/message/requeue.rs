@@ -71,7 +71,9 @@ pub fn requeue(
     {
         retry.expires_at_ms = message.expiry_if_ready_at(due_ms);
     }
-    let is_expired = retry.is_expired(step.meta.expired_until_ms(step.clock)) || ticket.zero_ttl;
+    // Push returns a delivery for which it cannot make a request. No endpoint has accepted that message yet.
+    let awaits_push = queue.settings().push.is_some() && matches!(mode, Requeue::Uncounted(_));
+    let is_expired = retry.is_expired(step.meta.expired_until_ms(step.clock)) || ticket.zero_ttl && !awaits_push;
     if delay_ms > 0 && !is_exhausted && lease.successor == 0 && !is_expired {
         event.due_at_ms = due_ms;
     }
