@@ -48,6 +48,9 @@ pub enum Failure {
     /// The node could not read the message, so the attempt does not count.
     #[error("cannot load the message")]
     Unreadable,
+    /// The request was aborted in favor of the queue's new URL, so the attempt does not count.
+    #[error("the URL was replaced")]
+    Replaced,
     /// The lease has ended, so there is nothing to record.
     #[error("the lease was revoked")]
     Revoked,

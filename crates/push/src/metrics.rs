@@ -48,7 +48,7 @@ impl Metrics {
             Err(Failure::Connect(_) | Failure::Http(_)) => "connection_failed",
             Err(Failure::NotAllowed(_)) => "not_allowed",
             Err(Failure::InvalidMessage(_)) => "invalid_message",
-            Err(Failure::Unreadable | Failure::Revoked) => return,
+            Err(Failure::Unreadable | Failure::Replaced | Failure::Revoked) => return,
         };
         self.attempts.with_label_values(&[outcome]).inc();
         self.duration.observe(duration.as_secs_f64());

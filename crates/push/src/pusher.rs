@@ -45,7 +45,7 @@ impl Pusher {
     }
 
     /// Pushes the messages of `queue` until `stop` is cancelled. It then starts no more requests, and completes those
-    /// in flight. Dropping the future aborts them.
+    /// in flight, unless the queue gets another URL. Dropping the future aborts them.
     ///
     /// # Errors
     ///
@@ -64,6 +64,7 @@ impl Pusher {
             signer: Signer::new(&endpoint.keys),
             budget: self.budget.for_queue(client.namespace(), &queue),
             metrics: self.metrics.clone(),
+            replaced: CancellationToken::new(),
             client,
             endpoint,
         });

@@ -4,6 +4,7 @@
 //! or returns to the queue, and the consumer's credit keeps the latter rare.
 
 use std::mem::take;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use dwell_client::{Client, ConsumeOptions, Delivery, Error, FailureReport};
 use dwell_pools::Payload;
 use http::Request;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::body::Body;
@@ -32,6 +33,8 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
 /// The time allowed for reading a message, during which it holds memory that other namespaces may need.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a stopping worker checks for a new URL. Requests that finish sooner are never aborted.
+const URL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of one attempt.
 type Outcome = Result<(), Failure>;
@@ -44,6 +47,8 @@ pub struct Worker {
     pub signer: Signer,
     pub budget: QueueBudget,
     pub metrics: Metrics,
+    /// The signal to abort all requests, whose leases would use up the concurrency of the queue's new URL.
+    pub replaced: CancellationToken,
 }
 
 impl Worker {
@@ -53,6 +58,7 @@ impl Worker {
         let mut credit = slots.credit();
         let mut options = ConsumeOptions::default().worker(NAME).credit(credit).session_timeout(SESSION_TIMEOUT);
         options.memory = Some(self.budget.delivery_memory());
+        let mut url_change = pin!(self.wait_for_new_url(queue.clone()));
         let Some(attached) = stop.run_until_cancelled(self.client.consume(queue, options)).await else { return Ok(()) };
         // These outlive the consumer, because dropping a delivery before it would count as an attempt.
         let (mut requests, mut settlements) = (JoinSet::<(Delivery, Slot, Outcome)>::new(), JoinSet::new());
@@ -70,6 +76,7 @@ impl Worker {
                     is_stopping = true;
                     consumer.cancel().await?;
                 }
+                () = &mut url_change, if is_stopping && !self.replaced.is_cancelled() => self.replaced.cancel(),
                 Some(delivery) = consumer.next() => {
                     let mut delivery = match delivery {
                         // The requests in flight can be settled without the consumer.
@@ -101,6 +108,17 @@ impl Worker {
         consumer.close().await
     }
 
+    /// Waits until the queue has another URL. That can happen long after this worker was stopped, under another leader.
+    async fn wait_for_new_url(&self, queue: String) {
+        loop {
+            sleep(URL_CHECK_INTERVAL).await;
+            let described = Box::pin(self.client.describe_queue(queue.clone())).await;
+            if described.ok().and_then(|it| it.settings?.push).is_some_and(|push| push.url != self.endpoint.url) {
+                return;
+            }
+        }
+    }
+
     /// Makes one attempt.
     async fn push(self: Arc<Self>, mut delivery: Delivery, mut slot: Slot) -> (Delivery, Slot, Outcome) {
         let attempt = Attempt {
@@ -116,6 +134,7 @@ impl Worker {
             biased;
             () = delivery.cancelled() => Err(Failure::Revoked),
             outcome = self.http.send(&mut slot.connection, || self.prepare(&attempt, omitted_bytes)) => outcome,
+            () = self.replaced.cancelled() => Err(Failure::Replaced),
         };
         self.metrics.record(&outcome, started.elapsed());
         (delivery, slot, outcome)
@@ -125,7 +144,7 @@ impl Worker {
     async fn settle(self: Arc<Self>, delivery: Delivery, outcome: Option<Outcome>) {
         let report = |failure: &Failure| FailureReport::from_error(failure).worker(NAME);
         let settled = match &outcome {
-            None => delivery.requeue().await,
+            None | Some(Err(Failure::Replaced)) => delivery.requeue().await,
             Some(Ok(())) => delivery.ack().await,
             Some(Err(Failure::Revoked)) => Ok(()),
             Some(Err(Failure::Unreadable)) => delivery.snooze(RELOAD_DELAY).await,

@@ -146,6 +146,23 @@ async fn a_rotation_signs_with_both_secrets_and_interrupts_no_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_new_url_takes_over_hung_requests_without_using_an_attempt() {
+    let ((_cluster, client, mut healthy), mut dead) = (start(1).await, Endpoint::start().await);
+    let serial = |push| pushing(PushSettings { concurrency: 1, ..push });
+    client.declare_queue("hooks", serial(dead.settings())).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap();
+    let hung = dead.next().await;
+
+    // The first update stops the request's worker, but keeps its URL.
+    for push in [PushSettings { secret: secret(2), ..dead.settings() }, healthy.settings()] {
+        client.update_queue("hooks", serial(push)).await.unwrap();
+    }
+    let call = healthy.next().await;
+    assert_eq!((call.header("webhook-id"), call.header("dwell-attempt")), (hung.header("webhook-id"), "1"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_schedule_adds_a_path_and_headers_and_an_invalid_path_fails_for_good() {
     let (_cluster, client, mut endpoint) = start(1).await;
     client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
