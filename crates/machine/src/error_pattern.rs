@@ -5,19 +5,19 @@
 const WILDCARD: char = '*';
 
 /// Replaces the numbers, IDs and email addresses in `error` with `*`. A run of them, such as a date, an IP address or a
-/// list, becomes a single `*`.
+/// list, becomes a single `*`. An HTTP status is kept.
 pub(crate) fn error_pattern(error: &str) -> String {
     let (mut pattern, mut rest) = (String::with_capacity(error.len()), error.trim());
-    let mut follows_wildcard = false;
+    let (mut previous, mut follows_wildcard) = ("", false);
     while let Some(start) = rest.find(is_word_character) {
         let (gap, tail) = rest.split_at(start);
         let word = first_word(tail);
-        let varies = is_variable(word);
+        let varies = is_variable(word) && !is_http_status(previous, gap, word);
         if !(varies && follows_wildcard && gap.chars().all(|it| " .,:/'\"".contains(it))) {
             pattern.push_str(gap);
             if varies { pattern.push(WILDCARD) } else { pattern.push_str(word) }
         }
-        (rest, follows_wildcard) = (&tail[word.len()..], varies);
+        (rest, previous, follows_wildcard) = (&tail[word.len()..], word, varies);
     }
     pattern + rest
 }
@@ -33,6 +33,13 @@ fn first_word(text: &str) -> &str {
     // An address has at most 64 bytes before the `@`. The limit keeps the cost linear in the length of the text.
     let after_name = text.chars().take(65).find(|it| !is_word_character(*it) && *it != '.');
     if after_name == Some('@') { until(".@").trim_end_matches('.') } else { until("") }
+}
+
+/// Returns whether `word` is a status with a label, as in `HTTP 404` or `status=503`.
+fn is_http_status(label: &str, gap: &str, word: &str) -> bool {
+    matches!(word.as_bytes(), [b'1'..=b'5', b'0'..=b'9', b'0'..=b'9'])
+        && ["http", "status", "code", "status_code"].iter().any(|it| label.eq_ignore_ascii_case(it))
+        && gap.chars().all(|it| " :=\"".contains(it))
 }
 
 fn is_variable(word: &str) -> bool {
@@ -80,6 +87,19 @@ mod tests {
         }
         assert_eq!(error_pattern("GET /orders/17/items?page=2"), "GET /orders/*/items?page=*");
         assert_eq!(error_pattern("订单42支付失败"), "订单*支付失败");
+    }
+
+    #[test]
+    fn http_statuses_are_kept() {
+        for (error, pattern) in [
+            ("HTTP 404: no order 404", "HTTP 404: no order *"),
+            ("HTTP 500: 17", "HTTP 500: *"),
+            ("failed with status code 429", "failed with status code 429"),
+            ("id=123 status=503", "id=* status=503"),
+            ("http://192.168.0.1/status/200, code 4711", "http://*/status/*, code *"),
+        ] {
+            assert_eq!(error_pattern(error), pattern);
+        }
     }
 
     #[test]
