@@ -15,17 +15,29 @@ pub fn is_unhealthy(queue: &Queue) -> bool {
 }
 
 /// Formats a status with its cause, such as `late: no consumers`.
-pub fn status_text(health: &QueueHealth) -> String {
+pub fn status_text(queue: &Queue) -> String {
+    let Some(health) = &queue.health else { return String::new() };
     match (health.status(), health.cause()) {
         (QueueStatus::Waiting, WaitCause::SlowHandlers | WaitCause::SlowEndpoint) => "waiting".to_owned(),
         (status @ (QueueStatus::Late | QueueStatus::Waiting), cause) => {
             format!("{}: {}", value_name(status), value_name(cause).replace('_', " "))
         }
-        (QueueStatus::Failing, _) if health.recent_failures > 0 => {
-            format!("failing: {}/{} attempts", health.recent_failures, health.recent_attempts)
-        }
+        (QueueStatus::Failing, _) => format!("failing: {}", failure_causes(queue, health)),
         (status, _) => value_name(status).to_owned(),
     }
+}
+
+fn failure_causes(queue: &Queue, health: &QueueHealth) -> String {
+    let (counts, failures) = (queue.counts.unwrap_or_default(), health.recent_failures);
+    let mut causes = Vec::new();
+    causes.extend((failures > 0).then(|| format!("{failures}/{} attempts", health.recent_attempts)));
+    causes.extend((counts.failed > 0).then(|| "failed messages".to_owned()));
+    causes.extend((counts.retained > 0).then(|| "unroutable messages".to_owned()));
+    // The server reports this cause only while a message waits, but it is the only one that has no count.
+    if causes.is_empty() || health.cause() == WaitCause::PushStopped {
+        causes.push("push stopped".to_owned());
+    }
+    causes.join(", ")
 }
 
 impl Listed<7> for QueueConsumer {
@@ -70,5 +82,26 @@ impl Listed<8> for QueueSample {
 
     fn to_json(&self) -> Value {
         json!(resources::QueueSample::from(*self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_client::QueueCounts;
+
+    use super::*;
+
+    #[test]
+    fn a_failing_status_names_its_causes() {
+        for (recent_failures, failed, retained, expected) in [
+            (0, 1, 0, "failing: failed messages"),
+            (2, 0, 1, "failing: 2/5 attempts, unroutable messages"),
+            (0, 0, 0, "failing: push stopped"),
+        ] {
+            let status = QueueStatus::Failing.into();
+            let health = Some(QueueHealth { status, recent_failures, recent_attempts: 5, ..Default::default() });
+            let counts = Some(QueueCounts { failed, retained, ..Default::default() });
+            assert_eq!(status_text(&Queue { health, counts, ..Default::default() }), expected);
+        }
     }
 }

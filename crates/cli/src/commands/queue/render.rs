@@ -29,7 +29,7 @@ impl Listed<10> for Queue {
             counts.retained.to_string(),
             counts.bytes.to_string(),
             if pushes { format!("{} (push)", self.consumers) } else { self.consumers.to_string() },
-            self.health.as_ref().map(status_text).unwrap_or_default(),
+            status_text(self),
             self.warnings.join("; "),
         ]
     }
@@ -48,7 +48,7 @@ fn rows(queue: &Queue) -> Vec<(String, String)> {
     let health = queue.health.clone().unwrap_or_default();
     let mut rows = vec![
         ("queue", queue.name.clone()),
-        ("status", status_text(&health)),
+        ("status", status_text(queue)),
         ("explanation", health.explanation),
         ("scheduled", counts.scheduled.to_string()),
         ("ready", counts.ready.to_string()),
