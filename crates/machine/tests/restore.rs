@@ -182,7 +182,9 @@ fn a_consumer_resumes_without_its_leases_after_a_restore() {
     let held = vec![Lease { sequence, token }];
 
     let mut node = Node::restore(&node.store, START_MS + 1, false);
+    assert_eq!(node.machine.queue(QUEUE).unwrap().consumers, 0);
     let applied = node.machine.apply(&mut node.store, START_MS, vec![attach(held.clone())]).unwrap();
+    assert_eq!(node.machine.queue(QUEUE).unwrap().consumers, 1);
     assert!(matches!(&applied.replies[0], Reply::Attached { lost, .. } if *lost == held), "{applied:?}");
     let is_redelivery = |effect: &Effect| match effect {
         Effect::Deliver { delivery, .. } => delivery.sequence == sequence && delivery.token > token,

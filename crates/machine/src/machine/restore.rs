@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::HOLDERS_MAX;
 use crate::record::{MetaRecord, RestoreRecord};
-use crate::state::{ConsoleSessions, Leases, Users, WriteGrants, read_catalog, read_meta};
+use crate::state::{ConsoleSessions, Consumers, Leases, Users, WriteGrants, read_catalog, read_meta};
 use crate::store::{Store, StoreResult, Table, WriteExt, key};
 
 /// Prepares an old cluster's data for use by a new cluster. `holders` lists the nodes that store the new cluster's
@@ -69,6 +69,7 @@ fn mark_restored(store: &mut impl Store, meta: MetaRecord) -> StoreResult<()> {
     store.put_record(Table::Meta, key::META, &MetaRecord { restore, ..meta });
     // A session may have been ended after the backup was taken.
     ConsoleSessions::load(store)?.end(store, |_| true);
+    Consumers::mark_restored(store)?;
     Leases::invalidate_all(store)
 }
 

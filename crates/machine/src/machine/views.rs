@@ -42,7 +42,8 @@ pub struct QueueView {
     pub push_owner: String,
     /// The size of the message history.
     pub history_bytes: u64,
-    /// The number of consumers, including disconnected consumers whose sessions have not timed out yet.
+    /// The number of consumers, including disconnected consumers whose sessions have not timed out yet. After a
+    /// restore, a consumer counts only once it has attached again.
     pub consumers: u64,
     /// The cluster time at which the queue was created.
     pub created_at_ms: u64,
@@ -245,7 +246,7 @@ impl Machine {
             push_signed: queue.push_record().is_some_and(|push| !push.secrets.is_empty()),
             push_owner: queue.push_record().map(|push| push.owner.clone()).unwrap_or_default(),
             history_bytes: queue.history.row().bytes,
-            consumers: queue.roster.subscriber_count(),
+            consumers: queue.roster.reported_count(),
             created_at_ms: queue.created_at_ms,
             owner: queue.owner.name().to_owned(),
             declared_with: queue.declared_with.clone(),

@@ -69,6 +69,9 @@ pub(crate) struct ConsumerRecord {
     /// See [`crate::Attach::address`].
     #[prost(string, tag = "22")]
     pub address: String,
+    /// Whether the session comes from restored data, and its client has not attached since.
+    #[prost(bool, tag = "23")]
+    pub predates_restore: bool,
 }
 
 /// A row of [`crate::Table::Producers`].

@@ -9,7 +9,7 @@ use super::user_quotas::{Account, Resource, UserQuotas};
 use crate::command::{Attach, Detach, SetCredit};
 use crate::record::{ConsumerRecord, LeaseRecord};
 use crate::reply::Refusal;
-use crate::store::{SortedMap, Store, Table, WriteExt, key};
+use crate::store::{ReadExt, SortedMap, Store, StoreResult, Table, WriteExt, key};
 
 /// The consumers, indexed by key, by ID and by session deadline. Changes go through [`ConsumerHandler`].
 #[derive(Debug, Default)]
@@ -57,6 +57,20 @@ impl Consumers {
         self.by_id.insert((row.consumer_id.clone(), row.queue), key);
         let account = account_for(queue, quotas, &row.user);
         self.link(queue, quotas, Consumer { key, row, account, held: SortedMap::default(), holds_alone: false });
+    }
+
+    /// Marks every stored session as [restored](ConsumerRecord::predates_restore). The store must not be in use by a
+    /// state machine.
+    pub fn mark_restored(store: &mut impl Store) -> StoreResult<()> {
+        let mut rows = Vec::new();
+        store.for_each_by_id(Table::Consumers, |key, row: ConsumerRecord| {
+            rows.push((key, ConsumerRecord { predates_restore: true, ..row }));
+            Ok(())
+        })?;
+        for (key, row) in rows {
+            store.put_record(Table::Consumers, &key::id(key), &row);
+        }
+        Ok(())
     }
 
     /// Records that a consumer holds a new lease.

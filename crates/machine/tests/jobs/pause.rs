@@ -16,7 +16,7 @@ fn restore(node: &mut Node) {
     node.effects.clear();
     node.machine.apply(&mut node.store, now_ms + YEAR_MS, vec![Command::DetachAll(DetachAll {})]).unwrap();
     node.run_until(now_ms + YEAR_MS);
-    assert!(node.machine.next_wake_ms().is_none() || node.view().consumers > 0);
+    assert!(node.machine.next_wake_ms().is_none() || node.rows(Table::Consumers) > 0);
 }
 
 fn resume(node: &mut Node) {
@@ -107,7 +107,7 @@ fn the_session_of_a_lost_consumer_ends_during_a_pause() {
     node.attach(1, 1);
     restore(&mut node);
     node.run_until(2 * YEAR_MS);
-    assert_eq!(node.view().consumers, 0);
+    assert_eq!(node.rows(Table::Consumers), 0);
 }
 
 #[test]

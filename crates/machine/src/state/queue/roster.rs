@@ -15,6 +15,8 @@ pub(crate) struct Roster {
     /// The keys of all the queue's consumers, including disconnected consumers.
     members: BTreeSet<u64>,
     cancelled: BTreeSet<u64>,
+    /// The subscribers that have not attached since a restore.
+    restored: BTreeSet<u64>,
     /// The consumers that can accept another message.
     available: BTreeSet<Rank>,
     /// The available consumers that have no unacknowledged messages.
@@ -45,6 +47,7 @@ impl Roster {
         } else {
             self.members.insert(consumer.key);
             set_membership(&mut self.cancelled, consumer.key, consumer.row.cancelled);
+            set_membership(&mut self.restored, consumer.key, consumer.row.predates_restore && !consumer.row.cancelled);
             self.update_availability(consumer);
         }
     }
@@ -53,6 +56,7 @@ impl Roster {
         self.owner.take_if(|key| *key == consumer.key);
         self.members.remove(&consumer.key);
         self.cancelled.remove(&consumer.key);
+        self.restored.remove(&consumer.key);
         self.available.remove(&rank(consumer));
         self.idle.remove(&rank(consumer));
     }
@@ -102,6 +106,11 @@ impl Roster {
 
     pub fn subscriber_count(&self) -> u64 {
         (self.members.len() - self.cancelled.len()) as u64
+    }
+
+    /// Returns the number of subscribers to report. A restored session keeps its place, but may never have a client.
+    pub fn reported_count(&self) -> u64 {
+        self.subscriber_count() - self.restored.len() as u64
     }
 
     /// Returns whether any consumer can accept another message.
