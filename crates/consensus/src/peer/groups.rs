@@ -26,6 +26,7 @@ use super::reports::Reports;
 use super::voter_room::VoterRoom;
 use crate::identity::{ClusterIdentity, IdentityError, Purpose};
 use crate::raft::handle::{Raft, members};
+use crate::raft::log_store::LogStore;
 use crate::raft::recovery_gate::RecoveryGate;
 use crate::raft::timers::RaftTimers;
 use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeId, TypeConfig};
@@ -82,6 +83,7 @@ pub(crate) struct PeerGroup {
     id: GroupId,
     is_deleted: IsDeleted,
     pub(super) raft: Raft,
+    pub(super) log: LogStore,
     pub(super) snapshot_directory: PathBuf,
     /// A lock that allows only one incoming snapshot at a time.
     pub(super) receiving: Arc<Mutex<()>>,
@@ -172,6 +174,7 @@ impl PeerGroups {
         &self,
         group: GroupId,
         raft: Raft,
+        log: LogStore,
         snapshot_directory: PathBuf,
         gate: RecoveryGate,
         timers: RaftTimers,
@@ -186,6 +189,7 @@ impl PeerGroups {
             id: group,
             is_deleted: self.is_deleted.clone(),
             raft,
+            log,
             snapshot_directory,
             receiving,
             removed,

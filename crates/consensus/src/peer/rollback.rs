@@ -7,13 +7,17 @@
 //!
 //! Only a later leader can remove entries that a follower has acknowledged, and the follower's vote is then higher than
 //! the sender's. An intact follower is therefore never affected. In any case, abstaining cannot violate Raft's safety.
+//!
+//! The follower's response makes the leader forget what was acknowledged. The recovery must be durable before then, or
+//! the follower would vote again after a crash.
 
-use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
 
 use openraft::async_runtime::WatchReceiver as _;
 
 use crate::raft::handle::Raft;
+use crate::raft::log_store::LogStore;
 use crate::raft::recovery_gate::RecoveryGate;
 use crate::types::{LogId, NodeId, Vote};
 
@@ -46,16 +50,25 @@ impl fmt::Debug for Acknowledged {
     }
 }
 
-/// Begins recovery if the local replica lacks the entry that it has `acknowledged` to `leader`.
-pub(super) async fn check(raft: &Raft, gate: &RecoveryGate, leader: Vote, acknowledged: Option<LogId>) {
+/// Durably begins recovery if the local replica lacks the entry that it has `acknowledged` to `leader`.
+pub(super) async fn check(
+    raft: &Raft,
+    log: &LogStore,
+    gate: &RecoveryGate,
+    leader: Vote,
+    acknowledged: Option<LogId>,
+) -> io::Result<()> {
     let last = raft.data_metrics().borrow_watched().last_log;
-    if last >= acknowledged || gate.is_recovering() {
-        return;
+    if last >= acknowledged {
+        return Ok(());
     }
     // The metrics may lag, and the vote and the log must be read together.
     let is_lost =
         raft.with_raft_state(move |state| leader >= *state.vote_ref() && state.log_ids.last().copied() < acknowledged);
-    if is_lost.await.unwrap_or(false) {
-        gate.begin(raft);
+    if !is_lost.await.unwrap_or(false) {
+        return Ok(());
     }
+    gate.begin(raft);
+    // Wait even if another stream began the recovery, because its write may still be in flight.
+    log.mark_recovering().await
 }

@@ -18,7 +18,7 @@
 mod deferred_purges;
 mod entry_cache;
 mod shared_cache;
-pub(crate) mod status;
+pub mod status;
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -98,7 +98,7 @@ impl LogStore {
     }
 
     /// Returns the replica's stored [`LogStatus`], or `None` if the replica has no log.
-    pub(crate) fn status(&self) -> io::Result<Option<LogStatus>> {
+    pub fn status(&self) -> io::Result<Option<LogStatus>> {
         let Some(stored) = self.log.get(self.group, KEY_STATUS)? else { return Ok(None) };
         let unknown = || io::Error::other(format!("group {}: unknown log status {stored:?}", self.group));
         LogStatus::decode(&stored).map(Some).ok_or_else(unknown)
@@ -140,11 +140,12 @@ impl LogStore {
         (shared.committed, shared.purged, shared.last, shared.is_detached) = (None, None, None, true);
     }
 
-    /// Durably marks a log that was considered complete as lacking acknowledged entries. Does not touch the entries
-    /// that [`Self::start_empty`] left on disk.
+    /// Durably marks the log as lacking acknowledged entries. Does not touch the entries that [`Self::start_empty`]
+    /// left on disk.
     pub(crate) async fn mark_recovering(&self) -> io::Result<()> {
         let is_detached = self.shared.lock().is_detached;
-        if is_detached || self.status()? != Some(LogStatus::Complete) {
+        // A peer's request can outlive the replica, and must not recreate its log.
+        if is_detached || matches!(self.status()?, None | Some(LogStatus::Removed)) {
             return Ok(());
         }
         let (written, wait) = waiter();
@@ -153,7 +154,7 @@ impl LogStore {
     }
 
     /// Durably marks the log as complete, meaning that no entries acknowledged by this replica have been lost.
-    pub(crate) async fn mark_complete(&self) -> io::Result<()> {
+    pub async fn mark_complete(&self) -> io::Result<()> {
         self.attach(LogStatus::Complete)?;
         let (written, wait) = waiter();
         self.log.put(self.group, KEY_STATUS, LogStatus::Complete.encode(), written)?;

@@ -62,9 +62,10 @@ impl RecoveryGate {
     /// Takes a running replica out of elections, because it turns out to have lost entries.
     pub(crate) fn begin(&self, raft: &Raft) {
         let mut recovering = self.recovering.lock();
-        *recovering = true;
-        raft.runtime_config().elect(false);
-        self.begun.notify_one();
+        if !std::mem::replace(&mut *recovering, true) {
+            raft.runtime_config().elect(false);
+            self.begun.notify_one();
+        }
     }
 
     /// Waits until a running replica turns out to have lost entries. Only one task may wait.

@@ -105,8 +105,6 @@ impl Recovery {
     /// # Errors
     /// Fails if the log cannot be written.
     pub async fn finish(&self) -> io::Result<()> {
-        // A recovery that began while the replica was running must survive a restart.
-        self.log.mark_recovering().await?;
         self.catch_up().await;
         self.log.mark_complete().await?;
         self.gate.end(&self.raft);

@@ -10,6 +10,7 @@ use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::peer::announcer::Announcer;
 use dwell_consensus::peer::{PeerGroups, PeerLinks, PeerMetrics, PeerNetwork, serve};
 use dwell_consensus::raft::handle::Raft;
+use dwell_consensus::raft::log_store::LogStore;
 use dwell_consensus::raft::options::{RaftOptions, raft_config};
 use dwell_consensus::raft::recovery_gate::RecoveryGate;
 use dwell_consensus::raft::timers::RaftTimers;
@@ -49,6 +50,7 @@ pub fn patient_options() -> RaftOptions {
 
 pub struct TestNode {
     pub raft: Raft,
+    pub log: LogStore,
     pub registry: prometheus::Registry,
     /// A guard that stops the node's thread and all its tasks when dropped.
     _life: oneshot::Sender<()>,
@@ -183,12 +185,19 @@ impl TestCluster {
             let network = PeerNetwork::new(PeerLinks::new(metrics), DEFAULT_GROUP, node)
                 .identified(identity)
                 .with_accepted_loss(accepted_loss);
-            let raft = Raft::new(node, config, network, log_store, state_machine).await.unwrap();
-            (raft, snapshots, hold)
+            let raft = Raft::new(node, config, network, log_store.clone(), state_machine).await.unwrap();
+            (raft, log_store, snapshots, hold)
         };
-        let (raft, snapshots, hold) = runtime.spawn(start).await.unwrap();
+        let (raft, log, snapshots, hold) = runtime.spawn(start).await.unwrap();
         self.holds.push(hold);
-        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots, gate, RaftTimers::new(&raft, Default::default()));
+        groups.insert(
+            DEFAULT_GROUP,
+            raft.clone(),
+            log.clone(),
+            snapshots,
+            gate,
+            RaftTimers::new(&raft, Default::default()),
+        );
         let listener = self.listeners.remove(&node).unwrap();
         listener.set_nonblocking(true).unwrap();
         runtime.spawn(async move {
@@ -202,7 +211,7 @@ impl TestCluster {
             .await
             .unwrap();
         });
-        self.nodes.insert(node, TestNode { raft, registry, _life: life });
+        self.nodes.insert(node, TestNode { raft, log, registry, _life: life });
     }
 
     /// Stops a node as `kill -9` would: its connections and its listener close without a graceful shutdown.

@@ -1,6 +1,7 @@
 //! Tests that a node recovering from corruption stays out of elections until it has caught up.
 
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
+use dwell_consensus::raft::log_store::status::LogStatus;
 use dwell_consensus::raft::recovery_gate::RecoveryGate;
 use dwell_consensus::replica::recovery::caught_up;
 use dwell_consensus::types::DEFAULT_GROUP;
@@ -109,8 +110,10 @@ async fn a_follower_begins_recovery_only_if_it_lacks_what_it_acknowledged_to_its
         command_format: dwell_machine::COMMAND_FORMAT,
         ..Route::default()
     };
-    let term = last.leader_id.term;
-    for (sender_term, missing, recovers) in [(term, 0, false), (term - 1, 1, false), (term, 1, true)] {
+    let (term, log) = (last.leader_id.term, &cluster.nodes[&RECOVERING].log);
+    // The last case finds the gate closed but the log unmarked, as a concurrent stream would.
+    for (sender_term, missing, recovers) in [(term, 0, false), (term - 1, 1, false), (term, 1, true), (term, 1, true)] {
+        log.mark_complete().await.unwrap();
         let heartbeat = AppendEntries {
             vote: Some(RaftVote { term: sender_term, node_id: 1, committed: true }),
             acknowledged: Some(LogId { term, node_id: 1, index: last.index + missing }),
@@ -120,5 +123,7 @@ async fn a_follower_begins_recovery_only_if_it_lacks_what_it_acknowledged_to_its
         let requests = futures::stream::iter(parts.map(|part| AppendRequest { part: Some(part) }));
         client.append(requests).await.unwrap().into_inner().message().await.unwrap();
         assert_eq!(gate.is_recovering(), recovers, "term {sender_term}, {missing} missing");
+        let is_marked = log.status().unwrap() == Some(LogStatus::Recovering);
+        assert_eq!(is_marked, recovers, "the mark must precede the response");
     }
 }

@@ -171,6 +171,7 @@ impl ReplicaManager {
         self.groups.insert(
             group_id,
             group.raft().clone(),
+            group.log().clone(),
             snapshot_directory,
             gate,
             group.hibernation().timers().clone(),

@@ -100,6 +100,7 @@ impl SystemGroup {
         groups.insert(
             DEFAULT_GROUP,
             group.raft().clone(),
+            group.log().clone(),
             snapshot_directory,
             group.recovery().gate().clone(),
             group.hibernation().timers().clone(),

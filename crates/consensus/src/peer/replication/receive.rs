@@ -80,7 +80,9 @@ async fn request(
             let acknowledged = optional_log_id(entries.acknowledged, "acknowledged")?;
             let request = append_entries_from_wire(entries, group.node)?;
             if acknowledged.is_some() {
-                rollback::check(&group.raft, &group.gate, request.vote, acknowledged).await;
+                rollback::check(&group.raft, &group.log, &group.gate, request.vote, acknowledged)
+                    .await
+                    .map_err(stopped)?;
             }
             Ok(Some(request))
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 /// The status of a replica. It is stored in the Raft log, so that it cannot be lost or restored independently of the
 /// entries that it describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogStatus {
+pub enum LogStatus {
     /// The log is complete: none of the entries that the replica acknowledged have been lost.
     Complete = 1,
     /// The previous log was lost, and the new log has not caught up with the leader yet.
