@@ -2,7 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use dwell_consensus::raft::codec::{log_id_of, vote};
 use dwell_consensus::raft::options::RaftOptions;
+use dwell_consensus::raft::recovery_gate::RecoveryGate;
+use dwell_consensus::types::{DEFAULT_GROUP, Entry};
+use dwell_proto::peer::raft_client::RaftClient;
+use dwell_proto::peer::snapshot_part::Part;
+use dwell_proto::peer::{RaftVote, Route, SnapshotBegin, SnapshotPart};
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+use tonic::Code;
 
 use super::cluster::{TestCluster, undisturbed_options};
 use super::proxy::Line;
@@ -69,6 +78,53 @@ async fn a_slow_snapshot_transfer_may_outlast_the_stall_timeout() {
         "the transfer was too fast to test the timeout: {:?}",
         started.elapsed()
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_missed_1024_leader_changes_refuses_a_snapshot_until_the_loss_is_accepted() {
+    let mut cluster = TestCluster::new(3, undisturbed_options());
+    let gate = RecoveryGate::default();
+    cluster.gates.insert(3, gate.clone());
+    cluster.start_all().await;
+    let shared = cluster.raft(1).client_write(stores::queue()).await.unwrap().log_id;
+    for node in [2, 3] {
+        cluster.wait(node, "the entry is applied", |m| m.last_applied >= Some(shared)).await;
+    }
+    let mut client = RaftClient::connect(format!("http://{}", cluster.listen_address(3))).await.unwrap();
+    let route = Some(Route {
+        group_id: DEFAULT_GROUP,
+        from_node_id: 2,
+        to_node_id: 3,
+        command_format: dwell_machine::COMMAND_FORMAT,
+        ..Route::default()
+    });
+    let after = |changes: u64| log_id_of(shared.leader_id.term + changes, 1, shared.index + changes);
+    let source = cluster.raft(2);
+    for (changes, is_loss_accepted, is_refused) in [(1023, false, false), (1024, false, true), (1025, true, false)] {
+        // Only node 2 receives the first entry of each new term.
+        let (last, term) = (Some(after(changes)), after(changes).leader_id.term);
+        let entries = (1..=changes).map(|n| Entry { log_id: after(n), payload: EntryPayload::Blank }).collect();
+        let request =
+            AppendEntriesRequest { vote: vote(term, 1, true), prev_log_id: Some(shared), entries, leader_commit: last };
+        source.append_entries(request).await.unwrap();
+        cluster.wait(2, "the terms are applied", |m| m.last_applied >= last).await;
+        source.trigger().snapshot().await.unwrap();
+        cluster.wait(2, "the snapshot is built", |m| m.snapshot >= last).await;
+
+        if is_loss_accepted {
+            gate.accepted_loss().record(shared.leader_id.term);
+        }
+        let manifest = source.get_snapshot().await.unwrap().unwrap().snapshot.manifest_bytes();
+        let leader = RaftVote { term: term + 1, node_id: 2, committed: true };
+        let begin = SnapshotPart { part: Some(Part::Begin(SnapshotBegin { route, vote: Some(leader), manifest })) };
+        let status = client.install_snapshot(futures::stream::iter([begin])).await.unwrap_err();
+        // A node that accepts the manifest goes on to miss the files.
+        let (code, reason) = match is_refused {
+            true => (Code::FailedPrecondition, "1024 or more leader changes"),
+            false => (Code::InvalidArgument, "without an `end` message"),
+        };
+        assert!(status.code() == code && status.message().contains(reason), "after {changes} changes: {status}");
+    }
 }
 
 /// Returns deterministic, incompressible bytes.
