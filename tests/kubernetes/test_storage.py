@@ -1,4 +1,4 @@
-"""Lost volumes, larger volumes, backup and restore."""
+"""Lost and rolled-back volumes, larger volumes, backup and restore."""
 
 import json
 from datetime import UTC, datetime
@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from support.commands import failure, wait_for
+from support.namespace import is_ready
 
 CLAIMS = [f"data-dwell-{ordinal}" for ordinal in range(3)]
 KEY = "--key-file=/etc/dwell/repository/key"
@@ -57,6 +58,39 @@ def test_pods_that_lost_all_volumes_wait_for_the_administrator(namespace, releas
     wait_for("a refusal", lambda: namespace.get("events", "--field-selector=reason=DataMissing"), timeout=90)
     namespace.kubectl("patch", "configmap/dwell-cluster", "--type=merge", '--patch={"data":null}')
     release.wait_ready()
+
+
+def test_a_pod_refuses_a_rolled_back_volume_until_it_is_replaced(namespace, release, client_image):
+    def edit_volume(pod, statement):
+        """Stops every pod, so that no leader remembers what dwell-2 acknowledged, and runs Python on its volume."""
+        release.scale(0)
+        wait_for("all pods to stop", lambda: not release.pods())
+        volumes = {"volume": {"persistentVolumeClaim": {"claimName": "data-dwell-2"}}}
+        command = ["python3", "-c", f"import os, shutil; os.chdir('/volume'); {statement}"]
+        namespace.start_pod(pod, client_image, command, volumes=volumes, spec={"securityContext": {"fsGroup": 65532}})
+        namespace.wait_finished(pod)
+        namespace.kubectl("delete", "pod", pod)
+        release.scale(3)
+
+    def refused():
+        events = namespace.get("events", "--field-selector=reason=DataRolledBack")
+        return {event["involvedObject"]["name"] for event in events}
+
+    release.install()
+    edit_volume("snapshot", "shutil.copytree('data', 'snapshot')")
+    release.wait_ready()
+    release.dwell("queue", "declare", "newer")
+    assert not refused()
+
+    edit_volume("roll-back", "shutil.rmtree('data'); os.rename('snapshot', 'data')")
+    wait_for("a refusal", refused)
+    wait_for("the other pods to serve", lambda: release.dwell("queue", "describe", "newer"))
+    assert not is_ready(release.pods()["dwell-2"])
+
+    namespace.kubectl("delete", "persistentvolumeclaim/data-dwell-2", "pod/dwell-2")
+    release.wait_ready()
+    release.wait_healthy(3)
+    assert refused() == {"dwell-2"}
 
 
 def test_volumes_grow_without_a_restart(expandable_volumes, namespace, release, traffic):

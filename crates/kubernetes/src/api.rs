@@ -40,13 +40,7 @@ impl StatefulSetApi {
     }
 
     pub(crate) fn new(client: kube::Client, pod_name: &str) -> StatefulSetApi {
-        let name = pod_name.rsplit_once('-').map_or(pod_name, |(name, _ordinal)| name).to_owned();
-        StatefulSetApi { client, name }
-    }
-
-    /// Returns the name of the StatefulSet.
-    pub(crate) fn name(&self) -> &str {
-        &self.name
+        StatefulSetApi { client, name: stateful_set_of(pod_name).to_owned() }
     }
 
     pub(crate) fn config_maps(&self) -> Api<ConfigMap> {
@@ -102,6 +96,11 @@ impl StatefulSetState {
     pub fn pod(&self, ordinal: u32) -> Option<&Pod> {
         self.pods.iter().find(|pod| ordinal_of(pod) == Some(ordinal))
     }
+}
+
+/// Returns the name of the StatefulSet that owns a pod.
+pub(crate) fn stateful_set_of(pod_name: &str) -> &str {
+    pod_name.rsplit_once('-').map_or(pod_name, |(name, _ordinal)| name)
 }
 
 pub(crate) fn ordinal_of(pod: &Pod) -> Option<u32> {

@@ -21,6 +21,7 @@ mod restore;
 mod token;
 mod api;
 mod cluster_record;
+mod rollback;
 mod node_id;
 mod addresses;
 mod quorum;

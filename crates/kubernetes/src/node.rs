@@ -1,5 +1,7 @@
 //! Runs the node of a pod.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions};
 use dwell_server::{Config, Extensions, Member};
@@ -12,6 +14,7 @@ use crate::cluster_record::ClusterRecord;
 use crate::membership::ensure_member;
 use crate::node_id::{bootstrap_node, enrol};
 use crate::restore::{Restore, RestoreSource};
+use crate::rollback::RollbackGuard;
 use crate::topology::{HostTemplate, Ports, Topology};
 
 /// The node in one pod of a StatefulSet.
@@ -60,9 +63,18 @@ impl Node {
             apply_enrolment(&mut config, &topology, &bootstrap_node(&topology, Phase::Bootstrap));
             Restore { source, config }
         });
-        let record = (!ephemeral).then(|| ClusterRecord::new(api.as_ref().ok().cloned(), pod_name));
-        let enrolment = tokio::select! {
-            enrolled = enrol(&topology, &config.data_dir, config.http_address, &options, restore, record.as_ref()) => enrolled?,
+        let record = (!ephemeral).then(|| Arc::new(ClusterRecord::new(api.as_ref().ok().cloned(), pod_name)));
+        let preparing = async {
+            let enrolment =
+                enrol(&topology, &config.data_dir, config.http_address, &options, restore, record.as_deref()).await?;
+            let guard = match &record {
+                Some(record) => RollbackGuard::start(record.clone(), &config.data_dir).await?,
+                None => None,
+            };
+            anyhow::Ok((enrolment, guard))
+        };
+        let (enrolment, guard) = tokio::select! {
+            prepared = preparing => prepared?,
             // Handle shutdown signals explicitly, because PID 1 in a container ignores signals that have no handler.
             signal = shutdown => return Ok(signal?),
         };
@@ -81,9 +93,15 @@ impl Node {
             }
             std::future::pending().await
         };
-        tokio::select! {
-            served = dwell_server::run(config, extensions) => served.context("the node has stopped"),
-            never = joining => never,
+        let serving = Box::pin(async {
+            tokio::select! {
+                served = dwell_server::run(config, extensions) => served.context("the node has stopped"),
+                never = joining => never,
+            }
+        });
+        match guard {
+            Some(guard) => guard.run(serving).await,
+            None => serving.await,
         }
     }
 }

@@ -19,7 +19,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch]
-  # The pods record that they have bootstrapped a cluster.
+  # The pods record that they have bootstrapped a cluster, and the generations of their volumes.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [{{ include "dwell.fullname" . }}-cluster]
