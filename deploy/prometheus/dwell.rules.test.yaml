@@ -1136,13 +1136,13 @@ tests:
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="duplicate"}'
         values: 3+0x120
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellScheduleFiringsLost", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing"}
         eval_time: 10m
         exp_samples: []
-      - expr: ALERTS{alertname="DwellScheduleFiringsLost", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing"}
         eval_time: 13m
         exp_samples:
-          - labels: ALERTS{alertname="DwellScheduleFiringsLost", alertstate="firing", cluster="fires", job="dwell", outcome="unroutable", severity="warning"}
+          - labels: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing", cluster="fires", job="dwell", outcome="unroutable", severity="warning"}
             value: 1
 
   # The promtool clock starts at 0, so the certificates expire after eight days. One of them is renewed in time.

@@ -183,6 +183,11 @@ pub const FIRINGS_MAX: usize = 20;
 /// Maximum number of pending firings that a schedule keeps when its definition is replaced. If there are more, the
 /// oldest ones fire immediately.
 pub const FIRINGS_HELD_MAX: usize = 20;
+/// Delay before the first retry of a failed firing. It is below the shortest interval, so that a schedule can catch up
+/// through a queue that holds only one message.
+pub const FIRING_RETRY_MS_MIN: u64 = 50;
+/// Maximum delay between the retries of a failed firing.
+pub const FIRING_RETRY_MS_MAX: u64 = 30_000;
 /// Maximum number of schedules that a forecast examines. Schedules beyond this limit are left out of the forecast.
 pub const SCHEDULES_FORECAST_MAX: usize = 1000;
 /// Maximum number of schedule firings that a forecast counts individually. Beyond this limit, the count is

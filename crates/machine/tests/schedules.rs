@@ -1,6 +1,6 @@
-//! Tests the firing limit and the overlap policy of schedules, and the effects of redeclaring a schedule.
+//! Tests the retries, the firing limit and the overlap policy of schedules, and the effects of redeclaring a schedule.
 
-use dwell_machine::FiringOutcome::{Overlapped, Stored};
+use dwell_machine::FiringOutcome::{Overlapped, Rejected, Skipped, Stored, Unroutable};
 use dwell_machine::limits::SCHEDULE_KEPT_MS;
 use dwell_machine::*;
 
@@ -55,6 +55,12 @@ impl Node {
         vec![Lease { sequence: deliveries[0].sequence, token: deliveries[0].token }]
     }
 
+    /// Declares the queue `small`, which holds one message.
+    fn declare_small(&mut self) {
+        let settings = QueueSettings { lease_timeout_ms: 60_000, messages_max: 1, ..Default::default() };
+        self.apply(Command::DeclareQueue(DeclareQueue { queue: "small".into(), settings, ..Default::default() }));
+    }
+
     fn finish_one(&mut self, queue: &str) {
         let leases = self.receive(queue);
         self.apply(Command::Ack(Ack { queue: queue.into(), leases }));
@@ -85,6 +91,67 @@ fn limited(firings_max: u32) -> ScheduleDefinition {
 
 fn skipping(every_ms: u64) -> ScheduleDefinition {
     ScheduleDefinition { skip_overlapping: true, ..every(every_ms) }
+}
+
+fn to_small(every_ms: u64, misfires_max: u32) -> ScheduleDefinition {
+    let message = PublishMessage { routing_key: "small".into(), ..Default::default() };
+    ScheduleDefinition { message, misfires_max, ..every(every_ms) }
+}
+
+#[test]
+fn a_failed_firing_is_retried_until_its_queue_exists_and_has_room() {
+    let mut node = Node::new(&ScheduleDefinition { firings_max: 2, ..to_small(1_000_000, 1) });
+    assert_eq!(node.advance(1_000_000), [Unroutable]);
+    assert_eq!(node.advance(100_000), [Unroutable]);
+    node.declare_small();
+    assert_eq!(node.advance(100_000), [Stored]);
+    assert_eq!(node.advance(800_000), [Rejected]);
+    node.finish_one("small");
+    assert_eq!(node.advance(100_000), [Stored]);
+    assert_eq!((node.view().fired, node.view().next_due_ms), (2, 0));
+}
+
+#[test]
+fn a_failed_firing_backs_off_but_not_beyond_the_next_due_time() {
+    let mut node = Node::new(&to_small(100_000, 1));
+    for wait_ms in [100_000, 50, 100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 18_850] {
+        assert_eq!(node.advance(wait_ms - 1), []);
+        assert_eq!(node.advance(1), [Unroutable]);
+    }
+    assert_eq!(node.view().history.len(), 1);
+}
+
+#[test]
+fn a_failed_firing_follows_the_misfire_policy() {
+    for (misfires_max, expected) in [(0, vec![Skipped]), (1, vec![Stored, Skipped]), (2, vec![Stored, Rejected])] {
+        let mut node = Node::new(&to_small(100_000, misfires_max));
+        assert_eq!(node.advance(100_000), [Unroutable]);
+        node.declare_small();
+        assert_eq!(node.advance(290_000), expected);
+    }
+}
+
+#[test]
+fn a_failed_firing_survives_a_bounded_number_of_redefinitions() {
+    let mut node = Node::new(&to_small(1000, 0));
+    for misfires_max in 1..30 {
+        node.advance(1000);
+        node.apply(declare(&to_small(1000, misfires_max)));
+    }
+    node.advance(1);
+    node.apply(declare(&every(1000)));
+    node.advance(1);
+    assert_eq!(node.view().fired, limits::FIRINGS_HELD_MAX as u64);
+}
+
+#[test]
+fn a_failed_firing_is_final_if_other_queues_may_have_stored_it() {
+    let mut definition = to_small(1000, 1);
+    definition.message.independent = true;
+    let mut node = Node::new(&definition);
+    node.declare_small();
+    assert_eq!(node.advance(2000), [Stored, Rejected]);
+    assert_eq!(node.advance(999), []);
 }
 
 #[test]

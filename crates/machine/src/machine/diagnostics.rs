@@ -25,7 +25,7 @@ pub enum Problem {
     #[error("the schedule's owner `{0}` was removed; the schedule will not fire until another user redeclares it")]
     Orphaned(String),
     /// A schedule's messages cannot reach any queue.
-    #[error("messages from this schedule will be lost because {0}")]
+    #[error("the schedule cannot publish because {0}")]
     Firings(DeadEnd),
     /// A queue's dead letters cannot reach any queue.
     #[error("dead letters will be lost because {0}")]

@@ -26,7 +26,7 @@ pub(crate) struct ScheduleRecord {
     /// The number of consecutive missed firings that were run late instead of being skipped.
     #[prost(uint32, tag = "7")]
     pub misfires: u32,
-    /// The number of times the schedule has fired.
+    /// The number of times the schedule has fired, excluding attempts that are retried.
     #[prost(uint64, tag = "8")]
     pub fired: u64,
     /// The number of skipped firings. Consecutive missed firings that are skipped together count only once.
@@ -62,6 +62,9 @@ pub(crate) struct ScheduleRecord {
     /// The cluster time at which the schedule last changed its owner, or 0 if it never has.
     #[prost(uint64, tag = "30")]
     pub transferred_at_ms: u64,
+    /// The current delay between the retries of a failed firing, or 0 if no firing awaits a retry.
+    #[prost(uint64, tag = "31")]
+    pub backoff_ms: u64,
 }
 
 /// A reference to one copy of a message that a schedule published.

@@ -3,8 +3,10 @@
 use std::sync::{Arc, OnceLock};
 
 use super::clock::Clock;
-use crate::limits::{FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS, TARGETS_MAX};
-use crate::record::{FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
+use crate::limits::{
+    FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS, TARGETS_MAX,
+};
+use crate::record::{FiringProblem, FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
 use crate::recurrence::{TimeZoneDatabase, Timetable, jitter, next_due, parse_timetable};
 use crate::store::{Store, Table, WriteExt, key};
 
@@ -50,10 +52,34 @@ impl Schedule {
         self.firings_left() == Some(0)
     }
 
-    /// Counts a regular firing against the limit, and forgets the previous run.
+    /// Forgets the previous run.
     pub fn start_run(&mut self) {
-        self.row.counted += u32::from(self.row.definition.firings_max > 0);
         self.row.last_run.clear();
+    }
+
+    /// Counts a regular firing against the limit, and resets the backoff.
+    pub fn count_firing(&mut self) {
+        self.row.counted += u32::from(self.row.definition.firings_max > 0);
+        self.row.backoff_ms = 0;
+    }
+
+    /// Returns whether a regular firing failed without storing any copy of its message.
+    pub fn is_retryable(&self, firing: &FiringRecord) -> bool {
+        let stored_nothing = match firing.problem() {
+            FiringProblem::None => false,
+            // Other queues may have accepted the message, and the full one may have dead-lettered it.
+            FiringProblem::QueueFull => !self.row.definition.message.independent,
+            _ => true,
+        };
+        stored_nothing && firing.due_ms != 0 && !firing.skipped
+    }
+
+    /// Doubles the backoff, and returns the time of the next retry. That is no later than the next regular firing,
+    /// which could otherwise be missed although its target has recovered.
+    pub(super) fn back_off(&mut self, now_ms: u64) -> u64 {
+        self.row.backoff_ms = self.row.backoff_ms.saturating_mul(2).clamp(FIRING_RETRY_MS_MIN, FIRING_RETRY_MS_MAX);
+        let regular_ms = self.next_after(now_ms).map_or(u64::MAX, |due_ms| self.fires_at(due_ms));
+        now_ms.saturating_add(self.row.backoff_ms).min(regular_ms)
     }
 
     /// Adds messages to the current run.
@@ -113,21 +139,34 @@ impl Schedule {
         }
     }
 
-    /// Removes and returns the carried-over firings that are now due. These are firings that were pending when the
-    /// schedule was redefined. Also prunes the firing history.
-    pub fn start_firing(&mut self, now_ms: u64) -> Vec<HeldFiringRecord> {
+    /// Removes the firings that are past their retention period from the history.
+    pub fn prune_history(&mut self, now_ms: u64) {
         self.row.history.retain(|firing| firing.fired_ms >= now_ms.saturating_sub(SCHEDULE_KEPT_MS));
-        self.row.held.extract_if(.., |held| held.at_ms <= now_ms).collect()
     }
 
-    /// Dequeues the schedule's next firing if it should run at or before `now_ms`. Returns the firing's due time and a
-    /// flag that is `true` if the firing is too late and must be skipped.
-    pub fn pop_due(&mut self, now_ms: u64) -> Option<(u64, bool)> {
+    /// Returns the index of the first carried-over firing that should run at or before `now_ms`.
+    pub fn due_held(&self, now_ms: u64) -> Option<usize> {
+        self.row.held.iter().position(|held| held.at_ms <= now_ms).filter(|_| !self.has_reached_limit())
+    }
+
+    pub fn remove_held(&mut self, index: usize) {
+        self.row.held.remove(index);
+    }
+
+    /// Returns the next due time and how late its firing is, if it should run at or before `now_ms`.
+    pub fn due(&self, now_ms: u64) -> Option<(u64, u64)> {
         let due_ms = Some(self.row.next_due_ms).filter(|due_ms| *due_ms != 0 && !self.has_reached_limit())?;
-        let is_skipped = self.count_misfire(now_ms.checked_sub(self.fires_at(due_ms))?);
-        let after_ms = if is_skipped { self.skips_to(due_ms, now_ms) } else { due_ms };
+        Some((due_ms, now_ms.checked_sub(self.fires_at(due_ms))?))
+    }
+
+    /// Moves on to the first due time after `after_ms`.
+    pub fn advance(&mut self, after_ms: u64) {
         self.row.next_due_ms = self.next_after(after_ms).unwrap_or(0);
-        Some((due_ms, is_skipped))
+    }
+
+    /// Takes back the misfire that a failed attempt has counted, if it was late.
+    pub fn refund_misfire(&mut self) {
+        self.row.misfires = self.row.misfires.saturating_sub(1);
     }
 
     /// Updates the misfire count for a firing that is overdue by `late_ms`. Returns whether to skip the firing.
@@ -158,7 +197,12 @@ impl Schedule {
 
     /// Updates the schedule's counters for a firing, and appends the firing to the bounded history.
     pub fn record_firing(&mut self, firing: FiringRecord) {
-        *if firing.skipped { &mut self.row.skipped } else { &mut self.row.fired } += 1;
+        if self.is_retryable(&firing) {
+            // Keep only the latest attempt, so that retries do not displace the rest of the history.
+            self.row.history.pop_if(|last| (last.due_ms, last.problem) == (firing.due_ms, firing.problem));
+        } else {
+            *if firing.skipped { &mut self.row.skipped } else { &mut self.row.fired } += 1;
+        }
         let history = &mut self.row.history;
         history.push(firing);
         let excess = history.len().saturating_sub(FIRINGS_MAX);
@@ -222,7 +266,8 @@ impl Schedule {
             if surely_passed_ms.contains(&due_ms) || planned.is_some_and(|planned_ms| planned_ms <= due_ms) {
                 return planned;
             }
-            let has_fired = self.row.history.iter().any(|firing| firing.due_ms == due_ms && !firing.skipped);
+            let mut attempts = self.row.history.iter().filter(|firing| firing.due_ms == due_ms);
+            let has_fired = attempts.any(|firing| !firing.skipped && !self.is_retryable(firing));
             if !has_fired {
                 return next;
             }

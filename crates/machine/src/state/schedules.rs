@@ -220,6 +220,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
     pub fn set_next_due(&mut self, id: u64, due_ms: Option<u64>) {
         let schedule = self.schedules.modify(id);
         (schedule.row.planned_in, schedule.row.next_due_ms) = (self.clock.epoch(), due_ms.unwrap_or(0));
+        schedule.row.backoff_ms = 0;
         if schedule.has_reached_limit() {
             // Set no retention timer. If the schedule were deleted, the next unchanged declaration would restart it.
             schedule.row.held.clear();
@@ -232,6 +233,12 @@ impl<S: Store> ScheduleHandler<'_, S> {
             None if schedule.row.paused => self.set_timer(id, 0, false),
             None => self.set_timer(id, self.clock.deadline_after(SCHEDULE_KEPT_MS), true),
         }
+    }
+
+    /// Sets a schedule's timer for the retry of a failed firing, which stays due.
+    pub fn retry_later(&mut self, id: u64) {
+        let at_ms = self.schedules.modify(id).back_off(self.clock.now_ms());
+        self.set_timer(id, at_ms, false);
     }
 
     /// Updates a schedule's next due time and its timer after the clock has been set back.

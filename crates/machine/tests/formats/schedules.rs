@@ -78,12 +78,13 @@ fn replaced_cron_schedules_match_the_recorded_files() {
 
 /// Returns a log that declares very expensive schedules. Only one of them can fire per log entry.
 fn pending_firings_log() -> Vec<(u64, Vec<Command>)> {
-    let queue = Command::DeclareQueue(DeclareQueue { queue: orders(), ..DeclareQueue::default() });
+    let settings = QueueSettings { dedupe_window_ms: 60_000, ..QueueSettings::default() };
+    let queue = Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..DeclareQueue::default() });
     let schedule = |name: &str| {
         let recurrence =
             Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: 100, anchor_ms: START_MS })) };
-        // Publish to a nonexistent queue, so that no messages are stored and the golden file stays small.
-        let message = PublishMessage { routing_key: "missing".into(), ..message("tick") };
+        // Publish duplicates, so that only one message is stored and the golden file stays small.
+        let message = PublishMessage { dedupe_id: "tick".into(), ..message("tick") };
         let definition = ScheduleDefinition { recurrence, message, misfire_after_ms: 60_000, ..Default::default() };
         Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: name.into(), definition, ..Default::default() }))
     };

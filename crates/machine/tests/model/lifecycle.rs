@@ -291,7 +291,7 @@ impl Reference {
         for schedule in self.schedules.values().filter(|schedule| !schedule.paused && schedule.firings_left() > 0) {
             let kept_until_ms = schedule.finished_at_ms + SCHEDULE_KEPT_MS;
             let held_at_ms = schedule.held.iter().map(|(_, at_ms)| *at_ms);
-            let at_ms = schedule.next_due_ms.into_iter().chain(held_at_ms).min();
+            let at_ms = schedule.retry_at_ms.or(schedule.next_due_ms.into_iter().chain(held_at_ms).min());
             timers.push((at_ms.unwrap_or(kept_until_ms), Timer::Schedule { id: schedule.id }));
         }
         for queue in &self.queues {

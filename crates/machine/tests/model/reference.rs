@@ -175,6 +175,9 @@ pub struct Schedule {
     pub counted: u32,
     /// The messages of the last run, as `(queue ID, sequence number, message ID)`.
     pub last_run: Vec<(u64, u64, String)>,
+    /// The number of consecutive failed attempts.
+    pub failures: u32,
+    pub retry_at_ms: Option<u64>,
 }
 
 /// The result of applying one log entry to the reference model.

@@ -3,7 +3,7 @@
 use dwell_machine::{
     ControlSchedule, DeclareSchedule, DeleteSchedule, FiringOutcome, FiringProblem, FiringRecord, Pattern,
     PublishResult, Refusal, Reply, ScheduleControl, ScheduleDefinition,
-    limits::{FIRINGS_MAX, SCHEDULE_KEPT_MS},
+    limits::{FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS},
 };
 
 use crate::model::reference::{Reference, Schedule};
@@ -35,7 +35,15 @@ impl Reference {
             if !old.skip_overlapping {
                 before.last_run.clear();
             }
-            *schedule = Schedule { definition, next_due_ms, finished_at_ms, misfires: 0, ..before };
+            *schedule = Schedule {
+                definition,
+                next_due_ms,
+                finished_at_ms,
+                misfires: 0,
+                failures: 0,
+                retry_at_ms: None,
+                ..before
+            };
             schedule.stop_at_limit();
             return Ok(Reply::ScheduleDeclared { created: false });
         }
@@ -53,6 +61,8 @@ impl Reference {
             held: Vec::new(),
             counted: 0,
             last_run: Vec::new(),
+            failures: 0,
+            retry_at_ms: None,
         };
         self.schedules.insert(name, schedule);
         Ok(Reply::ScheduleDeclared { created: true })
@@ -72,6 +82,7 @@ impl Reference {
         match control.control() {
             ScheduleControl::Pause => {
                 schedule.paused = true;
+                (schedule.failures, schedule.retry_at_ms) = (0, None);
                 schedule.next_due_ms = None;
                 schedule.held.clear();
             }
@@ -99,44 +110,47 @@ impl Reference {
             return;
         }
         schedule.history.retain(|firing| firing.fired_ms >= now_ms.saturating_sub(SCHEDULE_KEPT_MS));
-        let (come, later) = std::mem::take(&mut schedule.held).into_iter().partition(|(due_ms, _)| *due_ms <= now_ms);
-        let come: Vec<(u64, u64)> = come;
-        schedule.held = later;
-        for (due_ms, _) in come {
-            if self.schedules[&name].firings_left() > 0 {
-                self.pass(&name, due_ms);
+        while let Some(index) = self.schedules[&name].held.iter().position(|(due_ms, _)| *due_ms <= now_ms)
+            && self.schedules[&name].firings_left() > 0
+        {
+            let has_failed = self.pass(&name, self.schedules[&name].held[index].0).is_none();
+            let schedule = self.schedules.get_mut(&name).expect("a firing does not delete schedules");
+            if has_failed && schedule.held.len() <= FIRINGS_HELD_MAX {
+                return schedule.retry_later(now_ms);
             }
+            schedule.held.remove(index);
         }
         self.schedules.get_mut(&name).expect("a firing does not delete schedules").stop_at_limit();
         while let Some(due_ms) = self.schedules[&name].next_due_ms.filter(|due_ms| *due_ms <= now_ms) {
-            let definition = self.schedules[&name].definition.clone();
-            let after_ms = match self.pass(&name, due_ms) {
-                true => due_ms,
-                false => due_ms.max(now_ms - definition.misfire_after_ms - 1),
-            };
+            let passed_ms = self.pass(&name, due_ms);
             let schedule = self.schedules.get_mut(&name).expect("a firing does not delete schedules");
-            schedule.next_due_ms = next_after(&definition, after_ms);
+            let Some(after_ms) = passed_ms else { return schedule.retry_later(now_ms) };
+            schedule.next_due_ms = next_after(&schedule.definition, after_ms);
             schedule.stop_at_limit();
         }
-        self.schedules.get_mut(&name).expect("a firing does not delete schedules").finished_at_ms = now_ms;
+        let schedule = self.schedules.get_mut(&name).expect("a firing does not delete schedules");
+        (schedule.finished_at_ms, schedule.failures, schedule.retry_at_ms) = (now_ms, 0, None);
     }
 
-    /// Fires the schedule for `due_ms`, or skips that firing. Returns `false` if the misfire policy skipped it.
-    fn pass(&mut self, name: &str, due_ms: u64) -> bool {
+    /// Fires the schedule for `due_ms`, or skips that firing. Returns the time after which the schedule continues, or
+    /// `None` if the firing must be retried.
+    fn pass(&mut self, name: &str, due_ms: u64) -> Option<u64> {
         let fired_ms = self.now_ms;
         let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
-        let is_missed = fired_ms - due_ms > schedule.definition.misfire_after_ms;
-        let fires = !is_missed || schedule.misfires < schedule.definition.misfires_max;
-        if fires {
-            schedule.misfires = if is_missed { schedule.misfires + 1 } else { 0 };
-            self.fire_unless_running(name, due_ms);
-        } else {
+        let misfire_after_ms = schedule.definition.misfire_after_ms;
+        let is_missed = fired_ms - due_ms > misfire_after_ms;
+        if is_missed && schedule.misfires >= schedule.definition.misfires_max {
             self.remember(name, FiringRecord { due_ms, fired_ms, skipped: true, ..Default::default() });
+            return Some(fired_ms - misfire_after_ms - 1);
         }
-        fires
+        let is_done = self.fire_unless_running(name, due_ms);
+        let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
+        schedule.misfires = if is_missed { schedule.misfires + u32::from(is_done) } else { 0 };
+        is_done.then_some(due_ms)
     }
 
-    fn fire_unless_running(&mut self, name: &str, due_ms: u64) {
+    /// Returns `false` if the firing must be retried.
+    fn fire_unless_running(&mut self, name: &str, due_ms: u64) -> bool {
         let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
         let is_running = schedule.last_run.iter().any(|(queue, sequence, id)| {
             let mut unfinished = self.messages.iter().filter(|(_, it)| it.queue == *queue && !it.is_retained());
@@ -146,10 +160,16 @@ impl Reference {
             let (fired_ms, problem) = (self.now_ms, FiringProblem::Overlapped.into());
             self.remember(name, FiringRecord { due_ms, fired_ms, problem, skipped: true, ..Default::default() });
         } else {
-            schedule.counted += 1;
             schedule.last_run.clear();
-            self.fire(name, due_ms);
+            let firing = self.fire(name, due_ms);
+            let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
+            if schedule.retries(&firing) {
+                return false;
+            }
+            schedule.counted += 1;
+            schedule.failures = 0;
         }
+        true
     }
 
     /// Adds a message that was published directly to a queue to the schedule's run.
@@ -211,7 +231,9 @@ impl Reference {
         };
         self.fired.push(outcome);
         let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
-        schedule.fired += u64::from(!firing.skipped);
+        let is_retried = schedule.retries(&firing);
+        schedule.history.pop_if(|last| is_retried && last.due_ms == firing.due_ms && last.problem == firing.problem);
+        schedule.fired += u64::from(!firing.skipped && !is_retried);
         schedule.skipped += u64::from(firing.skipped);
         schedule.history.push(firing);
         schedule.history.drain(..schedule.history.len().saturating_sub(FIRINGS_MAX));
@@ -219,6 +241,18 @@ impl Reference {
 }
 
 impl Schedule {
+    pub fn retries(&self, firing: &FiringRecord) -> bool {
+        let may_be_partial = self.definition.message.independent && firing.problem() == FiringProblem::QueueFull;
+        let has_failed = matches!(firing.outcome(), FiringOutcome::Rejected | FiringOutcome::Unroutable);
+        has_failed && firing.due_ms != 0 && !may_be_partial
+    }
+
+    fn retry_later(&mut self, now_ms: u64) {
+        let backoff_ms = (FIRING_RETRY_MS_MIN << self.failures.min(32)).min(FIRING_RETRY_MS_MAX);
+        self.retry_at_ms = next_after(&self.definition, now_ms).into_iter().chain([now_ms + backoff_ms]).min();
+        self.failures += 1;
+    }
+
     pub fn firings_left(&self) -> usize {
         match self.definition.firings_max {
             0 => usize::MAX,

@@ -51,6 +51,7 @@ impl Reference {
             schedule.finished_at_ms = moved(schedule.finished_at_ms);
             if after_ms < before_ms && !schedule.paused && schedule.firings_left() > 0 {
                 schedule.next_due_ms = next_after_setting(schedule, before_ms, after_ms);
+                schedule.retry_at_ms = None;
                 schedule.held.iter_mut().for_each(|(due_ms, at_ms)| *at_ms = *due_ms);
             }
         }
@@ -69,7 +70,10 @@ fn next_after_setting(schedule: &Schedule, before_ms: u64, after_ms: u64) -> Opt
     }
     let has_fired = |due_ms: u64| {
         let is_recent = due_ms >= before_ms - schedule.definition.misfire_after_ms;
-        let is_remembered = schedule.history.iter().any(|firing| firing.due_ms == due_ms && !firing.skipped);
+        let is_remembered = schedule
+            .history
+            .iter()
+            .any(|firing| firing.due_ms == due_ms && !firing.skipped && !schedule.retries(firing));
         is_recent || is_remembered
     };
     let following = |due_ms: &u64| next_after(&schedule.definition, *due_ms);

@@ -55,9 +55,9 @@ impl DispatcherMetrics {
                     time on the leader.";
         let release_lateness =
             registry.histogram("dwell_release_lateness_seconds", help, exponential_buckets(0.0005, 2.0, 18)?)?;
-        let help = "Schedule firings, including manual triggers, while this node was the leader, by outcome: \
-                    `stored`, `duplicate` (deduplicated by every queue), `unroutable`, `rejected`, `skipped` \
-                    (missed) or `overlapped` (skipped because the previous run was unfinished).";
+        let help = "Schedule firings, including retries and manual triggers, while this node was the leader, by \
+                    outcome: `stored`, `duplicate` (deduplicated by every queue), `unroutable`, `rejected`, \
+                    `skipped` (missed) or `overlapped` (skipped because the previous run was unfinished).";
         let firings = registry.counter_by(
             "dwell_schedule_firings_total",
             help,

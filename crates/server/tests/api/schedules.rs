@@ -123,7 +123,7 @@ async fn declaring_an_ineffective_schedule_warns() {
         let declared = client.schedules.declare_schedule(declare(definition, true)).await.unwrap();
         declared.into_inner().warnings
     };
-    let expected = "messages from this schedule will be lost because queue `q` does not exist";
+    let expected = "the schedule cannot publish because queue `q` does not exist";
     assert_eq!(warnings(&mut client, every(3_600_000)).await, [expected]);
     assert_eq!(describe(&mut client, 0).await.schedule.unwrap().warnings, [expected]);
     let list = client.schedules.list_schedules(v1::ListSchedulesRequest::default()).await.unwrap().into_inner();
@@ -138,12 +138,12 @@ async fn declaring_an_ineffective_schedule_warns() {
 
     let through = v1::PublishMessage { exchange: "e".into(), ..message("k", "tick") };
     let through = v1::ScheduleDefinition { message: Some(through), ..every(3_600_000) };
-    let expected = "messages from this schedule will be lost because exchange `e` does not exist";
+    let expected = "the schedule cannot publish because exchange `e` does not exist";
     assert_eq!(warnings(&mut client, through.clone()).await, [expected]);
     let kind = v1::ExchangeKind::Direct.into();
     let exchange = v1::DeclareExchangeRequest { exchange: "e".into(), kind, ..Default::default() };
     client.exchanges.declare_exchange(exchange).await.unwrap();
-    let expected = "messages from this schedule will be lost because exchange `e` has no matching route to a queue";
+    let expected = "the schedule cannot publish because exchange `e` has no matching route to a queue";
     assert_eq!(warnings(&mut client, through).await, [expected]);
 }
 

@@ -697,8 +697,8 @@ groups:
             {{ $value | humanize }} messages published in the last five minutes matched no queue and were not stored.
           runbook_url: docs/operations/runbooks.md#dwellunroutable
 
-      # Alert on a single lost firing, because a schedule may fire only once a day.
-      - alert: DwellScheduleFiringsLost
+      # Alert on a single failed firing, because a schedule may fire only once a day.
+      - alert: DwellScheduleFiringsFail
         expr: |
           sum by (job, cluster, outcome) (
             increase(dwell_schedule_firings_total{outcome=~"duplicate|unroutable|rejected"}[15m])
@@ -709,9 +709,9 @@ groups:
         annotations:
           summary: Dwell schedules fired without storing a message
           description: >-
-            {{ $value | humanize }} firings in the last 15 minutes had the outcome {{ $labels.outcome }} and stored no
+            {{ $value | humanize }} attempts in the last 15 minutes had the outcome {{ $labels.outcome }} and stored no
             message.
-          runbook_url: docs/operations/runbooks.md#dwellschedulefiringslost
+          runbook_url: docs/operations/runbooks.md#dwellschedulefiringsfail
 
   - name: dwell-data-protection
     rules:

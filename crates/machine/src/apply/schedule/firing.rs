@@ -6,6 +6,9 @@
 //! the pending schedules, round-robin by user.
 //!
 //! Schedules also stay pending while the [storage limits](storage_limits) allow no firing.
+//!
+//! A firing that its target does not accept stays due, and later due times wait behind it. The misfire policy therefore
+//! bounds the backlog, as it does after an outage. Retries use the schedule's timer and the same fair queue.
 
 use crate::apply::error::{ApplyError, ApplyResult};
 use crate::apply::overlap::{self, SCHEDULE_HEADER};
@@ -14,13 +17,24 @@ use crate::apply::publish::accept::Limits;
 use crate::apply::step::Step;
 use crate::apply::storage_limits;
 use crate::command::PublishMessage;
-use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_STEP_MAX};
+use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_HELD_MAX, FIRINGS_STEP_MAX};
 use crate::record::{FiringProblem, FiringRecord, ScheduleRecord};
 use crate::reply::{Effect, PublishResult, Refusal, Reply};
 use crate::store::{Store, StoreResult};
 
 /// The header that carries the time at which the schedule was due, in milliseconds since the Unix epoch.
 const DUE_HEADER: &str = "dwell-schedule-due-ms";
+
+/// The result of processing one due time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    /// The due time needs no further attempt.
+    Done,
+    /// The misfire policy skipped the due time.
+    Missed,
+    /// The target did not accept the message.
+    Failed,
+}
 
 /// Fires a schedule that has become due. If other schedules are already waiting, the work budget is used up or there
 /// is no room for its message, marks the schedule as pending instead.
@@ -68,19 +82,31 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
         }
         return Ok(());
     }
-    for held in schedule.start_firing(now_ms) {
-        if step.schedules[id].has_reached_limit() {
-            break;
+    schedule.prune_history(now_ms);
+    while let Some(index) = step.schedules[id].due_held(now_ms) {
+        let held = step.schedules[id].row().held[index].clone();
+        // Without the limit, redefining a failing schedule again and again would grow its record without bound.
+        let may_wait = step.schedules[id].row().held.len() <= FIRINGS_HELD_MAX;
+        if attempt(step, id, held.due_ms, now_ms - held.at_ms)? == Attempt::Failed && may_wait {
+            step.schedule_handler().retry_later(id);
+            return Ok(());
         }
-        let is_missed = step.schedules.modify(id).count_misfire(now_ms - held.at_ms);
-        fire_or_skip(step, id, held.due_ms, is_missed)?;
+        step.schedules.modify(id).remove_held(index);
     }
     for _ in 0..FIRINGS_STEP_MAX {
         if step.budget.is_exhausted() {
             break;
         }
-        let Some((due_ms, is_missed)) = step.schedules.modify(id).pop_due(now_ms) else { break };
-        fire_or_skip(step, id, due_ms, is_missed)?;
+        let Some((due_ms, late_ms)) = step.schedules[id].due(now_ms) else { break };
+        let after_ms = match attempt(step, id, due_ms, late_ms)? {
+            Attempt::Done => due_ms,
+            Attempt::Missed => step.schedules[id].skips_to(due_ms, now_ms),
+            Attempt::Failed => {
+                step.schedule_handler().retry_later(id);
+                return Ok(());
+            }
+        };
+        step.schedules.modify(id).advance(after_ms);
         if !storage_limits::allow_firing(step.meta, step.queues) {
             break;
         }
@@ -94,7 +120,8 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     Ok(())
 }
 
-fn fire_or_skip(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, is_missed: bool) -> StoreResult<()> {
+fn attempt(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, late_ms: u64) -> StoreResult<Attempt> {
+    let is_missed = step.schedules.modify(id).count_misfire(late_ms);
     let owner = &step.schedules[id].row().owner;
     let (problem, subject) = if is_missed {
         (FiringProblem::None, String::new())
@@ -103,12 +130,24 @@ fn fire_or_skip(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, is_missed
     } else if overlap::is_running(step, id)? {
         (FiringProblem::Overlapped, String::new())
     } else {
-        step.schedules.modify(id).start_run();
-        return fire(step, id, due_ms).map(drop);
+        return run(step, id, due_ms);
     };
     let (fired_ms, problem) = (step.clock.now_ms(), problem.into());
     report(step, id, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, subject, skipped: true });
-    Ok(())
+    Ok(if is_missed { Attempt::Missed } else { Attempt::Done })
+}
+
+/// Starts a regular run. A failed attempt counts against neither `firings_max` nor `misfires_max`.
+fn run(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResult<Attempt> {
+    step.schedules.modify(id).start_run();
+    let firing = fire(step, id, due_ms)?;
+    let schedule = step.schedules.modify(id);
+    if schedule.is_retryable(&firing) {
+        schedule.refund_misfire();
+        return Ok(Attempt::Failed);
+    }
+    schedule.count_firing();
+    Ok(Attempt::Done)
 }
 
 /// Publishes a schedule's message. `due_ms` is the time at which the schedule was due, or 0 if it was triggered
