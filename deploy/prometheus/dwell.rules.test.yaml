@@ -1122,7 +1122,20 @@ tests:
           - labels: ALERTS{alertname="DwellUnroutable", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # A single lost firing triggers the alert. Firings skipped by the misfire or overlap policy do not.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_schedules_forbidden{job="dwell", cluster="fires", instance="1"}'
+        values: 1x120
+      - series: 'dwell_schedules_forbidden{job="dwell", cluster="holds", instance="1"}'
+        values: 1x40 0x80
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellScheduleForbidden", alertstate="firing"}
+        eval_time: 25m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellScheduleForbidden", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+            value: 1
+
+  # A single failed firing triggers the alert. Firings skipped by the misfire or overlap policy do not.
   - interval: 15s
     input_series:
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'

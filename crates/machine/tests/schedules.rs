@@ -383,3 +383,15 @@ fn a_declaration_can_pause_a_schedule_but_never_resumes_it() {
         assert_eq!(node.advance(1000), [FiringOutcome::Stored], "only `replace` changes an existing schedule");
     }
 }
+
+#[test]
+fn a_forbidden_schedule_is_counted_until_a_user_pauses_or_resumes_it() {
+    let mut node = Node::new(&every(1000));
+    for control in [ScheduleControl::Pause, ScheduleControl::Resume] {
+        node.control(ScheduleControl::Forbid);
+        node.apply(declare(&every(2000)));
+        assert_eq!((node.view().paused, node.machine.schedules_forbidden()), (true, 1));
+        node.control(control);
+        assert_eq!(node.machine.schedules_forbidden(), 0);
+    }
+}

@@ -24,7 +24,7 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
                 step.schedule_handler().set_owner(id, command.owner);
             }
             if command.paused && command.replace {
-                set_paused(step, id, true);
+                pause_or_resume(step, id, ScheduleControl::Pause);
             }
             return Ok(Reply::ScheduleDeclared { created: false });
         }
@@ -48,7 +48,7 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
     let paused = command.paused;
     step.schedule_handler().put(id, command);
     if paused {
-        set_paused(step, id, true);
+        pause_or_resume(step, id, ScheduleControl::Pause);
     }
     Ok(Reply::ScheduleDeclared { created: existing.is_none() })
 }
@@ -70,13 +70,14 @@ pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> Ap
             return Ok(Reply::Triggered { firing });
         }
         ScheduleControl::Resume if !step.schedules[id].row().paused => {}
-        control => set_paused(step, id, control == ScheduleControl::Pause),
+        control => pause_or_resume(step, id, control),
     }
     Ok(Reply::Done)
 }
 
-fn set_paused(step: &mut Step<'_, impl Store>, id: u64, paused: bool) {
+fn pause_or_resume(step: &mut Step<'_, impl Store>, id: u64, control: ScheduleControl) {
     let now_ms = step.clock.now_ms();
-    step.schedules.modify(id).set_paused(paused);
+    step.schedules.modify(id).set_paused(control != ScheduleControl::Resume);
+    step.schedules.set_forbidden(id, control == ScheduleControl::Forbid);
     step.schedule_handler().plan(id, now_ms);
 }

@@ -177,6 +177,8 @@ pub enum ScheduleControl {
     Resume = 1,
     /// Fires once immediately, even if the schedule is paused. Regular due times are not affected.
     Trigger = 2,
+    /// Pauses the schedule because its owner may no longer publish to its target.
+    Forbid = 3,
 }
 
 impl ScheduleDefinition {

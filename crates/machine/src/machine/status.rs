@@ -149,6 +149,11 @@ impl Machine {
         self.state.schedules.pending_count()
     }
 
+    /// Returns the number of schedules that were paused because their owners lack permission.
+    pub fn schedules_forbidden(&self) -> usize {
+        self.state.schedules.forbidden_count()
+    }
+
     /// Returns the number of entries that await a sweep. See [`crate::limits::GARBAGE_MAX`].
     pub fn garbage_entries(&self) -> usize {
         self.state.meta.row().garbage as usize

@@ -65,6 +65,9 @@ pub(crate) struct ScheduleRecord {
     /// The current delay between the retries of a failed firing, or 0 if no firing awaits a retry.
     #[prost(uint64, tag = "31")]
     pub backoff_ms: u64,
+    /// Whether the schedule was paused for lack of permission, and no user has paused or resumed it since.
+    #[prost(bool, tag = "32")]
+    pub forbidden: bool,
 }
 
 /// A reference to one copy of a message that a schedule published.

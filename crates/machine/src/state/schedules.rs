@@ -31,6 +31,8 @@ pub(crate) struct Schedules {
     replaceable: BTreeSet<(u64, u64)>,
     /// For each user, the schedules that are waiting to fire, as `(waiting since, schedule ID)`.
     pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
+    /// The number of schedules that were paused for lack of permission.
+    forbidden_count: usize,
 }
 
 impl std::ops::Index<u64> for Schedules {
@@ -80,6 +82,16 @@ impl Schedules {
         self.pending.values().map(BTreeSet::len).sum()
     }
 
+    pub fn forbidden_count(&self) -> usize {
+        self.forbidden_count
+    }
+
+    /// Records whether a schedule is paused for lack of permission. The caller must write the schedule to the store.
+    pub fn set_forbidden(&mut self, id: u64, forbidden: bool) {
+        let before = std::mem::replace(&mut self.modify(id).row.forbidden, forbidden);
+        self.forbidden_count = self.forbidden_count + usize::from(forbidden) - usize::from(before);
+    }
+
     /// Returns the next schedule to fire. Users are served round-robin based on the counter `turn`, and each user's
     /// longest-waiting schedule fires first.
     pub fn next_pending(&self, turn: u64) -> Option<u64> {
@@ -121,6 +133,7 @@ impl Schedules {
         self.by_name.insert(schedule.row.name.clone(), id);
         self.targets.insert(target(&schedule));
         self.replaceable.extend(replaceable(&schedule));
+        self.forbidden_count += usize::from(schedule.row.forbidden);
         self.by_id.insert(id, schedule);
         self.index_pending(id);
     }
@@ -132,6 +145,7 @@ impl Schedules {
         let owner = quotas.account(&schedule.row.owner);
         quotas.remove(&owner, Resource::Schedules, 1);
         quotas.remove(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
+        self.forbidden_count -= usize::from(schedule.row.forbidden);
         self.by_name.remove(&schedule.row.name);
         self.targets.remove(&target(&schedule));
         if let Some(entry) = replaceable(&schedule) {

@@ -184,7 +184,7 @@ impl SchedulePermissions {
                     schedule = schedule.name,
                     "pausing a schedule because its owner lacks write permission on its target"
                 );
-                let pause = ControlSchedule { schedule: schedule.name, control: ScheduleControl::Pause.into() };
+                let pause = ControlSchedule { schedule: schedule.name, control: ScheduleControl::Forbid.into() };
                 // A rejection is safe to ignore, because it can only mean that the schedule was deleted in the
                 // meantime.
                 self.executor.commit(Command::ControlSchedule(pause))

@@ -713,6 +713,17 @@ groups:
             message.
           runbook_url: docs/operations/runbooks.md#dwellschedulefiringsfail
 
+      - alert: DwellScheduleForbidden
+        expr: max by (job, cluster) (dwell_schedules_forbidden) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell paused schedules automatically
+          description: >-
+            At least {{ $value }} schedules are paused because their owner was removed or lost write permission.
+          runbook_url: docs/operations/runbooks.md#dwellscheduleforbidden
+
   - name: dwell-data-protection
     rules:
       - alert: DwellArchiveLags

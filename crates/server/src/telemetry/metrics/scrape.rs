@@ -105,6 +105,7 @@ struct Summary {
     usage: Usage,
     is_paused: bool,
     schedules_pending: usize,
+    schedules_forbidden: usize,
     durable_producers: usize,
     queues_pending_dispatch: usize,
     garbage_entries: usize,
@@ -117,6 +118,7 @@ impl Summary {
             usage: machine.usage(),
             is_paused: machine.is_paused(),
             schedules_pending: machine.schedules_pending(),
+            schedules_forbidden: machine.schedules_forbidden(),
             durable_producers: machine.durable_producer_ids().len(),
             queues_pending_dispatch: machine.queues_pending_dispatch(),
             garbage_entries: machine.garbage_entries(),
@@ -257,6 +259,12 @@ fn record_sums(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::
             "Schedules that are due and waiting to fire. If this stays above 0, their namespace is at a watermark \
              or a quota, or schedules are becoming due faster than the cluster can fire them.",
             sum(|it| it.schedules_pending),
+        ),
+        (
+            "dwell_schedules_forbidden",
+            "Schedules that were paused automatically, because their owner was removed or lost write permission. \
+             Each counts until a user resumes, pauses or deletes it.",
+            sum(|it| it.schedules_forbidden),
         ),
         (
             "dwell_queues_pending_dispatch",
