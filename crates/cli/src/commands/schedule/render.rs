@@ -2,8 +2,8 @@
 
 use anyhow::bail;
 use dwell_client::{
-    DeclaredScheduleDefinition, DueTime, Firing, Misfire, Overlap, Recurrence, Schedule, ScheduleDeclared,
-    SchedulePreview, ScheduleReport,
+    DeclaredScheduleDefinition, DueTime, Firing, FiringOutcome, Misfire, Overlap, Recurrence, Schedule,
+    ScheduleDeclared, SchedulePreview, ScheduleReport,
 };
 use dwell_http::resources;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ pub fn print_report(format: OutputFormat, report: &ScheduleReport) -> anyhow::Re
     output::rows(&rows(&schedule))?;
     let definition = schedule.definition.unwrap_or_default();
     let dues = due_lines(&report.next_due_ms, &report.next_due, time_zone(&definition));
-    dues.iter().try_for_each(|line| output::line(format!("due      {line}")))?;
+    dues.iter().try_for_each(|line| output::line(format!("due         {line}")))?;
     report.history.iter().rev().try_for_each(|firing| output::line(history_line(firing)))
 }
 
@@ -86,19 +86,10 @@ fn time_zone(definition: &DeclaredScheduleDefinition) -> Option<&str> {
     }
 }
 
+/// Formats a firing under the name that its outcome has in the metrics.
 fn history_line(firing: &Firing) -> String {
-    if firing.skipped && !firing.error.is_empty() {
-        return format!("skipped  due {}: {}", format_time_ms(firing.due_at_ms), firing.error);
-    }
-    if firing.skipped {
-        // For a skipped firing, `fired_at_ms` is the time at which the server noticed that the firing had been missed.
-        let due = format_time_ms(firing.due_at_ms);
-        return format!(
-            "skipped  due {due} and any later missed firings; detected at {}",
-            format_time_ms(firing.fired_at_ms)
-        );
-    }
-    format!("fired    {}", firing_text(firing))
+    let outcome = firing.outcome().as_str_name().trim_start_matches("FIRING_OUTCOME_").to_lowercase();
+    format!("{outcome:<10}  {}", firing_text(firing))
 }
 
 /// Prints the result of a manual trigger. Fails if the message was not stored.
@@ -197,11 +188,11 @@ fn firing_text(firing: &Firing) -> String {
         at_ms => format!("due {}", format_time_ms(at_ms)),
     };
     let sequences = firing.sequences.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
-    let outcome = match (firing.skipped, firing.error.as_str()) {
-        (true, _) => "missed and skipped".to_owned(),
-        (false, "") if firing.sequences.is_empty() => format!("nothing was stored: {DUPLICATE}"),
-        (false, "") => format!("stored as {sequences}"),
-        (false, error) => format!("nothing was stored: {error}"),
+    let outcome = match (firing.outcome(), firing.error.as_str()) {
+        (FiringOutcome::Skipped, _) => "missed, as were any later overdue firings".to_owned(),
+        (_, "") if firing.sequences.is_empty() => format!("nothing was stored: {DUPLICATE}"),
+        (_, "") => format!("stored as {sequences}"),
+        (_, error) => format!("nothing was stored: {error}"),
     };
     format!("{}, {due}: {outcome}", format_time_ms(firing.fired_at_ms))
 }
@@ -293,20 +284,14 @@ mod tests {
     }
 
     #[test]
-    fn skipped_firings_are_shown_as_skipped() {
-        let firing = Firing { due_at_ms: 1000, fired_at_ms: 90_000, skipped: true, ..Default::default() };
-        let line = history_line(&firing);
-        assert_eq!(
-            line,
-            "skipped  due 1970-01-01T00:00:01.000Z and any later missed firings; detected at 1970-01-01T00:01:30.000Z"
-        );
-        let overlapped = Firing { error: "the previous run is unfinished".into(), ..firing.clone() };
-        assert_eq!(history_line(&overlapped), "skipped  due 1970-01-01T00:00:01.000Z: the previous run is unfinished");
-        let line = history_line(&Firing { skipped: false, sequences: vec![3], ..firing });
-        assert!(
-            line.starts_with("fired    1970-01-01T00:01:30.000Z, due 1970-01-01T00:00:01.000Z: stored as 3"),
-            "{line}"
-        );
+    fn the_history_names_the_outcome_of_each_firing() {
+        let line = |outcome: FiringOutcome, error: &str| {
+            history_line(&Firing { outcome: outcome.into(), error: error.into(), skipped: true, ..Default::default() })
+        };
+        let missed = line(FiringOutcome::Skipped, "");
+        assert!(missed.starts_with("skipped ") && missed.contains(": missed"), "{missed}");
+        let orphaned = line(FiringOutcome::Rejected, "user `ann` does not exist");
+        assert!(orphaned.starts_with("rejected ") && orphaned.ends_with("does not exist"), "{orphaned}");
     }
 
     #[test]

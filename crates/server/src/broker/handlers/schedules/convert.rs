@@ -1,6 +1,6 @@
 //! Converts schedules to their API form.
 
-use dwell_machine::{FiringRecord, Pattern, PublishMessage, ScheduleDefinition, ScheduleView};
+use dwell_machine::{FiringOutcome, FiringRecord, Pattern, PublishMessage, ScheduleDefinition, ScheduleView};
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 use dwell_proto::v1::timing::Visible;
@@ -33,8 +33,8 @@ pub(super) fn firing_to_proto(firing: FiringRecord) -> v1::Firing {
         due_at_ms: signed(firing.due_ms),
         fired_at_ms: signed(firing.fired_ms),
         error: firing.explanation(),
+        skipped: matches!(firing.outcome(), FiringOutcome::Skipped | FiringOutcome::Overlapped),
         sequences: firing.sequences,
-        skipped: firing.skipped,
     }
 }
 
