@@ -73,8 +73,9 @@ fn choose_ports(options: &LocalClusterOptions) -> Result<Vec<NodePorts>, LocalCl
     match options.first_port {
         FirstPort::Any => {}
         FirstPort::Preferred(first) => {
-            if let Some(nodes) =
-                consecutive_ports(first, options.nodes).ok().filter(|nodes| first_port_in_use(nodes).is_none())
+            if let Ok(nodes) = consecutive_ports(first, options.nodes)
+                && first_port_in_use(&nodes).is_none()
+                && ports::claim(first)
             {
                 return Ok(nodes);
             }
@@ -172,6 +173,16 @@ mod tests {
         let in_use = listener.local_addr().unwrap().port();
         let options = LocalClusterOptions { first_port: FirstPort::Preferred(in_use), ..options };
         assert_ne!(choose_ports(&options).unwrap()[0].client, in_use);
+    }
+
+    #[test]
+    fn preferred_ports_are_left_to_a_cluster_that_is_still_starting() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut blocks = (15_000..32_000_u16).step_by(100);
+        let claim = blocks.find_map(|first| std::net::UdpSocket::bind(("127.0.0.1", first)).ok()).unwrap();
+        let first = claim.local_addr().unwrap().port();
+        let options = LocalClusterOptions { first_port: FirstPort::Preferred(first), ..options(directory.path(), 1) };
+        assert_ne!(choose_ports(&options).unwrap()[0].client, first);
     }
 
     #[test]

@@ -87,7 +87,7 @@ pub fn free_ports(wanted: usize) -> Result<Vec<u16>, LocalClusterError> {
 
 /// Reserves the block of ports that contains `port`. Returns false if another process has reserved the block. In that
 /// case the port is unsafe to use even if it looks free, because it may be assigned to a server that is still starting.
-fn claim(port: u16) -> bool {
+pub(crate) fn claim(port: u16) -> bool {
     match CLAIMED.lock().entry(port - port % BLOCK) {
         Entry::Occupied(_) => true,
         Entry::Vacant(block) => UdpSocket::bind((Ipv4Addr::LOCALHOST, *block.key())).map(|it| block.insert(it)).is_ok(),
