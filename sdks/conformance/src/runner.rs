@@ -25,9 +25,17 @@ impl Runner {
     /// # Errors
     /// Fails if the operation is invalid or the client returns an error.
     pub async fn run(&self, mut arguments: Arguments) -> anyhow::Result<Value> {
+        let (name, ack) = (arguments.text("as")?, arguments.flag("ack")?);
+        let answer = self.dispatch(name.clone(), arguments).await?;
+        if ack {
+            self.message(&name)?.ack().await?;
+        }
+        Ok(answer)
+    }
+
+    async fn dispatch(&self, name: String, mut arguments: Arguments) -> anyhow::Result<Value> {
         let operation: String = arguments.take("do")?;
         let of = arguments.find("client")?.unwrap_or_else(|| "client".to_owned());
-        let name = arguments.text("as")?;
         match operation.split_once('.').unwrap_or((&operation, "")) {
             ("reset", _) => self.reset().await,
             ("connect", _) => {

@@ -54,7 +54,10 @@ class Runner:
         if method == "cancelled":
             target.wait_cancelled(**operation)
             return None
+        ack = operation.pop("ack", False)
         result = getattr(target, method)(**self._arguments(operation))
+        if ack:
+            result.ack()
         if method == "consume":
             result.__enter__()
         if name:

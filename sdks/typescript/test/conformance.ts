@@ -69,11 +69,15 @@ async function obey(queue: Queue, verdict: Json = {}): Promise<void> {
   while ("until_requeued" in verdict && (await queue.describe()).totals.requeued < verdict.until_requeued);
 }
 
-async function run({ do: action, client: clientName = "client", as: name, ...operation }: Json): Promise<Json> {
+async function run({ do: action, client: clientName = "client", as: name, ack, ...operation }: Json): Promise<Json> {
   const { queue: queueName, exchange, schedule, message, consumer, worker, ...options } = convert(operation);
   const keep = <T>(value: T): T => {
     if (name) kept.set(name, value);
     return value;
+  };
+  const delivered = async (received: Json) => {
+    if (ack) await received?.ack();
+    return messageJson(keep(received));
   };
   switch (action) {
     case "connect":
@@ -85,7 +89,7 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
       return void (await Promise.all(closing));
     }
     case "consumer.next":
-      return messageJson(keep(await consumer.next(options)));
+      return delivered(await consumer.next(options));
     case "consumer.close":
       return none(options) ?? consumer.close();
     case "message.ack":
@@ -137,7 +141,7 @@ async function run({ do: action, client: clientName = "client", as: name, ...ope
       return new Set(results.map(({ handle }) => handle.sequence)).size;
     }
     case "queue.receive":
-      return messageJson(keep(await queue.receive(options)));
+      return delivered(await queue.receive(options));
     case "queue.consume":
       return void keep(await queue.consume(options));
     case "queue.recall":

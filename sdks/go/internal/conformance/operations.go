@@ -110,6 +110,9 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		return len(handles), err
 	case "receive":
 		m, err := q.Receive(ctx, a.duration("wait"))
+		if take[bool](a, "ack") && m != nil {
+			err = m.Ack(ctx)
+		}
 		return r.delivered(m, as), err
 	case "consume":
 		c, err := q.Consume(ctx, &dwell.ConsumerOptions{Prefetch: take[int](a, "prefetch"), SessionTimeout: a.duration("session_timeout")})
@@ -141,11 +144,14 @@ func (r *runner) consumer(ctx context.Context, c *dwell.Consumer, method, as str
 	case "close":
 		return nil, c.Close()
 	case "next":
-		ctx, cancel := context.WithTimeout(ctx, a.duration("timeout"))
+		waiting, cancel := context.WithTimeout(ctx, a.duration("timeout"))
 		defer cancel()
-		m, err := c.Next(ctx)
+		m, err := c.Next(waiting)
 		if err == context.DeadlineExceeded {
 			err = nil
+		}
+		if take[bool](a, "ack") && m != nil {
+			err = m.Ack(ctx)
 		}
 		return r.delivered(m, as), err
 	}
