@@ -15,9 +15,8 @@ const ADMINISTRATOR: &str = "admin";
 const PASSWORD: &str = "the first password";
 /// Grace period during which nodes still accept an expired token, to allow for clock skew.
 const TOKEN_LEEWAY_S: i64 = 30;
-/// The timeout for a scenario's `until` step, which waits for a condition. In a passing test, the condition is usually
-/// met immediately.
-const UNTIL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time after which an `until` step fails if the queue has come no closer to the wanted state.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The three-node cluster that the scenarios run on, one at a time.
 pub struct Environment {
@@ -111,7 +110,7 @@ impl Environment {
     pub async fn until(&self, mut wanted: Map<String, Value>) -> Result<(), String> {
         let queue = wanted.remove("queue").ok_or("`queue` is missing")?;
         let messages_min = wanted.remove("messages_min").and_then(|least| least.as_u64()).unwrap_or_default();
-        let started = Instant::now();
+        let (mut distance_min, mut progress_at) = (u64::MAX, Instant::now());
         loop {
             let (found, messages) = match self.client.queue_counts(queue.as_str().unwrap_or_default()).await {
                 Ok(now) => {
@@ -125,8 +124,13 @@ impl Environment {
             if messages >= messages_min && wanted.iter().all(|(name, wanted)| found[name] == *wanted) {
                 return Ok(());
             }
-            if started.elapsed() > UNTIL_TIMEOUT {
-                return Err(format!("timed out after {UNTIL_TIMEOUT:?}; the queue's state is {found}"));
+            let gaps = wanted.iter().filter_map(|(name, count)| Some(count.as_u64()?.abs_diff(found[name].as_u64()?)));
+            let distance = gaps.sum::<u64>() + messages_min.saturating_sub(messages);
+            if found["exists"] == true && distance < distance_min {
+                (distance_min, progress_at) = (distance, Instant::now());
+            }
+            if progress_at.elapsed() > STALL_TIMEOUT {
+                return Err(format!("no progress for {STALL_TIMEOUT:?}; the queue's state is {found}"));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
