@@ -1158,19 +1158,19 @@ tests:
           - labels: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing", cluster="fires", job="dwell", outcome="unroutable", severity="warning"}
             value: 1
 
-  # The promtool clock starts at 0, so the certificates expire after eight days. One of them is renewed in time.
+  # The promtool clock starts at 0, so the certificates expire after a week and ten minutes. One is renewed in time.
   - interval: 1m
     input_series:
       - series: 'dwell_tls_certificate_expiry_timestamp_seconds{job="dwell", cluster="fires", instance="1", port="peers"}'
-        values: 691200+0x2000
+        values: 605400+0x20
       - series: 'dwell_tls_certificate_expiry_timestamp_seconds{job="dwell", cluster="holds", instance="1", port="peers"}'
-        values: 691200+0x1300 6912000+0x700
+        values: 605400+0x8 6912000+0x12
     promql_expr_test:
       - expr: ALERTS{alertname="DwellCertificateExpires", alertstate="firing"}
-        eval_time: 23h
+        eval_time: 14m45s
         exp_samples: []
       - expr: ALERTS{alertname="DwellCertificateExpires", alertstate="firing"}
-        eval_time: 30h
+        eval_time: 16m
         exp_samples:
           - labels: ALERTS{alertname="DwellCertificateExpires", alertstate="firing", cluster="fires", job="dwell", instance="1", port="peers", severity="warning"}
             value: 1
