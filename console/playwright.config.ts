@@ -1,6 +1,9 @@
 import { execSync } from "node:child_process";
 import { defineConfig } from "@playwright/test";
 
+// The full browser builds a window for each test, which nearly doubles the test's duration.
+const FIND_CHROMIUM = "command -v chromium-headless-shell";
+
 export default defineConfig({
   testDir: "tests",
   forbidOnly: true,
@@ -11,7 +14,7 @@ export default defineConfig({
   expect: { timeout: 90_000 },
   use: {
     launchOptions: {
-      executablePath: process.env.CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim(),
+      executablePath: process.env.CHROMIUM ?? execSync(FIND_CHROMIUM, { encoding: "utf8" }).trim(),
       args: ["--disable-gpu"],
     },
     viewport: { width: 1440, height: 900 },
