@@ -47,12 +47,26 @@ UNAVAILABLE = $(if $(shell [ -w /dev/loop-control ] && echo yes),none(),test(slo
 test-cluster: setup setup-bullmq setup-faults setup-nextest setup-postgres setup-s3 ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
 	$(CARGO) nextest run $(EVERYTHING) --run-ignored all --filterset '($(REMAINING)) - ($(UNAVAILABLE))' $(ARGS)
 
+CLIENT_TOOLS = sdks sdk-go sdk-typescript console chromium http-test java chart alerts
+# The longest come first.
+CLIENT_SUITES = sdks console http amqp java deploy
+
+# The suites often wait, so they overlap. Installers cannot, so they run first. The server is a copy, which cargo cannot replace.
 test-clients: server ## test the SDKs, the HTTP API, the console, RabbitMQ clients and deploy/; installs their toolchains
-	$(MAKE) -C sdks test java
-	$(MAKE) -C tests http
-	$(MAKE) -C console test
-	$(MAKE) -C tests/amqp suites SUITES="amqp kombu"
-	$(MAKE) -C deploy test
+	tools/setup $(CLIENT_TOOLS)
+	install -D $(SERVER) $(TARGET)/clients/dwell
+	$(MAKE) --jobs=3 --keep-going --output-sync=recurse $(CLIENT_SUITES:%=suite-%) DWELL=$(TARGET)/clients/dwell
+
+SUITE_sdks = -C sdks test
+SUITE_console = -C console test
+SUITE_http = -C tests http
+SUITE_amqp = -C tests/amqp suites SUITES="amqp kombu"
+SUITE_java = -C sdks java
+SUITE_deploy = -C deploy test
+
+# Without MAKEFLAGS, a suite's own steps stay in order.
+suite-%:
+	MAKEFLAGS= $(MAKE) $(SUITE_$*)
 
 ## Change
 

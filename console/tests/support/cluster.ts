@@ -36,8 +36,8 @@ export class Cluster {
   }
 
   private constructor({ nodes = 1, users, demo, settings }: ClusterOptions) {
-    // Ports below the ephemeral range stay free while a node restarts.
-    const port = randomInt(11_000, 32_000);
+    // Ports below the ephemeral range stay free while a node restarts. Other suites use those from 15,000.
+    const port = randomInt(11_000, 14_900);
     const args = ["dev", `--nodes=${nodes}`, `--data-dir=${this.directory}`, `--port=${port}`];
     if (users) args.push("--users");
     if (demo) args.push("--demo");
