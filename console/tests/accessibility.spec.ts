@@ -24,7 +24,7 @@ test("every page passes axe in both themes, and fits a phone", async ({ page, br
     button("Publish message"),
     button("Purge"),
     link("Retrying"),
-    link("Dead letters"),
+    link("Failed jobs"),
     link("Schedules"),
     link("digest"),
     button("Edit"),

@@ -15,7 +15,7 @@ const PAGES = [
   "/queues",
   `/queues?search=${LAST}`,
   `/queues/${LAST}`,
-  "/dead-letters",
+  "/failed",
   "/schedules",
   "/cluster",
 ];

@@ -6,7 +6,7 @@ test("dead letters are redriven by group, and retained ones from their own queue
   await broker.deadLetter("hooks", ["timeout", "timeout", "HTTP 500", ""]);
   await broker.createQueue("stuck", [], { dead_letter: { routing_key: "missing" } });
   await broker.deadLetter("stuck", ["timeout"]);
-  await page.goto("/dead-letters");
+  await page.goto("/failed");
 
   const withoutError = ui.row("No error reported").getByRole("button", { name: "Retry" });
   await withoutError.click();

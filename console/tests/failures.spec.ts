@@ -19,7 +19,7 @@ test("one page says why a job failed, and retries it", async ({ page, broker, ui
   await broker.createQueue("payments", [{ id: "order-42", json: { cents: 1999 } }], { attempts_max: 3, dead_letter });
   for (const attempt of [1, 2, 3]) await fail(broker, attempt);
   await broker.deadLetter("payments", ["another error"]);
-  await page.goto("/dead-letters");
+  await page.goto("/failed");
   await ui.link("payment for order * declined").click();
   await ui.link("order-42").click();
 
@@ -52,7 +52,8 @@ test("errors that differ only in numbers are retried as one group", async ({ pag
   await broker.createQueue("payments");
   const errors = Array.from({ length: 150 }, (_, order) => `payment for order ${order} declined`);
   await broker.deadLetter("payments", [...errors, "card expired"]);
-  await page.goto("/dead-letters");
+  await page.goto("/");
+  await ui.link("Failed jobs").click();
   await expect(ui.row("declined")).toContainText(/Latest: payment for order 149 declined.*150/);
   await ui.row("declined").getByRole("button", { name: "Retry" }).click();
   await ui.submit();

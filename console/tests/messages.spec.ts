@@ -65,6 +65,6 @@ test("markup and URL syntax in names and bodies are shown as text", async ({ pag
   for (const element of [ui.heading, ui.value("Queue"), ui.value("note"), page.locator("pre")]) {
     await expect(element).toHaveText(text);
   }
-  await ui.link("Dead letters").click();
+  await ui.link("Failed jobs").click();
   await expect(ui.card("Errors in dead").getByRole("table").getByRole("link")).toHaveText([/^<i>a<\/i> /, text]);
 });

@@ -38,7 +38,7 @@ test("after a session expires, a user limited to one queue sees no other", async
   await logIn(ui, "mailer", "mailer-password");
   expect(await ui.value("Scheduled").textContent()).toBe("2");
   await expect(ui.value("Schedule firings")).toHaveText("0");
-  for (const section of ["Timeline", "Messages", "Dead letters", "Schedules", "Cluster", "Queues"]) {
+  for (const section of ["Timeline", "Messages", "Failed jobs", "Schedules", "Cluster", "Queues"]) {
     await ui.link(section).click();
     await ui.loaded();
     expect(await page.content()).not.toContain("payroll");

@@ -9,7 +9,7 @@ const PAGES = [
   "/queues",
   "/queues/emails",
   "/messages?queue=emails",
-  "/dead-letters?queue=dead",
+  "/failed?queue=dead",
   "/retrying",
   "/exchanges",
   "/exchanges/events",

@@ -6,9 +6,9 @@ import { useResource } from "../api/queries";
 import { href } from "../lib/navigation";
 import { ClusterPage } from "../pages/cluster/ClusterPage";
 import { ConnectionsPage } from "../pages/connections/ConnectionsPage";
-import { DeadLettersPage } from "../pages/dead-letters/DeadLettersPage";
 import { ExchangePage } from "../pages/exchanges/ExchangePage";
 import { ExchangesPage } from "../pages/exchanges/ExchangesPage";
+import { FailedPage } from "../pages/failed/FailedPage";
 import { FinishedPage } from "../pages/messages/FinishedPage";
 import { MessagePage } from "../pages/messages/MessagePage";
 import { MessagesPage } from "../pages/messages/MessagesPage";
@@ -63,7 +63,7 @@ function Routes() {
       <Route path="/queues/:name" component={QueuePage} />
       <Route path="/queues/:queue/finished" component={FinishedPage} />
       <Route path="/retrying" component={RetryingPage} />
-      <Route path="/dead-letters" component={DeadLettersPage} />
+      <Route path="/failed" component={FailedPage} />
       <Route path="/schedules" component={SchedulesPage} />
       <Route path="/schedules/:name" component={SchedulePage} />
       <Route path="/exchanges" component={ExchangesPage} />

@@ -16,7 +16,7 @@ const SECTIONS = [
   { path: "/messages", title: "Messages", Icon: Mail },
   { path: "/queues", title: "Queues", Icon: Layers },
   { path: "/retrying", title: "Retrying", Icon: RotateCcw },
-  { path: "/dead-letters", title: "Dead letters", Icon: MailX },
+  { path: "/failed", title: "Failed jobs", Icon: MailX },
   { path: "/schedules", title: "Schedules", Icon: CalendarClock },
   { path: "/exchanges", title: "Exchanges", Icon: Split },
   { path: "/connections", title: "Connections", Icon: Plug, isRestricted: true },

@@ -19,14 +19,14 @@ export function Diagnosis({ queue: { name, health, counts, totals, settings } }:
         <div class="row">
           {blocking_sequence && <a href={messageHref(name, blocking_sequence)}>Open the blocking message</a>}
           {hasBusyLeases && <a href={messages("leased")}>Show the leased messages</a>}
-          {counts.failed > 0 && <a href={messages("failed")}>Show the failed messages</a>}
+          {counts.failed > 0 && <a href={messages("failed")}>Show the failed jobs</a>}
           {status === "failing" && counts.scheduled + counts.ready > 0 && (
             <a href={href("/retrying", { queue: name })}>Show the retries</a>
           )}
           {status === "failing" && totals.dead_lettered > 0 && (
-            <a href={href("/dead-letters", { queue: deadLetterQueue })}>Find the dead letters</a>
+            <a href={href("/failed", { queue: deadLetterQueue })}>Find the dead letters</a>
           )}
-          {cause === "dead_letters" && <a href={href("/dead-letters", { queue: name })}>Show the dead letters</a>}
+          {cause === "dead_letters" && <a href={href("/failed", { queue: name })}>Show the dead letters</a>}
         </div>
       </Permitted>
     </Notice>

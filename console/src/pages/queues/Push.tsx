@@ -3,7 +3,7 @@ import { humanize } from "../../lib/format";
 import { Loaded } from "../../ui/feedback";
 import { Card, Properties } from "../../ui/layout";
 import { Permitted } from "../../ui/Permitted";
-import { GroupTable, Omissions, useErrorGroups } from "../dead-letters/ErrorGroups";
+import { GroupTable, Omissions, useErrorGroups } from "../failed/ErrorGroups";
 
 /** Grouping errors reads the whole queue, so a larger one has only the links in its diagnosis. */
 const GROUPED_MESSAGES_MAX = 10_000;

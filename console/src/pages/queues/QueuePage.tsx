@@ -101,7 +101,7 @@ function Activity({ queue }: { queue: Queue }) {
 function deadLetterDestination({ exchange, routing_key }: DeadLetter) {
   if (exchange) return `Exchange ${exchange}${routing_key ? `, key ${routing_key}` : ""}`;
   if (!routing_key) return "Routed by their original key";
-  return <a href={href("/dead-letters", { queue: routing_key })}>{routing_key}</a>;
+  return <a href={href("/failed", { queue: routing_key })}>{routing_key}</a>;
 }
 
 function Settings({ queue }: { queue: Queue }) {
@@ -115,7 +115,7 @@ function Settings({ queue }: { queue: Queue }) {
     Backoff:
       backoff && `${humanize(backoff.kind ?? "fixed")}, ${[backoff.base, backoff.cap].filter(Boolean).join(" to ")}`,
     "Dead letters": settings.dead_letter ? deadLetterDestination(settings.dead_letter) : "No destination",
-    "Failed messages": failed && (failed.discard ? "Discarded" : "Kept"),
+    "Failed jobs": failed && (failed.discard ? "Discarded" : "Kept"),
     "Failed retention": failed?.retention,
     "Failed size limit": failed?.bytes_max && formatBytes(failed.bytes_max),
     "Lease timeout": settings.lease_timeout,

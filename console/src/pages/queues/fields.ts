@@ -73,7 +73,7 @@ const FAILURES = {
   "failed.retention": field("Failed retention", "text", "7d", { hint: "Only without dead-lettering." }),
   "failed.bytes_max": field("Failed size limit (bytes)", "number", "256 MiB"),
   dead_letter_strategy: field("Unroutable dead letters", STRATEGIES, "Default"),
-  "failed.discard": flag("Discard failed messages"),
+  "failed.discard": flag("Discard failed jobs"),
 };
 
 const DELIVERY = {
@@ -121,7 +121,7 @@ const HISTORY = {
 
 export const SECTIONS: Record<string, Record<string, SettingField>> = {
   Retries: RETRIES,
-  "Dead letters and failed messages": FAILURES,
+  "Dead letters and failed jobs": FAILURES,
   Delivery: DELIVERY,
   "Size limits": SIZE,
   "Groups and priorities": ORDER,

@@ -6,8 +6,8 @@ import { Empty, Loaded } from "../../ui/feedback";
 import { Card, Page } from "../../ui/layout";
 import { type Column, Pager, Table } from "../../ui/table";
 import { RelativeTime } from "../../ui/time";
-import { GroupTable, NO_ERROR, Omissions, useErrorGroups } from "../dead-letters/ErrorGroups";
-import { QueueControls, QueueTabs } from "../dead-letters/QueueTabs";
+import { GroupTable, NO_ERROR, Omissions, useErrorGroups } from "../failed/ErrorGroups";
+import { QueueControls, QueueTabs } from "../failed/QueueTabs";
 
 const COLUMNS: Column<Message>[] = [
   {

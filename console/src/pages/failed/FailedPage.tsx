@@ -11,18 +11,22 @@ import { QueueControls, QueueTabs } from "./QueueTabs";
 
 const total = ({ ready, retained, failed }: DeadLetterQueue) => ready + retained + failed;
 
-export function DeadLettersPage() {
+export function FailedPage() {
   const { params } = useParams();
   // This request reads every queue, so it is not polled.
   const resource = useResource(["dead-letters"], loadLargestFirst);
   const queue = params.queue ?? resource.data?.queues[0]?.name;
   return (
-    <Page title="Dead letters" subtitle="Messages that failed, expired or were evicted." actions={<QueueControls />}>
+    <Page
+      title="Failed jobs"
+      subtitle="Jobs that a queue gave up on, and kept or moved to a dead-letter queue."
+      actions={<QueueControls />}
+    >
       <Loaded resource={resource}>
         {({ queues, truncated }) => (
           <>
             <QueueTabs
-              noun="dead letters"
+              noun="failed jobs"
               counts={queues.map((it) => [it.name, total(it)])}
               selected={queue}
               truncated={truncated}
@@ -31,7 +35,7 @@ export function DeadLettersPage() {
               <Errors queue={queue} counts={queues.find(({ name }) => name === queue)} />
             ) : (
               <div class="card">
-                <Empty title="No dead letters">Messages appear here when a queue gives up on them.</Empty>
+                <Empty title="No failed jobs">Jobs appear here when a queue gives up on them.</Empty>
               </div>
             )}
           </>
@@ -60,7 +64,7 @@ function Errors({ queue, counts }: { queue: string; counts?: DeadLetterQueue }) 
       {resource.data && <Omissions result={resource.data} />}
       <Card title={`Errors in ${queue}`} subtitle="Numbers and IDs are shown as *." actions={retry}>
         <Loaded resource={resource}>
-          {({ groups }) => <GroupTable groups={groups} empty={<Empty title="No dead letters in this queue" />} />}
+          {({ groups }) => <GroupTable groups={groups} empty={<Empty title="No failed jobs in this queue" />} />}
         </Loaded>
       </Card>
     </>
