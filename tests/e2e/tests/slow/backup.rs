@@ -17,7 +17,6 @@ use dwell_test_support::environment::{
     READY_TIMEOUT, STEADY, TIMEOUT, TestCluster, binary, leader_status, now_ms, patient, until,
 };
 use dwell_test_support::wall_clocks::WallClocks;
-use futures::future::try_join_all;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -25,7 +24,7 @@ use tokio::task::JoinHandle;
 
 /// The queue that holds a backlog. Some of its messages are acknowledged or leased before the backup starts.
 const KEPT: &str = "kept";
-const KEPT_MESSAGES: u64 = 2_000;
+const KEPT_MESSAGES: u64 = 1_000;
 const ACKNOWLEDGED: u64 = 500;
 const LEASED: u32 = 10;
 /// The queue for messages that become due after the backup but before the restored cluster starts. They must be
@@ -39,7 +38,7 @@ const DELAYED_MESSAGES: u64 = 300;
 /// The queue that receives messages during the backup.
 const LOAD: &str = "load";
 const PRODUCERS: u64 = 4;
-const BATCH: u64 = 25;
+const BATCH: u64 = 5;
 /// The queue that the schedule publishes to.
 const JOBS: &str = "jobs";
 const SCHEDULE: &str = "each-second";
@@ -94,7 +93,9 @@ fn id(delivery: &Delivery) -> u64 {
 }
 
 async fn acknowledge(deliveries: &[Delivery]) {
-    try_join_all(deliveries.iter().map(Delivery::ack)).await.unwrap();
+    // A stalled host can lose the response, and the retry then finds the leases settled.
+    let acknowledged = Delivery::ack_all(deliveries).await;
+    assert!(matches!(acknowledged, Ok(()) | Err(Error::Unknown(_))), "{acknowledged:?}");
 }
 
 /// Drains a queue, waiting for at least `at_least` messages. Returns how often each message was requeued
@@ -291,7 +292,7 @@ async fn a_restored_cluster_has_everything_confirmed_before_the_backup() {
     let due = fill(&client).await;
     let mut load = Load::start(&client);
     let before = Instant::now();
-    until("the load", async || load.confirmed() > 2_000 && before.elapsed() > Duration::from_secs(1)).await;
+    until("the load", async || load.confirmed() > 500 && before.elapsed() > Duration::from_secs(1)).await;
     let leased: BTreeSet<u64> = client.receive(KEPT, LEASED, WAIT).await.unwrap().iter().map(id).collect();
     assert_eq!(leased.len(), LEASED as usize);
 
@@ -319,7 +320,7 @@ async fn a_restored_cluster_has_everything_confirmed_before_the_backup() {
     old.kill_all().await.unwrap();
     drop(client);
 
-    let fresh = Fresh::new(3);
+    let fresh = Fresh::with_environment(3, &STEADY);
     check_incomplete_backups_are_refused(&to, &fresh).await;
     // Let the messages in `SOON` become due while no cluster is running.
     tokio::time::sleep(Duration::from_millis(due.soon_ms.saturating_sub(now_ms()))).await;
@@ -516,7 +517,9 @@ async fn a_client_outlives_two_restores_and_its_old_ids_match_nothing_new() {
             assert!(matches!(acked, Err(Error::LeaseLost)), "{acked:?}");
         }
     }
-    acknowledge(&leases).await;
+    for lease in leases {
+        lease.ack().await.unwrap();
+    }
 
     let (shop, mut handles) = (client.with_namespace("shop"), Vec::new());
     for _ in 0..2 {

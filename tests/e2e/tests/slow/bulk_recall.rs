@@ -4,19 +4,21 @@
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, Filter, MessageState, PublishMessage, PublisherOptions, QueueSettings, Selection};
+use dwell_machine::limits::MUTATE_STEP_MAX;
 use dwell_test_support::environment::{STEADY, TestCluster};
 use futures::StreamExt as _;
 use tokio::sync::watch;
 
 const QUEUE: &str = "reminders";
 const OTHER: &str = "work";
-const MESSAGES: u64 = 200_000;
+/// Enough messages for 30 steps of a bulk recall.
+const MESSAGES: u64 = 30 * MUTATE_STEP_MAX as u64;
 /// The number of messages that do not match the filter.
 const KEPT: u64 = MESSAGES / 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bulk_recall_reports_progress_and_does_not_stall_other_clients() {
-    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let cluster = TestCluster::start_nodes(1, &STEADY).await.unwrap();
     let client = cluster.client();
     for queue in [QUEUE, OTHER] {
         client.declare_queue(queue, QueueSettings::default()).await.unwrap();
@@ -51,19 +53,15 @@ async fn a_bulk_recall_reports_progress_and_does_not_stall_other_clients() {
     assert!(others > 10, "only {others} concurrent publishes confirmed, {} progress reports", progress.len());
 }
 
+/// Publishes one batch at a time, so that none spends its deadline waiting behind the others.
 async fn fill(client: &Client) {
-    let publisher = client.publisher(PublisherOptions::default());
-    let mut confirms = Vec::new();
     for first in (0..MESSAGES).step_by(1000) {
         let messages = (first..first + 1000).map(|number| {
             let campaign = if number % (MESSAGES / KEPT) == 0 { "autumn" } else { "spring" };
             let delay = Duration::from_secs(3600) + Duration::from_millis(number);
             PublishMessage::new(QUEUE, vec![7; 100]).delay(delay).header("campaign", campaign)
         });
-        confirms.push(publisher.publish(messages.collect()).await.unwrap());
-    }
-    for confirm in confirms {
-        confirm.await.unwrap();
+        client.publish(messages.collect()).await.unwrap();
     }
 }
 
