@@ -456,10 +456,15 @@ async fn permissions_match_the_table() {
     let wrong = Caller { authorization: Some(basic("root", "another password")), ..root.clone() };
     let unknown = Caller::new(address, "unknown");
     let pretender = Caller { pretends: Some("root"), ..nobody.clone() };
+    let mut services = BTreeSet::new();
     for ((call, request, needed), number) in table().into_iter().zip(2..) {
         let method = path(call);
-        for (who, caller) in [("nobody", &nobody), ("wrong", &wrong), ("unknown", &unknown), ("pretender", &pretender)]
-        {
+        let mut strangers = vec![("nobody", &nobody), ("pretender", &pretender)];
+        // Each wrong password pauses hashing for the whole process, and the router checks passwords for all calls.
+        if services.insert(call.split_once('/').unwrap().0) {
+            strangers.extend([("wrong", &wrong), ("unknown", &unknown)]);
+        }
+        for (who, caller) in strangers {
             let caller = Caller { source: Ipv4Addr::new(127, 0, 0, number).into(), ..caller.clone() };
             let refusal = caller.refusal(&method, request.clone()).await;
             assert_eq!(refusal, Some(Code::Unauthenticated), "{call} as {who}");
