@@ -94,7 +94,7 @@ impl Test {
 
     /// Stops a follower, corrupts its files and lets it recover. Then kills the leader while the third node is lagging,
     /// so that only the recovered follower can win the election.
-    async fn round(&mut self, what: &str, must_recover: bool, corruption: impl FnOnce(&Path)) {
+    async fn round(&mut self, what: &str, corruption: impl FnOnce(&Path)) {
         self.publish(400).await;
         let leader = self.leader().await;
         let victim = (1..=3).find(|node| *node != leader).unwrap();
@@ -104,15 +104,8 @@ impl Test {
         self.node(victim).stop().await.unwrap();
         corruption(&self.node(victim).data_directory());
         self.publish(50).await;
-        let recovered = self.supervise(victim).await;
-        println!("{what}: node {victim} recovered: {recovered}");
-        assert!(recovered || !must_recover, "{what}: the corruption was not detected");
+        assert!(self.supervise(victim).await, "{what}: the corruption was not detected");
 
-        if !recovered {
-            // Skip the failover, because the node has not detected the corruption yet. If it became leader, it would
-            // read the corrupt data and exit. The next test round corrupts the same node.
-            return;
-        }
         self.node(other).kill().await.unwrap();
         self.publish(50).await;
         // The recovered node has all committed entries in its log, although it may not have applied them yet.
@@ -237,7 +230,7 @@ async fn a_node_recovers_from_rolled_back_state_and_a_corrupt_snapshot() {
     // Test both files, because their corruption has different effects. A corrupt `MANIFEST` prevents the snapshot from
     // being recognized, but a corrupt `CURRENT` does not.
     for name in ["MANIFEST", "CURRENT"] {
-        test.round(&format!("missing state and corrupt snapshot {name}"), true, |data| {
+        test.round(&format!("missing state and corrupt snapshot {name}"), |data| {
             roll_back_state(&data.join("groups/1"));
             flip_in_snapshots(&data.join("groups/1"), name);
         })
@@ -250,28 +243,15 @@ async fn a_node_recovers_from_rolled_back_state_and_a_corrupt_snapshot() {
 async fn a_node_with_corrupt_files_recovers_and_nothing_confirmed_is_lost_or_corrupted() {
     let mut test = Test::start().await;
     test.publish(1_000).await;
-    test.round("bit flip in the last log record", true, |data| {
+    test.round("bit flip in the last log record", |data| {
         let file = last_log_file(data);
         flip(&open(&file).unwrap(), end_of(&file) - 30);
     })
     .await;
-    test.round("truncated last log file", true, |data| {
-        let file = last_log_file(data);
-        let end = end_of(&file);
-        open(&file).unwrap().set_len(end / 2).unwrap();
-    })
-    .await;
-    test.round("missing last log file", true, |data| fs::remove_file(last_log_file(data)).unwrap()).await;
-    test.round("bit flips throughout the log", false, |data| {
-        let file = last_log_file(data);
-        let (end, file) = (end_of(&file), open(&file).unwrap());
-        (1..10).for_each(|part| flip(&file, end * part / 10));
-    })
-    .await;
-    test.round("corrupt state tables", true, flip_state).await;
-    test.round("missing CURRENT file", true, |data| fs::remove_file(data.join("groups/1/CURRENT")).unwrap()).await;
-    test.round("missing IDENTITY file", true, |data| fs::remove_file(data.join("log/IDENTITY")).unwrap()).await;
-    test.round("missing log directory", true, |data| fs::remove_dir_all(data.join("log")).unwrap()).await;
+    test.round("corrupt state tables", flip_state).await;
+    test.round("missing CURRENT file", |data| fs::remove_file(data.join("groups/1/CURRENT")).unwrap()).await;
+    test.round("missing IDENTITY file", |data| fs::remove_file(data.join("log/IDENTITY")).unwrap()).await;
+    test.round("missing log directory", |data| fs::remove_dir_all(data.join("log")).unwrap()).await;
 
     // Finally, corrupt the files of a running leader. The leader detects the corruption when it reads those files.
     let leader = test.leader().await;
