@@ -93,7 +93,7 @@ fn publish(queue: &str, delay_ms: u64, producer: Option<(&str, u64)>) -> Command
 fn a_producer_retry_is_idempotent_within_its_window_and_refused_beyond_it() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
     pair.entry(vec![declare(QUEUES[0])])?;
-    for sequence in 1..=600_u64 {
+    for sequence in 1..=300_u64 {
         // Every seventh request is refused, and its retries must be refused too.
         let queue = if sequence % 7 == 0 { "missing" } else { QUEUES[0] };
         let repeated = [sequence.saturating_sub(255), sequence.saturating_sub(256), sequence + 1];

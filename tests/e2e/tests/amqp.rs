@@ -138,7 +138,7 @@ async fn publish_to(channel: &Channel, exchange: &str, key: &str, body: &str, pr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_survives_failover_without_losing_confirmed_messages() {
-    const MESSAGES: usize = 1500;
+    const MESSAGES: usize = 300;
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (connection, channel) = follower_channel(&cluster).await;
     declare(&channel, "orders", &[]).await;

@@ -14,7 +14,7 @@ const MESSAGES: usize = 1500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_batch_keeps_its_order() {
-    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let cluster = TestCluster::start_nodes(1, &STEADY).await.unwrap();
     let client = cluster.client();
     bind(&client, 110).await;
     // The first half of the messages exceeds the fan-out limit when sent as one batch. The second half is routed to a

@@ -98,6 +98,6 @@ async fn delivery_guarantees_hold_for_load_sent_through_followers() {
         Client::connect_with([address.clone()], ClientOptions::default().follow_leader(false)).unwrap()
     };
     let (first, second) = (only(&followers[0]), only(&followers[1]));
-    let load = Load { rate: 1_000, ..Load::default() };
+    let load = Load { messages: 1_000, rate: 1_000, delay_ms_max: 1_000, ..Load::default() };
     load.start_with(&first, &[&first, &second], &[&first, &second]).await.unwrap().finish().await.unwrap();
 }

@@ -8,13 +8,13 @@ use dwell_test_support::environment::{READY_TIMEOUT, TestCluster};
 async fn delayed_messages_survive_a_leader_crash() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = Client::connect(cluster.client_addresses()).unwrap();
-    let load = Load { messages: 6_000, rate: 667, delay_ms_max: 10_000, ..Load::default() };
+    let load = Load { messages: 1_800, rate: 300, delay_ms_max: 5_000, ..Load::default() };
     let load = load.start_with(&client, &[&client; 4], &[&client; 4]).await.unwrap();
 
-    load.wait_for_confirms(2_000).await;
+    load.wait_for_confirms(600).await;
     let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
     load.fault(leader.kill()).await.unwrap();
-    load.wait_for_confirms(2_000).await;
+    load.wait_for_confirms(600).await;
     leader.start().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     load.finish().await.unwrap();

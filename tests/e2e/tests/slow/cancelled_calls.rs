@@ -9,7 +9,8 @@ const QUEUE: &str = "work";
 /// The number of concurrent requests per round. This models an application whose in-flight requests all time out
 /// together.
 const CONCURRENT_CALLS: usize = 300;
-const ROUNDS: usize = 50;
+/// Enough rounds to cancel four times as many calls as the 1,024 resets that h2 allows by default.
+const ROUNDS: usize = 15;
 
 /// Sends many requests, waits for a few responses and cancels the remaining requests.
 async fn cancel_many(client: &RawClient) {

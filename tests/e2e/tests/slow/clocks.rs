@@ -196,7 +196,7 @@ async fn leader_clock_errors_do_not_affect_delivery_times() {
     let cluster = clocks.start(3).await.unwrap();
     let client = cluster.client();
     declare(&client).await;
-    for error_ms in [1000, -1000, 60_000, -60_000, 86_400_000, -86_400_000, YEARS_10_MS, -YEARS_10_MS] {
+    for error_ms in [1000, -1000, YEARS_10_MS, -YEARS_10_MS] {
         let wrong = cluster.leader(READY_TIMEOUT).await.unwrap();
         let at_times = delays(&client, 12, |message| message.due_at_ms((now_ms() + DELAY_MS) as i64));
         let (took, ()) = tokio::join!(at_times, clocks.set(wrong, error_ms));

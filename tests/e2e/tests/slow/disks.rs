@@ -111,15 +111,17 @@ impl Cluster {
         self.nodes.wait_ready(READY_TIMEOUT).await.unwrap();
     }
 
-    /// Starts a load, and waits until 500 messages are confirmed.
+    /// Starts a load, and waits until 200 messages are confirmed.
     async fn start_load(&self) -> RunningLoad {
-        let load = Load { messages: 6_000, delay_ms_max: 200, body_bytes_min: 1024, ..Load::default() };
+        let load = Load { messages: u64::MAX, rate: 200, delay_ms_max: 200, body_bytes_min: 1024, ..Load::default() };
         let load = load.start(&self.client()).await.unwrap();
-        load.wait_for_confirms(500).await;
+        load.wait_for_confirms(200).await;
         load
     }
 
     async fn finish_load(&self, load: RunningLoad) {
+        load.wait_for_confirms(200).await;
+        load.stop_publishing();
         load.finish().await.unwrap();
         assert!(self.client().digest().await.unwrap().is_equal());
     }

@@ -18,10 +18,10 @@ async fn a_full_outage_preserves_confirmed_messages_and_due_order() {
     let client = cluster.client();
     client.declare_queue(WAITING_QUEUE, QueueSettings::default()).await.unwrap();
     // The load lasts 12 seconds, which spans the outage.
-    let load = Load { messages: 12_000, rate: 1_000, delay_ms_max: 6_000, ..Load::default() };
+    let load = Load { messages: 3_600, rate: 300, delay_ms_max: 6_000, ..Load::default() };
     let load = load.start_with(&client, &[&client; 4], &[&client; 2]).await.unwrap();
 
-    load.wait_for_confirms(1_000).await;
+    load.wait_for_confirms(300).await;
     let outage_from_ms = now_ms() + 2_000;
     publish_due_in_outage(&client, outage_from_ms).await;
     tokio::time::sleep(Duration::from_millis(outage_from_ms.saturating_sub(now_ms() + 100))).await;

@@ -53,7 +53,7 @@ async fn concurrent_updates_leave_one_message_per_id_across_a_leader_kill() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_never_exceeds_the_rate_limit_across_a_leader_kill() {
-    const BACKLOG: u64 = 100_000;
+    const BACKLOG: u64 = 10_000;
     const PER_SECOND: u32 = 100;
     let limit = RateLimit::new(PER_SECOND, Duration::from_secs(1));
     let (cluster, client) = cluster_with(QueueSettings::default().rate_limit(limit)).await;

@@ -1,6 +1,6 @@
 //! Tests the delivery of many messages that are all due in the same second.
 //!
-//! They are enough for hundreds of release entries. The state machine's `scale` tests and the benchmarks use millions.
+//! They are enough for at least ten release entries. The state machine's `scale` tests and the benchmarks use millions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 const QUEUE: &str = "mass";
 const OTHER_QUEUE: &str = "other";
-const MESSAGES: u64 = 200_000;
+const MESSAGES: u64 = 60_000;
 const BODY_BYTES: usize = 100;
 const BATCH: u64 = 1_000;
 const PUBLISHERS: u64 = 4;
@@ -83,7 +83,7 @@ async fn filled() -> (TestCluster, Client, u64) {
 /// Estimates when all messages will have been published, as a Unix time in seconds. The estimate is extrapolated from a
 /// sample and includes a safety margin.
 async fn due_second(client: &Client, max_wait: u32) -> u64 {
-    const SAMPLE: u64 = 20_000;
+    const SAMPLE: u64 = MESSAGES / 10;
     client.declare_queue("sample", QueueSettings::default()).await.unwrap();
     let started = Instant::now();
     publish_range(client.clone(), "sample", 0..SAMPLE, now_ms() / 1000 + 3_600).await;

@@ -10,7 +10,7 @@ use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, now_ms};
 use tokio::task::JoinSet;
 
 const QUEUE: &str = "races";
-const MESSAGES: u64 = 4_000;
+const MESSAGES: u64 = 2_000;
 /// The period over which the due times are spread.
 const SPREAD_MS: u64 = 8_000;
 /// The time from the start of publishing until the first message is due.

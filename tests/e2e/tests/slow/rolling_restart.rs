@@ -14,9 +14,9 @@ const STOP_TIMEOUT: (&str, &str) = ("DWELL_SHUTDOWN_TIMEOUT_MS", "600000");
 async fn a_rolling_restart_under_load_loses_nothing_and_transfers_leadership() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
-    let load = Load { messages: 12_000, rate: 1_000, delay_ms_max: 0, ..Load::default() };
+    let load = Load { messages: u64::MAX, rate: 300, delay_ms_max: 0, ..Load::default() };
     let load = load.start_with(&client, &[&client; 4], &[&client; 2]).await.unwrap();
-    load.wait_for_confirms(1_000).await;
+    load.wait_for_confirms(300).await;
 
     // Restart the current leader first whenever possible, to force several leadership transfers.
     let mut waiting: Vec<u64> = (1..=3).collect();
@@ -38,6 +38,8 @@ async fn a_rolling_restart_under_load_loses_nothing_and_transfers_leadership() {
     }
     assert!(led >= 2, "leadership was transferred only {led} times");
 
+    load.wait_for_confirms(300).await;
+    load.stop_publishing();
     load.finish().await.unwrap();
     let digest = client.digest().await.unwrap();
     assert!(digest.is_equal(), "{digest:?}");

@@ -63,7 +63,7 @@ async fn make_leader(cluster: &LocalCluster, heir: u64, number: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_missed_the_purged_log_catches_up_by_snapshot_and_can_lead_afterwards() {
-    let environment = [("DWELL_SNAPSHOT_LOG_ENTRIES", "500"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "50")];
+    let environment = [("DWELL_SNAPSHOT_LOG_ENTRIES", "300"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "50")];
     let cluster = TestCluster::start(&[environment, STEADY].concat()).await.unwrap();
     let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();

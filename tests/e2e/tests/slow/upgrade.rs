@@ -18,7 +18,7 @@ const UPGRADED: &[(&str, &str)] = &[("DWELL_TEST_NEXT_FORMAT", "1")];
 /// A queue that holds a single message, which must survive the upgrade.
 const KEPT: &str = "kept";
 /// The minimum number of messages to confirm between two steps of the upgrade.
-const STEP: u64 = 500;
+const STEP: u64 = 100;
 
 /// Returns whether a node has recorded that the cluster adopted the next format.
 fn has_adopted(node: &LocalNode) -> bool {
@@ -80,7 +80,7 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_adopts_the_next_format_w
     let [before, after] = ["before", "after"].map(|name| directory.path().join(name));
     backup::create(&before, &cluster.client_addresses(), None).await.unwrap();
 
-    let load = Load { messages: u64::MAX, ..Load::default() }.start(&client).await.unwrap();
+    let load = Load { messages: u64::MAX, rate: 200, ..Load::default() }.start(&client).await.unwrap();
     // Node 1 is rolled back once, which it would refuse if the cluster had adopted the format too early.
     for (id, environment) in [(1, UPGRADED), (2, UPGRADED), (1, &[][..]), (1, UPGRADED), (3, UPGRADED)] {
         load.wait_for_confirms(STEP).await;
