@@ -42,10 +42,11 @@ CLIPPY = $(CARGO) clippy --workspace --all-targets --all-features
 # The nextest filter for the tests that `test` and `test-clients` leave out. The CLI is tested again with its features.
 DEFAULT_MEMBERS = $(shell cargo tree --depth 0 --prefix none | awk 'NF { printf "package(=%s) |\n", $$1 }') none()
 REMAINING = test(slow::) | package(=dwell-cli) | not ($(DEFAULT_MEMBERS) | package(=dwell-conformance))
+SELECTED = ($(REMAINING)) - test(::deep::)
 UNAVAILABLE = $(if $(shell [ -w /dev/loop-control ] && echo yes),none(),test(slow::disks::) | test(harness::disk::tests::))
 
 test-cluster: setup setup-bullmq setup-faults setup-nextest setup-postgres setup-s3 ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
-	$(CARGO) nextest run $(EVERYTHING) --run-ignored all --filterset '($(REMAINING)) - ($(UNAVAILABLE))' $(ARGS)
+	$(CARGO) nextest run $(EVERYTHING) --run-ignored all --filterset '($(SELECTED)) - ($(UNAVAILABLE))' $(ARGS)
 
 CLIENT_TOOLS = sdks sdk-go sdk-typescript console chromium http-test java chart alerts
 # The longest come first.

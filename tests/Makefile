@@ -27,8 +27,9 @@ packages: setup-dist-test ## install the packages in a clean Debian system witho
 cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz fire, for the tests of cron dialects
 	cron-dialects/record
 
-deep: ## run what CI leaves out: fresh property cases and seeds, the fault harness, fuzzing, instruction counts
+deep: ## run what CI leaves out: fresh property cases and seeds, load tests, the fault harness, fuzzing, instruction counts
 	$(MAKE) -C $(ROOT) test PROPTEST_RNG_SEED=$$(date +%s)
+	$(MAKE) -C $(ROOT) test-cluster SELECTED='test(::deep::)'
 	$(MAKE) simulation SEEDS=150 FRESH=1
 	$(MAKE) -C $(ROOT)/jepsen short
 	$(MAKE) fuzz

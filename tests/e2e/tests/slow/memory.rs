@@ -2,6 +2,7 @@
 
 mod limited_cluster;
 mod publishers;
+mod deep;
 
 use std::time::{Duration, Instant};
 
@@ -26,9 +27,6 @@ use crate::amqp::raw_client::{RawAmqpClient, SHUT, method};
 const MIB: usize = 1 << 20;
 const LIMIT_BYTES: u64 = 512 << 20;
 const PREFETCH: u16 = 100;
-/// The environment variable that sets the number of messages for each of the 500 consumers. A value of 100 fills every
-/// prefetch window, and makes the test transfer 50 GiB for each `Method`.
-const MESSAGES_VARIABLE: &str = "DWELL_TEST_MESSAGES_PER_CONSUMER";
 
 #[derive(Debug, Clone, Copy)]
 enum Method {
@@ -193,24 +191,6 @@ impl Fixture {
             until("all delivery memory is released", is_zero).await;
         }
     }
-}
-
-async fn five_hundred_consumers(method: Method) {
-    let messages = std::env::var(MESSAGES_VARIABLE).map_or(2, |count| count.parse().unwrap());
-    let fixture = Fixture::start(500, &vec![MIB; messages]).await;
-    fixture.drain(&[method]).await;
-    let peaks = fixture.limited.assert_within_limit();
-    assert!(peaks.iter().all(|peak| peak << 20 < LIMIT_BYTES / 4 * 3), "memory reached the watermark: {peaks:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_hundred_grpc_consumers_stay_within_the_limit() {
-    five_hundred_consumers(Method::Grpc).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_hundred_amqp_consumers_stay_within_the_limit() {
-    five_hundred_consumers(Method::Amqp).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,44 +32,52 @@ async fn publish_amqp(client: &mut RawAmqpClient, bytes: usize, sent: usize) {
     }
 }
 
+/// The node that the publishers connect to.
+pub(super) enum Role {
+    Leader,
+    Follower,
+}
+
 /// Opens many connections and publishes 1 MiB on each, leaving them all open.
-async fn many_publishers(method: Method) {
-    for role in 0..2 {
-        let fixture = Fixture::start(1, &[]).await;
-        let (node, body) = (fixture.leader_and_follower()[role], Bytes::from(vec![7; MIB]));
-        let links: Vec<_> =
-            futures::stream::iter(0..PUBLISHERS).map(|_| method.connect(node)).buffered(16).collect().await;
-        let publishing = join_all(links.iter().map(async |link| match link {
-            Link::Grpc(client) => {
-                let publisher = client.publisher(PublisherOptions::default());
-                publisher.publish_one(PublishMessage::new("q0", body.clone())).await.unwrap();
-                Some(publisher)
-            }
-            Link::Amqp(connection) => {
-                let channel = connection.create_channel().await.unwrap();
-                channel.confirm_select(Default::default()).await.unwrap();
-                let sent = channel.basic_publish("".into(), "q0".into(), Default::default(), &body, Default::default());
-                assert!(sent.await.unwrap().await.unwrap().is_ack());
-                None
-            }
-        }));
-        let mut publishing = std::pin::pin!(publishing);
-        while tokio::time::timeout(Duration::from_millis(100), &mut publishing).await.is_err() {
-            fixture.limited.assert_within_limit();
+pub(super) async fn many_publishers(method: Method, role: Role) {
+    let fixture = Fixture::start(1, &[]).await;
+    let [leader, follower] = fixture.leader_and_follower();
+    let node = match role {
+        Role::Leader => leader,
+        Role::Follower => follower,
+    };
+    let body = Bytes::from(vec![7; MIB]);
+    let links: Vec<_> = futures::stream::iter(0..PUBLISHERS).map(|_| method.connect(node)).buffered(16).collect().await;
+    let publishing = join_all(links.iter().map(async |link| match link {
+        Link::Grpc(client) => {
+            let publisher = client.publisher(PublisherOptions::default());
+            publisher.publish_one(PublishMessage::new("q0", body.clone())).await.unwrap();
+            Some(publisher)
         }
-        assert_eq!(fixture.client.queue_counts("q0").await.unwrap().ready, PUBLISHERS as u64);
-        eprintln!("{method:?} at node {}: peaks {:?} MiB", node.id(), fixture.limited.assert_within_limit());
+        Link::Amqp(connection) => {
+            let channel = connection.create_channel().await.unwrap();
+            channel.confirm_select(Default::default()).await.unwrap();
+            let sent = channel.basic_publish("".into(), "q0".into(), Default::default(), &body, Default::default());
+            assert!(sent.await.unwrap().await.unwrap().is_ack());
+            None
+        }
+    }));
+    let mut publishing = std::pin::pin!(publishing);
+    while tokio::time::timeout(Duration::from_millis(100), &mut publishing).await.is_err() {
+        fixture.limited.assert_within_limit();
     }
+    assert_eq!(fixture.client.queue_counts("q0").await.unwrap().ready, PUBLISHERS as u64);
+    eprintln!("{method:?} at node {}: peaks {:?} MiB", node.id(), fixture.limited.assert_within_limit());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_grpc_publishers_stay_within_the_limit() {
-    many_publishers(Method::Grpc).await;
+async fn many_grpc_publishers_stay_within_the_limit_of_a_follower() {
+    many_publishers(Method::Grpc, Role::Follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_amqp_publishers_stay_within_the_limit() {
-    many_publishers(Method::Amqp).await;
+async fn many_amqp_publishers_stay_within_the_limit_of_a_leader() {
+    many_publishers(Method::Amqp, Role::Leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
