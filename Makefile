@@ -22,7 +22,7 @@ PROGRESS_BAR = CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=80
 # A fixed seed makes the result depend on the source alone. `cargo test` tries new cases each time.
 test test-cluster: export PROPTEST_RNG_SEED ?= 1
 
-# .config/nextest.toml explains the number of threads.
+# Tests that start servers often wait, so there is one more thread than a small machine has cores.
 test: setup ## run the unit, model, transcript and API tests, and the main end-to-end tests; needs only Rust
 	$(CARGO) test --quiet --no-fail-fast $(KEPT_FEATURES) -- --test-threads=3 --skip slow::
 
