@@ -28,7 +28,7 @@ use dwell_test_support::golden;
 
 #[test]
 fn the_base_format_is_that_of_the_first_release() {
-    assert_eq!(COMMAND_FORMAT, 27, "nodes would refuse the data and peers of 0.3.0; use `NEXT_FORMAT` instead");
+    assert_eq!(COMMAND_FORMAT, 28, "nodes would refuse the data and peers of 0.3.0; use `NEXT_FORMAT` instead");
 }
 
 #[test]

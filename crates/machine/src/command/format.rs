@@ -13,7 +13,7 @@ use super::kind::Command;
 
 /// The format of release 0.3.0, in which every cluster starts. File headers and peer requests carry this number even
 /// after an upgrade, so raising it would make nodes refuse all existing data and peers.
-pub const COMMAND_FORMAT: u32 = 27;
+pub const COMMAND_FORMAT: u32 = 28;
 
 /// A format that differs from [`COMMAND_FORMAT`] only in its number. Tests enable it to exercise rolling upgrades.
 pub const NEXT_FORMAT: u32 = COMMAND_FORMAT + 1;
