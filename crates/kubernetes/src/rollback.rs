@@ -33,9 +33,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the data volume was rolled back: it has generation {found}, but this pod has reached generation {recorded}. \
-     Delete its claim and this pod, which then rejoins. If no volume has newer data, accept the loss with `kubectl \
-     patch configmap {config_map} --type merge --patch '{{\"data\":{{\"{key}\":null}}}}'`. See \
-     docs/operations/recovery.md"
+     If the other pods serve every namespace, delete this pod and its claim, and it rejoins. Otherwise, keep the \
+     claim, which may hold the only copy. If no volume has newer data, accept the loss with `kubectl patch configmap \
+     {config_map} --type merge --patch '{{\"data\":{{\"{key}\":null}}}}'`. See docs/operations/recovery.md"
 )]
 struct RolledBack {
     found: u64,
