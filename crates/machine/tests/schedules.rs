@@ -132,6 +132,14 @@ fn a_failed_firing_follows_the_misfire_policy() {
 }
 
 #[test]
+fn correcting_the_target_keeps_all_waiting_firings() {
+    let mut node = Node::new(&to_small(1000, 0));
+    assert_eq!(node.advance(3000), [Unroutable]);
+    node.apply(declare(&every(1000)));
+    assert_eq!(node.advance(1), [Stored, Stored, Stored]);
+}
+
+#[test]
 fn a_failed_firing_survives_a_bounded_number_of_redefinitions() {
     let mut node = Node::new(&to_small(1000, 0));
     for misfires_max in 1..30 {

@@ -197,6 +197,12 @@ impl ScheduleDefinition {
             && self.recurrence.is_equivalent(&before.recurrence)
     }
 
+    /// Returns whether two definitions have the same recurrence, start and end.
+    pub(crate) fn has_same_due_times(&self, other: &ScheduleDefinition) -> bool {
+        (self.start_at_ms, self.end_at_ms) == (other.start_at_ms, other.end_at_ms)
+            && self.recurrence.is_equivalent(&other.recurrence)
+    }
+
     /// Estimates the definition's memory use in bytes, excluding the fixed overhead.
     pub fn memory_bytes(&self) -> usize {
         let dates = match &self.recurrence.pattern {

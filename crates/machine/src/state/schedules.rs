@@ -186,12 +186,17 @@ impl<S: Store> ScheduleHandler<'_, S> {
     pub fn put(&mut self, id: u64, command: DeclareSchedule) {
         let DeclareSchedule { schedule: name, definition, owner, .. } = command;
         let now_ms = self.clock.now_ms();
+        let mut after_ms = now_ms;
         let row = match self.schedules.unlink(self.quotas, id) {
             Some(mut before) => {
                 // If the clock was set back, recompute the next due time first. Otherwise, `hold` would save an
                 // outdated due time.
                 before.apply_rewind(self.clock);
                 before.hold(now_ms);
+                // Correcting the target of a failing schedule must not drop the due times behind the held one.
+                if before.row.next_due_ms != 0 && definition.has_same_due_times(&before.row.definition) {
+                    after_ms = now_ms.min(before.row.next_due_ms);
+                }
                 if !definition.continues_count_of(&before.row.definition) {
                     before.row.counted = 0;
                 }
@@ -206,7 +211,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
             None => ScheduleRecord { name, definition, owner, created_at_ms: now_ms, ..ScheduleRecord::default() },
         };
         self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones)));
-        self.plan(id, now_ms);
+        self.plan(id, after_ms);
     }
 
     /// Transfers a schedule to another user.

@@ -20,10 +20,15 @@ impl Reference {
             if !declare.replace {
                 return Err(Refusal::ScheduleDiffers { schedule: name });
             }
-            let next_due_ms = if schedule.paused { None } else { next_due_ms };
+            let mut next_due_ms = if schedule.paused { None } else { next_due_ms };
+            let mut retry_at_ms = None;
             let mut before = schedule.clone();
             if let Some(due_ms) = before.next_due_ms.filter(|due_ms| *due_ms <= self.now_ms) {
                 before.held.push((due_ms, due_ms));
+                let times = |it: &ScheduleDefinition| (it.recurrence.clone(), it.start_at_ms, it.end_at_ms);
+                if times(&definition) == times(&before.definition) {
+                    (next_due_ms, retry_at_ms) = (next_after(&definition, due_ms), Some(self.now_ms + 1));
+                }
             }
             // A timer must be set in the future, so overdue firings run 1 ms from now.
             before.held.iter_mut().for_each(|(due_ms, at_ms)| *at_ms = (*due_ms).max(self.now_ms + 1));
@@ -35,15 +40,8 @@ impl Reference {
             if !old.skip_overlapping {
                 before.last_run.clear();
             }
-            *schedule = Schedule {
-                definition,
-                next_due_ms,
-                finished_at_ms,
-                misfires: 0,
-                failures: 0,
-                retry_at_ms: None,
-                ..before
-            };
+            *schedule =
+                Schedule { definition, next_due_ms, finished_at_ms, misfires: 0, failures: 0, retry_at_ms, ..before };
             schedule.stop_at_limit();
             return Ok(Reply::ScheduleDeclared { created: false });
         }
