@@ -393,9 +393,18 @@ fn a_declaration_can_pause_a_schedule_but_never_resumes_it() {
 }
 
 #[test]
+fn a_finished_schedule_is_not_counted_as_forbidden() {
+    let mut node = Node::new(&limited(1));
+    node.advance(1000);
+    node.control(ScheduleControl::Forbid);
+    assert_eq!((node.view().paused, node.machine.schedules_forbidden()), (true, 0));
+}
+
+#[test]
 fn a_forbidden_schedule_is_counted_until_a_user_pauses_or_resumes_it() {
     let mut node = Node::new(&every(1000));
-    for control in [ScheduleControl::Pause, ScheduleControl::Resume] {
+    for control in [ScheduleControl::Resume, ScheduleControl::Pause] {
+        node.control(ScheduleControl::Forbid);
         node.control(ScheduleControl::Forbid);
         node.apply(declare(&every(2000)));
         assert_eq!((node.view().paused, node.machine.schedules_forbidden()), (true, 1));

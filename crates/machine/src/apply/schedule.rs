@@ -70,6 +70,7 @@ pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> Ap
             return Ok(Reply::Triggered { firing });
         }
         ScheduleControl::Resume if !step.schedules[id].row().paused => {}
+        ScheduleControl::Forbid if step.schedules[id].row().paused => {}
         control => pause_or_resume(step, id, control),
     }
     Ok(Reply::Done)
@@ -77,7 +78,9 @@ pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> Ap
 
 fn pause_or_resume(step: &mut Step<'_, impl Store>, id: u64, control: ScheduleControl) {
     let now_ms = step.clock.now_ms();
+    // A finished schedule misses no firing, so it needs no alert.
+    let is_forbidden = control == ScheduleControl::Forbid && !step.schedules[id].is_finished();
     step.schedules.modify(id).set_paused(control != ScheduleControl::Resume);
-    step.schedules.set_forbidden(id, control == ScheduleControl::Forbid);
+    step.schedules.set_forbidden(id, is_forbidden);
     step.schedule_handler().plan(id, now_ms);
 }
