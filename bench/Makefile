@@ -4,6 +4,9 @@ BENCH = $(TARGET)/release/dwell-bench --dwell $(RELEASE_SERVER)
 # Partitions and CPU quotas need root. The results are handed back to the user.
 RESTORE_OWNER = $(if $(SUDO),[ ! -d $(ROOT)/target/bench ] || $(SUDO) chown --recursive "$$(id -u):$$(id -g)" $(ROOT)/target/bench)
 COMPARED := --workloads a,b
+LATENESS_OUTPUT := $(ROOT)/target/bench/lateness
+LATENESS = $(BENCH) run --workloads d --seconds 4 --rounds $(or $(ROUNDS),3) --output $(LATENESS_OUTPUT) \
+	--nats $(TOOLS_DIR)/bin/nats-server --rabbitmq $(TOOLS_DIR)/rabbitmq-recent/lib/rabbitmq/sbin
 
 ## ARGS go to dwell-bench, which runs in the repository's root. DWELL names another server binary. Results are in target/bench.
 
@@ -16,6 +19,15 @@ quick: build ## measure throughput, latency, delays and failover on three nodes 
 peers: build setup-bench-peers ## compare with RabbitMQ and NATS (hours): ROUNDS (5)
 	cd $(ROOT) && $(SUDO) $(BENCH) run --systems dwell,rabbitmq,nats --rounds $(or $(ROUNDS),5) $(ARGS)
 	$(RESTORE_OWNER)
+
+# RabbitMQ expires messages only at the head of a queue, so it runs only with equal delays. By default, it dead-letters
+# only 32 messages at a time, which would limit its rate.
+lateness: export RABBITMQ_SERVER_START_ARGS := -rabbit dead_letter_worker_consumer_prefetch 1000
+lateness: build setup-bench-lateness ## compare delayed delivery with RabbitMQ and NATS, and plot it (15 minutes): ROUNDS (3)
+	rm -f $(LATENESS_OUTPUT)/results.jsonl
+	PATH="$(TOOLS_DIR)/rabbitmq-recent/bin:$$PATH" $(LATENESS) --systems dwell,rabbitmq,nats --only "10 s delays"
+	$(LATENESS) --systems dwell,nats --only "5-15 s delays" "shuffled, 100 B" --burst 100k --burst-publish-rate 3000
+	$(TOOLS_DIR)/bench/bin/python plot_lateness.py $(LATENESS_OUTPUT)/results.jsonl $(ROOT)/docs/images/lateness.svg
 
 clients: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
 clients: release-server setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5)
