@@ -32,7 +32,8 @@ const messages = Number(args.messages);
 async function dwell(name, acknowledged, data, options) {
   const [producer, consumer] = [connect({ servers: args.dwell }), connect({ servers: args.dwell })];
   const queue = await producer.queue(name).declare();
-  const worker = consumer.queue(name).work((message) => message.data, { concurrency: IN_FLIGHT, prefetch: IN_FLIGHT });
+  const read = (message) => (data === BYTES ? message.body : message.data);
+  const worker = consumer.queue(name).work(read, { concurrency: IN_FLIGHT, prefetch: IN_FLIGHT });
   worker.on("completed", acknowledged);
   while ((await queue.describe()).consumers === 0);
   return {
