@@ -180,8 +180,8 @@ pub const SCHEDULE_JITTER_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 pub const MISFIRE_AFTER_MS_DEFAULT: u64 = 60_000;
 /// Maximum number of firings in a schedule's history.
 pub const FIRINGS_MAX: usize = 20;
-/// Maximum number of pending firings that a schedule keeps when its definition is replaced. If there are more, the
-/// oldest ones fire immediately.
+/// Maximum number of due firings that a schedule keeps when its due times are replaced. They are held in memory. Any
+/// others are reported as skipped.
 pub const FIRINGS_HELD_MAX: usize = 20;
 /// Delay before the first retry of a failed firing. It is below the shortest interval, so that a schedule can catch up
 /// through a queue that holds only one message.

@@ -140,16 +140,35 @@ fn correcting_the_target_keeps_all_waiting_firings() {
 }
 
 #[test]
-fn a_failed_firing_survives_a_bounded_number_of_redefinitions() {
+fn changing_the_due_times_keeps_waiting_firings_or_reports_them_as_skipped() {
+    for (blocked, blocked_ms, held_s, skipped) in [
+        (to_small(1000, 1), 3000, vec![1, 2, 3], 0),
+        (to_small(50_000, 1), 5_000_000, vec![50, 4950, 5000], 1),
+        (to_small(1000, 1), 30_000, (1..=limits::FIRINGS_HELD_MAX as u64).collect(), 1),
+        (ScheduleDefinition { firings_max: 2, ..to_small(1000, 1) }, 3000, vec![1, 2], 1),
+    ] {
+        let mut node = Node::new(&blocked);
+        assert_eq!(node.advance(blocked_ms), [Unroutable]);
+        node.apply(declare(&ScheduleDefinition { misfires_max: 1, ..every(86_400_000) }));
+        let held_ms: Vec<u64> = held_s.into_iter().map(|due_s: u64| START_MS + due_s * 1000).collect();
+        assert_eq!(node.view().held_due_ms, held_ms);
+        assert_eq!(node.advance(1), vec![Stored; held_ms.len()]);
+        assert_eq!(node.view().skipped, skipped);
+    }
+}
+
+#[test]
+fn waiting_firings_survive_any_number_of_redefinitions() {
     let mut node = Node::new(&to_small(1000, 0));
     for misfires_max in 1..30 {
         node.advance(1000);
         node.apply(declare(&to_small(1000, misfires_max)));
     }
     node.advance(1);
+    assert_eq!(node.view().held_due_ms.len(), limits::FIRINGS_HELD_MAX);
     node.apply(declare(&every(1000)));
     node.advance(1);
-    assert_eq!(node.view().fired, limits::FIRINGS_HELD_MAX as u64);
+    assert_eq!(node.view().fired, 29);
 }
 
 #[test]
@@ -350,7 +369,7 @@ fn a_carried_over_firing_does_not_revive_a_past_date_after_the_clock_is_set_back
     node.apply(Command::SetClusterTime(SetClusterTime { at_ms, expected_now_ms, expected_epoch: 0 }));
     node.now_ms = at_ms;
     assert_eq!(node.view().next_due_ms, 0);
-    assert_eq!(node.advance(1), [Stored]);
+    assert_eq!(node.advance(1), [Stored, Stored]);
     assert_eq!(node.view().next_due_ms, 0);
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod firing;
 use super::error::ApplyResult;
 use super::step::Step;
 use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, ScheduleControl};
+use crate::record::FiringRecord;
 use crate::recurrence::parse_timetable;
 use crate::reply::{Refusal, Reply};
 use crate::state::{Counter, Resource};
@@ -46,7 +47,12 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
     step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, command.definition.memory_bytes())?;
     let id = existing.unwrap_or_else(|| step.meta.next(Counter::Schedule));
     let paused = command.paused;
-    step.schedule_handler().put(id, command);
+    let skipped_ms = step.schedule_handler().put(id, command);
+    if let Some(due_ms) = skipped_ms {
+        let fired_ms = step.clock.now_ms();
+        firing::report(step, id, FiringRecord { due_ms, fired_ms, skipped: true, ..FiringRecord::default() });
+        step.schedules[id].write(step.store);
+    }
     if paused {
         pause_or_resume(step, id, ScheduleControl::Pause);
     }

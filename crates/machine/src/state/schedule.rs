@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::clock::Clock;
+use crate::command::ScheduleDefinition;
 use crate::limits::{
     FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS, TARGETS_MAX,
 };
@@ -116,19 +117,41 @@ impl Schedule {
         self.row.held.iter().map(|held| held.at_ms).chain(next_ms).min()
     }
 
-    /// Saves a firing that is due but has not run yet, so that the firing is not lost when the schedule is redefined.
-    /// If the number of saved firings exceeds the limit, the oldest one runs immediately.
-    pub(super) fn hold(&mut self, now_ms: u64) {
-        let due_ms = self.row.next_due_ms;
-        if due_ms == 0 || due_ms > now_ms {
-            return;
+    /// Saves the next firing if it is due, so that it keeps its jitter under a new definition with the same due times.
+    /// Returns the time after which that definition continues, which leaves all other due firings to it.
+    pub(super) fn hold_next(&mut self, now_ms: u64) -> u64 {
+        match self.row.next_due_ms {
+            due_ms if due_ms == 0 || due_ms > now_ms => now_ms,
+            due_ms if self.row.held.len() >= FIRINGS_HELD_MAX => due_ms - 1,
+            due_ms => {
+                let at_ms = self.fires_at(due_ms);
+                self.row.held.push(HeldFiringRecord { due_ms, at_ms });
+                due_ms
+            }
         }
-        let at_ms = self.fires_at(due_ms);
-        self.row.held.push(HeldFiringRecord { due_ms, at_ms });
-        let excess = self.row.held.len().saturating_sub(FIRINGS_HELD_MAX);
-        for held in self.row.held.iter_mut().take(excess) {
-            held.at_ms = held.at_ms.min(now_ms);
+    }
+
+    /// Saves the due firings for `successor`, which has other due times. Skips those that its misfire policy excludes
+    /// or that exceed the limit, and returns the first skipped due time.
+    pub(super) fn hold_all(&mut self, successor: &ScheduleDefinition, now_ms: u64) -> Option<u64> {
+        let held_max = self.firings_left().map_or(FIRINGS_HELD_MAX, |left| FIRINGS_HELD_MAX.min(left as usize));
+        let missed_before_ms = now_ms.saturating_sub(successor.misfire_after_ms);
+        let mut skipped_ms = None;
+        while (1..=now_ms).contains(&self.row.next_due_ms) {
+            let due_ms = self.row.next_due_ms;
+            if self.row.held.len() >= held_max {
+                return skipped_ms.or(Some(due_ms));
+            }
+            let at_ms = self.fires_at(due_ms);
+            if at_ms < missed_before_ms && self.row.held.len() >= successor.misfires_max as usize {
+                skipped_ms = Some(due_ms);
+                self.advance(missed_before_ms - 1);
+            } else {
+                self.row.held.push(HeldFiringRecord { due_ms, at_ms });
+                self.advance(due_ms);
+            }
         }
+        skipped_ms
     }
 
     /// Pauses or resumes the schedule. The caller must then call `ScheduleHandler::plan` to update the next due time.

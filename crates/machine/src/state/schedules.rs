@@ -182,20 +182,21 @@ pub(crate) struct ScheduleHandler<'a, S> {
 }
 
 impl<S: Store> ScheduleHandler<'_, S> {
-    /// Creates a schedule or replaces its definition, and then computes its next due time.
-    pub fn put(&mut self, id: u64, command: DeclareSchedule) {
+    /// Creates a schedule or replaces its definition, and then computes its next due time. Returns the first due time
+    /// that the replacement skips, which the caller must report.
+    pub fn put(&mut self, id: u64, command: DeclareSchedule) -> Option<u64> {
         let DeclareSchedule { schedule: name, definition, owner, .. } = command;
         let now_ms = self.clock.now_ms();
-        let mut after_ms = now_ms;
+        let (mut after_ms, mut skipped_ms) = (now_ms, None);
         let row = match self.schedules.unlink(self.quotas, id) {
             Some(mut before) => {
-                // If the clock was set back, recompute the next due time first. Otherwise, `hold` would save an
-                // outdated due time.
+                // If the clock was set back, recompute the next due time first. Otherwise, an outdated due time would
+                // be held.
                 before.apply_rewind(self.clock);
-                before.hold(now_ms);
-                // Correcting the target of a failing schedule must not drop the due times behind the held one.
-                if before.row.next_due_ms != 0 && definition.has_same_due_times(&before.row.definition) {
-                    after_ms = now_ms.min(before.row.next_due_ms);
+                if definition.has_same_due_times(&before.row.definition) {
+                    after_ms = before.hold_next(now_ms);
+                } else {
+                    skipped_ms = before.hold_all(&definition, now_ms);
                 }
                 if !definition.continues_count_of(&before.row.definition) {
                     before.row.counted = 0;
@@ -212,6 +213,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
         };
         self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones)));
         self.plan(id, after_ms);
+        skipped_ms
     }
 
     /// Transfers a schedule to another user.

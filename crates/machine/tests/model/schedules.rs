@@ -23,11 +23,16 @@ impl Reference {
             let mut next_due_ms = if schedule.paused { None } else { next_due_ms };
             let mut retry_at_ms = None;
             let mut before = schedule.clone();
+            let mut skipped_ms = None;
             if let Some(due_ms) = before.next_due_ms.filter(|due_ms| *due_ms <= self.now_ms) {
-                before.held.push((due_ms, due_ms));
                 let times = |it: &ScheduleDefinition| (it.recurrence.clone(), it.start_at_ms, it.end_at_ms);
-                if times(&definition) == times(&before.definition) {
+                if times(&definition) != times(&before.definition) {
+                    skipped_ms = before.hold_all(&definition, self.now_ms);
+                } else if before.held.len() < FIRINGS_HELD_MAX {
+                    before.held.push((due_ms, due_ms));
                     (next_due_ms, retry_at_ms) = (next_after(&definition, due_ms), Some(self.now_ms + 1));
+                } else {
+                    (next_due_ms, retry_at_ms) = (Some(due_ms), Some(self.now_ms + 1));
                 }
             }
             // A timer must be set in the future, so overdue firings run 1 ms from now.
@@ -43,6 +48,10 @@ impl Reference {
             *schedule =
                 Schedule { definition, next_due_ms, finished_at_ms, misfires: 0, failures: 0, retry_at_ms, ..before };
             schedule.stop_at_limit();
+            if let Some(due_ms) = skipped_ms {
+                let fired_ms = self.now_ms;
+                self.remember(&name, FiringRecord { due_ms, fired_ms, skipped: true, ..Default::default() });
+            }
             return Ok(Reply::ScheduleDeclared { created: false });
         }
         self.last_schedule += 1;
@@ -113,7 +122,7 @@ impl Reference {
         {
             let has_failed = self.pass(&name, self.schedules[&name].held[index].0).is_none();
             let schedule = self.schedules.get_mut(&name).expect("a firing does not delete schedules");
-            if has_failed && schedule.held.len() <= FIRINGS_HELD_MAX {
+            if has_failed {
                 return schedule.retry_later(now_ms);
             }
             schedule.held.remove(index);
@@ -243,6 +252,28 @@ impl Schedule {
         let may_be_partial = self.definition.message.independent && firing.problem() == FiringProblem::QueueFull;
         let has_failed = matches!(firing.outcome(), FiringOutcome::Rejected | FiringOutcome::Unroutable);
         has_failed && firing.due_ms != 0 && !may_be_partial
+    }
+
+    /// Holds the due firings that `successor` takes over, and returns the first due time that it does not.
+    fn hold_all(&mut self, successor: &ScheduleDefinition, now_ms: u64) -> Option<u64> {
+        let mut skipped_ms = None;
+        while let Some(due_ms) = self.next_due_ms.filter(|due_ms| *due_ms <= now_ms) {
+            let is_missed = now_ms - due_ms > successor.misfire_after_ms;
+            let (is_held, after_ms) = if self.held.len() >= FIRINGS_HELD_MAX.min(self.firings_left()) {
+                (false, now_ms)
+            } else if is_missed && self.held.len() >= successor.misfires_max as usize {
+                (false, now_ms - successor.misfire_after_ms - 1)
+            } else {
+                (true, due_ms)
+            };
+            if is_held {
+                self.held.push((due_ms, due_ms));
+            } else {
+                skipped_ms = skipped_ms.or(Some(due_ms));
+            }
+            self.next_due_ms = next_after(&self.definition, after_ms);
+        }
+        skipped_ms
     }
 
     fn retry_later(&mut self, now_ms: u64) {

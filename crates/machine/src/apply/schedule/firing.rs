@@ -17,7 +17,7 @@ use crate::apply::publish::accept::Limits;
 use crate::apply::step::Step;
 use crate::apply::storage_limits;
 use crate::command::PublishMessage;
-use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_HELD_MAX, FIRINGS_STEP_MAX};
+use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_STEP_MAX};
 use crate::record::{FiringProblem, FiringRecord, ScheduleRecord};
 use crate::reply::{Effect, PublishResult, Refusal, Reply};
 use crate::store::{Store, StoreResult};
@@ -85,9 +85,7 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     schedule.prune_history(now_ms);
     while let Some(index) = step.schedules[id].due_held(now_ms) {
         let held = step.schedules[id].row().held[index].clone();
-        // Without the limit, redefining a failing schedule again and again would grow its record without bound.
-        let may_wait = step.schedules[id].row().held.len() <= FIRINGS_HELD_MAX;
-        if attempt(step, id, held.due_ms, now_ms - held.at_ms)? == Attempt::Failed && may_wait {
+        if attempt(step, id, held.due_ms, now_ms - held.at_ms)? == Attempt::Failed {
             step.schedule_handler().retry_later(id);
             return Ok(());
         }
@@ -179,7 +177,8 @@ pub fn fire(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResul
     Ok(firing)
 }
 
-fn report(step: &mut Step<'_, impl Store>, id: u64, firing: FiringRecord) {
+/// Adds a firing to the metrics and to the schedule's history. The caller must write the schedule to the store.
+pub(super) fn report(step: &mut Step<'_, impl Store>, id: u64, firing: FiringRecord) {
     step.emit(Effect::Fired { outcome: firing.outcome() });
     step.schedules.modify(id).record_firing(firing);
 }
