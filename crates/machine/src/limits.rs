@@ -186,8 +186,11 @@ pub const FIRINGS_HELD_MAX: usize = 20;
 /// Delay before the first retry of a failed firing. It is below the shortest interval, so that a schedule can catch up
 /// through a queue that holds only one message.
 pub const FIRING_RETRY_MS_MIN: u64 = 50;
-/// Maximum delay between the retries of a failed firing.
+/// Maximum delay between the retries of a failed firing, unless [`FIRING_RETRY_MS_PER_SCHEDULE`] allows more.
 pub const FIRING_RETRY_MS_MAX: u64 = 30_000;
+/// Maximum delay between the retries of a failed firing, per schedule in the namespace. Each retry rewrites a record,
+/// so this limits a lasting failure to 200 retries per second, besides those at regular due times.
+pub const FIRING_RETRY_MS_PER_SCHEDULE: u64 = 5;
 /// Maximum number of schedules that a forecast examines. Schedules beyond this limit are left out of the forecast.
 pub const SCHEDULES_FORECAST_MAX: usize = 1000;
 /// Maximum number of schedule firings that a forecast counts individually. Beyond this limit, the count is

@@ -122,6 +122,23 @@ fn a_failed_firing_backs_off_but_not_beyond_the_next_due_time() {
 }
 
 #[test]
+fn a_failed_firing_backs_off_further_among_many_schedules() {
+    let mut node = Node::new(&to_small(1_000_000, 1));
+    node.advance(1_000_000);
+    for _ in 0..10 {
+        node.advance(30_000);
+    }
+    for number in 1..6200 {
+        let other =
+            DeclareSchedule { schedule: format!("s{number}"), definition: every(86_400_000), ..Default::default() };
+        node.machine.apply(&mut node.store, node.now_ms, vec![Command::DeclareSchedule(Box::new(other))]).unwrap();
+    }
+    assert_eq!(node.advance(30_000), [Unroutable]);
+    assert_eq!(node.advance(30_999), []);
+    assert_eq!(node.advance(1), [Unroutable]);
+}
+
+#[test]
 fn a_failed_firing_follows_the_misfire_policy() {
     for (misfires_max, expected) in [(0, vec![Skipped]), (1, vec![Stored, Skipped]), (2, vec![Stored, Rejected])] {
         let mut node = Node::new(&to_small(100_000, misfires_max));

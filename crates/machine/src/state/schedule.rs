@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 use super::clock::Clock;
 use crate::command::ScheduleDefinition;
 use crate::limits::{
-    FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS, TARGETS_MAX,
+    FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRING_RETRY_MS_PER_SCHEDULE, FIRINGS_HELD_MAX, FIRINGS_MAX,
+    SCHEDULE_KEPT_MS, TARGETS_MAX,
 };
 use crate::record::{FiringProblem, FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
 use crate::recurrence::{TimeZoneDatabase, Timetable, jitter, next_due, parse_timetable};
@@ -77,8 +78,9 @@ impl Schedule {
 
     /// Doubles the backoff, and returns the time of the next retry. That is no later than the next regular firing,
     /// which could otherwise be missed although its target has recovered.
-    pub(super) fn back_off(&mut self, now_ms: u64) -> u64 {
-        self.row.backoff_ms = self.row.backoff_ms.saturating_mul(2).clamp(FIRING_RETRY_MS_MIN, FIRING_RETRY_MS_MAX);
+    pub(super) fn back_off(&mut self, now_ms: u64, schedule_count: u64) -> u64 {
+        let backoff_ms_max = FIRING_RETRY_MS_MAX.max(schedule_count * FIRING_RETRY_MS_PER_SCHEDULE);
+        self.row.backoff_ms = self.row.backoff_ms.saturating_mul(2).clamp(FIRING_RETRY_MS_MIN, backoff_ms_max);
         let regular_ms = self.next_after(now_ms).map_or(u64::MAX, |due_ms| self.fires_at(due_ms));
         now_ms.saturating_add(self.row.backoff_ms).min(regular_ms)
     }

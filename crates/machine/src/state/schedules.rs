@@ -258,7 +258,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
 
     /// Sets a schedule's timer for the retry of a failed firing, which stays due.
     pub fn retry_later(&mut self, id: u64) {
-        let at_ms = self.schedules.modify(id).back_off(self.clock.now_ms());
+        let schedule_count = self.schedules.by_id.len() as u64;
+        let at_ms = self.schedules.modify(id).back_off(self.clock.now_ms(), schedule_count);
         self.set_timer(id, at_ms, false);
     }
 

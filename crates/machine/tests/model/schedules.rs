@@ -276,6 +276,7 @@ impl Schedule {
         skipped_ms
     }
 
+    /// Backs off. The model never has enough schedules to raise the maximum delay.
     fn retry_later(&mut self, now_ms: u64) {
         let backoff_ms = (FIRING_RETRY_MS_MIN << self.failures.min(32)).min(FIRING_RETRY_MS_MAX);
         self.retry_at_ms = next_after(&self.definition, now_ms).into_iter().chain([now_ms + backoff_ms]).min();
