@@ -194,6 +194,22 @@ fn a_consumer_resumes_without_its_leases_after_a_restore() {
 }
 
 #[test]
+fn a_restored_queue_is_unused_until_a_consumer_attaches_again() {
+    let (queue, consumer_id) = (QUEUE.into(), "worker".into());
+    let attach = Attach { queue, consumer_id, credit: 1, session_timeout_ms: 1000, ..Default::default() };
+    let delete = || Command::DeleteQueue(DeleteQueue { queue: QUEUE.into(), if_unused: true, ..Default::default() });
+    let mut old = Node::lead(MemoryStore::default(), START_MS);
+    old.run(Command::Attach(attach.clone()));
+
+    let mut node = Node::restore(&old.store, START_MS + 1, false);
+    assert_eq!(node.run(delete()), Reply::QueueDeleted { messages: 0 });
+
+    let mut node = Node::restore(&old.store, START_MS + 1, false);
+    node.run(Command::Attach(attach));
+    assert_eq!(node.run(delete()), Reply::Refused(Refusal::QueueInUse { queue: QUEUE.into(), consumers: 1 }));
+}
+
+#[test]
 fn an_unset_token_matches_no_invalidated_lease() {
     let mut node = Node::lead(MemoryStore::default(), START_MS);
     let (sequence, _) = node.publish(None).unwrap();

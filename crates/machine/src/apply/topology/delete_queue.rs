@@ -16,7 +16,7 @@ const SPACE_CHECK_INTERVAL_MS: u64 = 1000;
 /// Deletes a queue if the command's preconditions, such as `if_empty`, are met.
 pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyResult {
     let queue = &step.queues[step.queues.resolve(&command.queue)?];
-    let (id, messages, consumers) = (queue.id, queue.message_count(), queue.roster.subscriber_count());
+    let (id, messages, consumers) = (queue.id, queue.message_count(), queue.roster.reported_count());
     let waiting = messages - queue.leases.count();
     if command.if_empty && messages > 0 {
         return Err(Refusal::QueueNotEmpty { queue: command.queue, messages }.into());
