@@ -59,7 +59,8 @@ pub(super) async fn check(
     acknowledged: Option<LogId>,
 ) -> io::Result<()> {
     let last = raft.data_metrics().borrow_watched().last_log;
-    if last >= acknowledged {
+    // A replica that lost only its state store shows Raft an empty log, but still votes by the stored one.
+    if last >= acknowledged || gate.remembers(acknowledged) {
         return Ok(());
     }
     // The metrics may lag, and the vote and the log must be read together.

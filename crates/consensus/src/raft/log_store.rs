@@ -143,9 +143,8 @@ impl LogStore {
     /// Durably marks the log as lacking acknowledged entries. Does not touch the entries that [`Self::start_empty`]
     /// left on disk.
     pub(crate) async fn mark_recovering(&self) -> io::Result<()> {
-        let is_detached = self.shared.lock().is_detached;
         // A peer's request can outlive the replica, and must not recreate its log.
-        if is_detached || matches!(self.status()?, None | Some(LogStatus::Removed)) {
+        if matches!(self.status()?, None | Some(LogStatus::Removed)) {
             return Ok(());
         }
         let (written, wait) = waiter();
@@ -458,5 +457,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         shared.purged = Some(log_id);
         shared.last = shared.last.filter(|last| last.index > log_id.index);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_storage::log::{Log, LogOptions};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_log_that_appears_empty_is_still_marked_as_recovering() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Log::open(&directory.path().join("log"), LogOptions::default()).unwrap();
+        let store = LogStore::open(log, 1).unwrap();
+        store.mark_complete().await.unwrap();
+        store.start_empty();
+        store.mark_recovering().await.unwrap();
+        assert_eq!(store.status().unwrap(), Some(LogStatus::Recovering));
     }
 }

@@ -19,7 +19,7 @@
 //!    committed and are in the logs of all later leaders.
 //!
 //! A replica that lost only its state store still has its last log ID, and [uses that ID when
-//! voting](RecoveryGate::admits).
+//! voting](RecoveryGate::admits), unless the leader reveals that it acknowledged a later entry.
 //!
 //! Recovery requires that only a minority of the replicas are corrupt at a time. Otherwise, too few replicas can vote,
 //! and the group remains unavailable.

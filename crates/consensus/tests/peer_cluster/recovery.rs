@@ -1,6 +1,7 @@
 //! Tests that a node recovering from corruption stays out of elections until it has caught up.
 
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
+use dwell_consensus::raft::codec::log_id_of;
 use dwell_consensus::raft::log_store::status::LogStatus;
 use dwell_consensus::raft::recovery_gate::RecoveryGate;
 use dwell_consensus::replica::recovery::caught_up;
@@ -17,6 +18,26 @@ use super::cluster::{TestCluster, patient_options, undisturbed_options};
 use super::stores;
 
 const RECOVERING: u64 = 3;
+
+/// Tells the recovering node what it has acknowledged to node 1, and waits for the response.
+async fn send_heartbeat(cluster: &TestCluster, sender_term: u64, acknowledged: LogId) {
+    let mut client = RaftClient::connect(format!("http://{}", cluster.listen_address(RECOVERING))).await.unwrap();
+    let route = Route {
+        group_id: DEFAULT_GROUP,
+        from_node_id: 1,
+        to_node_id: RECOVERING,
+        command_format: dwell_machine::COMMAND_FORMAT,
+        ..Route::default()
+    };
+    let heartbeat = AppendEntries {
+        vote: Some(RaftVote { term: sender_term, node_id: 1, committed: true }),
+        acknowledged: Some(acknowledged),
+        ..AppendEntries::default()
+    };
+    let parts = [Part::Begin(route), Part::Entries(heartbeat), Part::End(AppendEnd {})];
+    let requests = futures::stream::iter(parts.map(|part| AppendRequest { part: Some(part) }));
+    client.append(requests).await.unwrap().into_inner().message().await.unwrap();
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovering_node_neither_votes_nor_campaigns_until_it_has_caught_up() {
@@ -102,28 +123,39 @@ async fn a_follower_begins_recovery_only_if_it_lacks_what_it_acknowledged_to_its
     cluster.start_all().await;
     let last = cluster.raft(1).client_write(stores::queue()).await.unwrap().log_id;
     cluster.wait(RECOVERING, "the entries are applied", |m| m.last_applied >= Some(last)).await;
-    let mut client = RaftClient::connect(format!("http://{}", cluster.listen_address(RECOVERING))).await.unwrap();
-    let route = Route {
-        group_id: DEFAULT_GROUP,
-        from_node_id: 1,
-        to_node_id: RECOVERING,
-        command_format: dwell_machine::COMMAND_FORMAT,
-        ..Route::default()
-    };
     let (term, log) = (last.leader_id.term, &cluster.nodes[&RECOVERING].log);
     // The last case finds the gate closed but the log unmarked, as a concurrent stream would.
     for (sender_term, missing, recovers) in [(term, 0, false), (term - 1, 1, false), (term, 1, true), (term, 1, true)] {
         log.mark_complete().await.unwrap();
-        let heartbeat = AppendEntries {
-            vote: Some(RaftVote { term: sender_term, node_id: 1, committed: true }),
-            acknowledged: Some(LogId { term, node_id: 1, index: last.index + missing }),
-            ..AppendEntries::default()
-        };
-        let parts = [Part::Begin(route), Part::Entries(heartbeat), Part::End(AppendEnd {})];
-        let requests = futures::stream::iter(parts.map(|part| AppendRequest { part: Some(part) }));
-        client.append(requests).await.unwrap().into_inner().message().await.unwrap();
+        send_heartbeat(&cluster, sender_term, LogId { term, node_id: 1, index: last.index + missing }).await;
         assert_eq!(gate.is_recovering(), recovers, "term {sender_term}, {missing} missing");
         let is_marked = log.status().unwrap() == Some(LogStatus::Recovering);
         assert_eq!(is_marked, recovers, "the mark must precede the response");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_without_its_state_store_stops_voting_if_its_log_was_rolled_back() {
+    for has_recovered in [false, true] {
+        let mut cluster = TestCluster::new(3, undisturbed_options());
+        let stored = log_id_of(1, 1, 100);
+        let gate = RecoveryGate::with_acknowledged(Some(stored));
+        cluster.gates.insert(RECOVERING, gate.clone());
+        cluster.start_all().await;
+        let last = cluster.raft(1).client_write(stores::queue()).await.unwrap().log_id;
+        cluster.wait(RECOVERING, "the entries are applied", |m| m.last_applied >= Some(last)).await;
+        let (term, log) = (last.leader_id.term, &cluster.nodes[&RECOVERING].log);
+        log.mark_complete().await.unwrap();
+
+        send_heartbeat(&cluster, term, LogId { term: 1, node_id: 1, index: stored.index }).await;
+        assert!(gate.admits(Some(stored)), "the stored log has every acknowledged entry");
+        assert_eq!(log.status().unwrap(), Some(LogStatus::Complete));
+
+        if has_recovered {
+            gate.end(&cluster.raft(RECOVERING));
+        }
+        send_heartbeat(&cluster, term, LogId { term, node_id: 1, index: stored.index + 1 }).await;
+        assert!(!gate.admits(Some(stored)), "the candidate lacks an acknowledged entry");
+        assert_eq!(log.status().unwrap(), Some(LogStatus::Recovering));
     }
 }
