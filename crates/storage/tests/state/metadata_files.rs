@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dwell_storage::corruption::CorruptPart;
 use dwell_storage::data_directory::enrolment::{Enrolment, Phase};
-use dwell_storage::data_directory::{DataDirectory, ErasureRecord};
+use dwell_storage::data_directory::{DataDirectory, ErasureRecord, Generation};
 use dwell_test_support::{golden, stores};
 
 /// The previous release reads these files after a rollback, so the written bytes must not change either.
@@ -26,6 +26,7 @@ fn the_metadata_files_match_the_recorded_file() {
     directory.write_last_erasure(erasure).unwrap();
     directory.log_signal().report(CorruptPart::Log, "a record");
     enrolment.write(root.path()).unwrap();
+    Generation::open(root.path(), 9).unwrap().advance().unwrap();
 
     let written: String = stores::file_contents(root.path())
         .iter()
@@ -40,4 +41,6 @@ fn the_metadata_files_match_the_recorded_file() {
     assert_eq!(directory.last_erasure().unwrap(), Some(erasure));
     assert_eq!(directory.corruption().unwrap().unwrap().reason, "a record");
     assert_eq!(Enrolment::read(root.path()).unwrap(), Some(enrolment));
+    let generation = Generation::open(root.path(), 10).unwrap();
+    assert_eq!((generation.id(), generation.initial()), (9, 1));
 }
