@@ -25,13 +25,18 @@ fn has_adopted(node: &LocalNode) -> bool {
     node.data_directory().join("FORMAT").exists()
 }
 
-/// Checks that a stopped node refuses to start with data of format `found`, and changes no file.
-async fn check_refusal(node: &LocalNode, found: u32) {
-    let before = file_contents(&node.data_directory());
+/// Checks that a stopped node refuses to start with data of format `found`.
+async fn check_exit(node: &LocalNode, found: u32) {
     node.start().unwrap();
     until("the node exits", async || !node.is_running()).await;
     let (log, refusal) = (node.log_tail(), UnsupportedFormat { found, supported: COMMAND_FORMAT });
     assert!(log.contains(&refusal.to_string()), "{log}");
+}
+
+/// Like [`check_exit`], but also checks that the node changes no file.
+async fn check_refusal(node: &LocalNode, found: u32) {
+    let before = file_contents(&node.data_directory());
+    check_exit(node, found).await;
     assert!(file_contents(&node.data_directory()) == before, "the data directory was modified");
 }
 
@@ -101,6 +106,11 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_adopts_the_next_format_w
 
     let node = cluster.node(1).unwrap();
     node.stop().await.unwrap();
+    // A crash just after the adoption leaves no `FORMAT` file.
+    let (format, hidden) = (node.data_directory().join("FORMAT"), node.data_directory().with_extension("format"));
+    std::fs::rename(&format, &hidden).unwrap();
+    check_exit(node, NEXT_FORMAT).await;
+    std::fs::rename(hidden, format).unwrap();
     check_refusal(node, NEXT_FORMAT).await;
     node.start_with(UPGRADED).unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
