@@ -11,6 +11,10 @@
 //!
 //! A copy goes unnoticed if the record has no later generation. If the record is unreachable, the node runs until the
 //! comparison succeeds. The generation does not advance before then, so an old copy cannot catch up with the record.
+//!
+//! Withholding the vote meanwhile is no remedy. Such a copy looks exactly like an intact volume after a crash, and only
+//! an absent peer may know better. Every restarted node would have to wait for a leader or for all its peers, so an
+//! intact majority could not elect a leader. Raft assumes that synced writes persist for this reason.
 
 use std::io::ErrorKind;
 use std::path::Path;
