@@ -98,6 +98,8 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
             "View the user with `dwell user list`. To make changes, use `dwell user set-password`, \
              `dwell permission set` or `dwell user remove`."
         }
+        // A node that did not catch up has still been added as a learner.
+        Reason::MembershipChangeRefused => "Run `dwell cluster status` to see the current members.",
         Reason::PlacementRefused | Reason::NamespaceChangeRefused => {
             "Nothing was changed. Check the current state with `dwell namespace list` and `dwell cluster moves`."
         }
@@ -122,5 +124,11 @@ mod tests {
         assert!(next_step(&error).unwrap().contains("dwell queue describe"));
         assert_eq!(next_step(&Error::FailedPrecondition("queue".into()).into()), Some("Nothing was changed."));
         assert!(next_step(&anyhow::anyhow!("something else")).is_none());
+    }
+
+    #[test]
+    fn a_failed_membership_change_does_not_claim_that_nothing_changed() {
+        let failure = Failure::new(Reason::MembershipChangeRefused, "node 4 remains a learner");
+        assert!(!next_step(&Error::FailedPrecondition(failure).into()).unwrap().contains("Nothing"));
     }
 }
