@@ -64,7 +64,7 @@ impl Reads {
     }
 
     /// Waits until this replica can serve a read at the given consistency level.
-    pub(crate) async fn await_current(&self, consistency: Consistency) -> Result<(), ReadError> {
+    pub async fn await_current(&self, consistency: Consistency) -> Result<(), ReadError> {
         if consistency == Consistency::Linearizable {
             // Use ReadIndex instead of a lease read, so that a deposed leader finds out about the new leader before it
             // serves the read.

@@ -48,8 +48,23 @@ impl Executor {
     }
 
     /// Waits for a read permit for the current call.
-    pub async fn read_permit(&self, consistency: Consistency) -> ReadPermit<'_> {
-        ReadPermit { group: &self.group, consistency, turn: self.in_flight.acquire_read(fairness_key()).await }
+    ///
+    /// Each permit means a wait behind all of the user's pending reads. A call that clients make in bursts must take
+    /// only one, or the whole burst can time out halfway, and do so again on every retry.
+    pub async fn read_permit(&self, consistency: Consistency) -> Result<ReadPermit<'_>, ReadError> {
+        self.permit_for(fairness_key(), consistency).await
+    }
+
+    /// Waits for a permit to look up a message. AMQP and push deliveries load messages this way, so these reads have
+    /// their own wait queue, in which a backlog does not delay the user's other calls.
+    pub async fn message_permit(&self, consistency: Consistency) -> Result<ReadPermit<'_>, ReadError> {
+        self.permit_for(FairnessKey::named(("messages", fairness_key())), consistency).await
+    }
+
+    async fn permit_for(&self, key: FairnessKey, consistency: Consistency) -> Result<ReadPermit<'_>, ReadError> {
+        // Confirm leadership without a permit, so that any number of reads can share a round trip to the followers.
+        self.group.reads().await_current(consistency).await?;
+        Ok(ReadPermit { group: &self.group, turn: self.in_flight.acquire_read(key).await })
     }
 
     /// Runs `inspect_with` on the local state machine, and returns a warning for each configuration problem found.
@@ -59,7 +74,7 @@ impl Executor {
     ) -> Result<Vec<String>, RequestError> {
         let problems = self
             .read_permit(Consistency::Stale)
-            .await
+            .await?
             .read(|machine, _| inspect_with(machine, &mut Inspector::new(machine)));
         Ok(texts(problems.await?.unwrap_or_default()))
     }
@@ -175,10 +190,9 @@ pub fn accepted(reply: Reply) -> Result<Reply, RequestError> {
 }
 
 /// A permit for one expensive read. These reads are limited because they block the state machine from applying log
-/// entries. Permits are shared fairly between users.
+/// entries. Permits are shared fairly between users. A permit is issued once the replica is current enough for the read.
 pub struct ReadPermit<'a> {
     group: &'a Group,
-    consistency: Consistency,
     turn: Share<FairnessKey>,
 }
 
@@ -188,11 +202,11 @@ impl ReadPermit<'_> {
         self,
         read: impl FnOnce(&Machine, &StateStore) -> V + Send + 'static,
     ) -> Result<V, ReadError> {
-        let ReadPermit { group, consistency, turn } = self;
+        let ReadPermit { group, turn } = self;
         // The read runs to completion even if the request is cancelled. Move the permit into the closure so that it is
         // held until the read finishes.
         let (value, _turn) =
-            group.reads().read_rows(consistency, move |machine, store| (read(machine, store), turn)).await?;
+            group.reads().read_rows(Consistency::Stale, move |machine, store| (read(machine, store), turn)).await?;
         Ok(value)
     }
 }
@@ -206,6 +220,10 @@ pub fn inspected<V>(views: Vec<V>, mut inspect_with: impl FnMut(&V) -> Vec<Probl
     views.into_iter().map(inspect).collect()
 }
 
-fn texts(problems: Vec<Problem>) -> Vec<String> {
+/// Returns the warning for each of `problems`.
+pub fn texts(problems: Vec<Problem>) -> Vec<String> {
     problems.iter().map(ToString::to_string).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -133,7 +133,7 @@ impl WriteAdmission {
     }
 
     async fn growth(&self, acks: &[Ack], messages: &[PublishMessage]) -> Result<Growth, RequestError> {
-        let permit = self.executor.read_permit(Consistency::Stale).await;
+        let permit = self.executor.read_permit(Consistency::Stale).await?;
         let (acks, messages) = (acks.to_vec(), messages.to_vec());
         Ok(permit.read(move |machine, store| machine.growth(store, &acks, &messages)).await??)
     }
@@ -149,7 +149,7 @@ impl WriteAdmission {
         let known = self
             .executor
             .read_permit(consistency)
-            .await
+            .await?
             .read(move |machine, store| machine.producer(store, &id))
             .await??;
         Ok(known.is_some_and(|known| number.sequence <= known.last_sequence))

@@ -17,7 +17,7 @@ pub async fn authorize(executor: &Executor, caller: &Caller, removal: &Command) 
     }
     let (user, removal) = (caller.clone(), removal.clone());
     let check = move |machine: &Machine, _: &_| user.with_permissions(|meets| is_permitted(machine, &removal, meets));
-    if executor.read_permit(Consistency::Linearizable).await.read(check).await? {
+    if executor.read_permit(Consistency::Linearizable).await?.read(check).await? {
         return Ok(());
     }
     // The queues are not named, because the caller may not be allowed to list them.

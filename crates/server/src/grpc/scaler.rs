@@ -253,7 +253,7 @@ impl Replica {
         let mut total = Workload::default();
         for queue in &scaling.queues {
             let name = queue.clone();
-            let workload = self.executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
+            let workload = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, store| {
                 // Use the later of the state machine's clock and this node's clock. The state machine's clock may lag
                 // because it advances only when log entries are applied, but it can also be ahead.
                 machine.workload(store, &name, machine.now_ms().max(clock_ms), lead_time_ms)

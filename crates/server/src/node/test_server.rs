@@ -83,6 +83,12 @@ impl TestServer {
         }
     }
 
+    /// Returns the dependencies of the `default` namespace's handlers.
+    #[cfg(test)]
+    pub(crate) fn resources(&self) -> &crate::broker::resources::Resources {
+        &self.node.resources
+    }
+
     /// Serves clients until `stop` completes or storage fails. Does not wait for calls in progress.
     pub fn serve(self, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, Result<(), ServerError>> {
         let replicas = self.node.host.replicas.clone();

@@ -133,7 +133,7 @@ impl BulkMutator {
 
     /// Performs a dry run of one batch. Returns the reply that the command would produce if it were committed now.
     async fn count(&self, batch: Batch) -> Result<Reply, RequestError> {
-        let permit = self.executor.read_permit(Consistency::Linearizable).await;
+        let permit = self.executor.read_permit(Consistency::Linearizable).await?;
         let clock_ms = self.clock.now_ms();
         let counted = permit.read(move |machine, store| {
             // Use the later of the two times, because either clock may be ahead. In particular, the state machine's

@@ -113,7 +113,7 @@ impl ExchangesHandler {
         let exchanges = self
             .executor
             .read_permit(call.consistency())
-            .await
+            .await?
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let exchanges = caller.with_permissions(|meets| {
@@ -170,7 +170,7 @@ impl ExchangesHandler {
             }
         }
         let caller = call.caller.clone();
-        let page = self.executor.read_permit(call.consistency()).await.read(move |machine, _| {
+        let page = self.executor.read_permit(call.consistency()).await?.read(move |machine, _| {
             let bindings = bindings_between(machine, &exchange, &queue, page_token)?;
             caller.with_permissions(|meets| {
                 let is_listed = |it: &Binding| {

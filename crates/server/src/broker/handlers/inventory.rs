@@ -142,7 +142,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::GetMessageRequest,
     ) -> Result<v1::GetMessageResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.message_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         match validate::wanted(&request)? {
             Wanted::Sequence(sequence) => self.message_by_sequence(permit, request.queue, sequence).await,
@@ -158,7 +158,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::GetHistoryRequest,
     ) -> Result<v1::GetHistoryResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         history::read(&self.executor, permit, &request).await
     }
@@ -183,7 +183,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::ListFinishedJobsRequest,
     ) -> Result<v1::ListFinishedJobsResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         finished_jobs::list(&self.executor, permit, &request).await
     }
@@ -204,7 +204,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::BrowseMessagesRequest,
     ) -> Result<v1::BrowseMessagesResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         let browse = validate::browse(request, self.clock.now_ms())?;
         let queue = browse.queue.clone();
@@ -225,7 +225,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::ExportMessagesRequest,
     ) -> Result<v1::ExportMessagesResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         let filter = validate::export(&request, self.clock.now_ms())?;
         let (queue, cursor) = (request.queue.clone(), request.page_token.clone());
@@ -253,7 +253,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::ForecastRequest,
     ) -> Result<v1::ForecastResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         let horizons_ms = validate::forecast(&request)?;
         let clock_ms = self.clock.now_ms();
         let queue = request.queue.clone();

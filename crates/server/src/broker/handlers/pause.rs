@@ -30,7 +30,7 @@ impl PauseHandler {
         call: &CallContext,
         _: v1::GetPauseStatusRequest,
     ) -> Result<v1::GetPauseStatusResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         let (now_ms, caller) = (self.clock.now_ms(), call.caller.clone());
         let read = permit.read(move |machine, store| {
             caller.with_permissions(|meets| machine.pause_status(store, now_ms, |name| meets(&Requirement::List(name))))

@@ -56,7 +56,7 @@ impl PoliciesHandler {
         let (policies, default_queue_type, applying) = self
             .executor
             .read_permit(call.consistency())
-            .await
+            .await?
             .read(move |machine, _| {
                 let policies: Vec<Policy> = machine.policies().filter(|_| may_list).cloned().collect();
                 (policies, machine.default_queue_type(), machine.is_applying_policies())

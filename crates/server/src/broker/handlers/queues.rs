@@ -18,7 +18,7 @@ use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::signed;
 use crate::broker::error::{Invalid, RequestError};
-use crate::broker::executor::{Executor, inspected};
+use crate::broker::executor::{Executor, inspected, texts};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::redeclaration;
 use crate::broker::resources::Resources;
@@ -134,9 +134,15 @@ impl QueuesHandler {
         call: &CallContext,
         request: v1::DescribeQueueRequest,
     ) -> Result<v1::DescribeQueueResponse, RequestError> {
-        let vitals = self.vitals(call.consistency(), request.queue.clone()).await?;
-        let queue = self.report(call, vec![self.monitor.assess(self.executor.group(), vitals)]).await?.pop();
-        let queue = queue.ok_or(Refusal::QueueNotFound { queue: request.queue })?;
+        validate::name("queue", &request.queue)?;
+        let (permit, name) = (self.executor.read_permit(call.consistency()).await?, request.queue.clone());
+        let read = permit.read(move |machine, store| {
+            let view = machine.queue(&name).map(|view| (Inspector::new(machine).queue(&view), view));
+            machine.vitals(store, &name).map(|vitals| view.zip(vitals))
+        });
+        let ((problems, view), vitals) = read.await??.ok_or(Refusal::QueueNotFound { queue: request.queue })?;
+        let may_browse = call.caller.meets(&Requirement::Browse(&view.name));
+        let queue = queue_of(view, texts(problems), &self.monitor.assess(self.executor.group(), vitals), may_browse);
         if request.renew && call.caller.meets(&Requirement::Renew(&queue.name)) {
             self.renew(&queue).await?;
         }
@@ -176,14 +182,14 @@ impl QueuesHandler {
 
     async fn vitals(&self, consistency: Consistency, queue: String) -> Result<Vitals, RequestError> {
         validate::name("queue", &queue)?;
-        let (permit, name) = (self.executor.read_permit(consistency).await, queue.clone());
+        let (permit, name) = (self.executor.read_permit(consistency).await?, queue.clone());
         let vitals = permit.read(move |machine, store| machine.vitals(store, &name)).await??;
         vitals.ok_or_else(|| Refusal::QueueNotFound { queue }.into())
     }
 
     /// Returns the API form of assessed queues, except for those that have since been deleted.
     async fn report(&self, call: &CallContext, queues: Vec<Assessment>) -> Result<Vec<v1::Queue>, RequestError> {
-        let read = self.executor.read_permit(Consistency::Stale).await.read(move |machine, _| {
+        let read = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, _| {
             let mut inspector = Inspector::new(machine);
             let views = queues.into_iter().filter_map(|health| Some((machine.queue(&health.vitals.name)?, health)));
             inspected(Vec::from_iter(views), |(queue, _)| inspector.queue(queue))

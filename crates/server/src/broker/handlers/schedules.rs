@@ -79,7 +79,7 @@ impl SchedulesHandler {
         let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
             return Err(RequestError::UnexpectedReply);
         };
-        let stored = self.executor.read_permit(Consistency::Stale).await.read(move |machine, _| {
+        let stored = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, _| {
             let view = machine.schedule(&schedule, 0)?;
             Some((Inspector::new(machine).declared_schedule(&view), view))
         });
@@ -193,7 +193,7 @@ impl SchedulesHandler {
         let schedules = self
             .executor
             .read_permit(call.consistency())
-            .await
+            .await?
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let schedules = caller.with_permissions(|meets| {

@@ -26,7 +26,7 @@ pub(super) async fn list(
     let mut scan = step(permit, FinishedScan::new(outcomes, before, limit), request.queue.clone()).await?;
     while !scan.is_done() {
         // Later steps read older events, which this replica had already applied at the first step.
-        scan = step(executor.read_permit(Consistency::Stale).await, scan, request.queue.clone()).await?;
+        scan = step(executor.read_permit(Consistency::Stale).await?, scan, request.queue.clone()).await?;
     }
     let FinishedScan { jobs, next, coverage, .. } = scan;
     Ok(v1::ListFinishedJobsResponse {

@@ -23,7 +23,7 @@ pub(super) async fn read(
     drop_old_stack_traces(&mut events);
     while page.next.is_some() && events.len() <= HISTORY_EVENTS_MAX {
         // Later pages hold older events, which this replica had already applied when it read the first page.
-        page = read_page(executor.read_permit(Consistency::Stale).await, request.clone(), page.next).await?;
+        page = read_page(executor.read_permit(Consistency::Stale).await?, request.clone(), page.next).await?;
         events.append(&mut page.events);
         drop_old_stack_traces(&mut events);
     }

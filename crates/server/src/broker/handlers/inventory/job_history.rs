@@ -38,11 +38,11 @@ pub(super) async fn find_start(
 
 /// Returns the highest sequence number that the history or the queue has for a message ID, or 0.
 async fn newest_with_id(executor: &Executor, request: &v1::GetHistoryRequest) -> Result<u64, RequestError> {
-    let recorded = history::read(executor, executor.read_permit(Consistency::Stale).await, request).await?;
+    let recorded = history::read(executor, executor.read_permit(Consistency::Stale).await?, request).await?;
     let mut newest = recorded.events.into_iter().map(|event| event.sequence).max().unwrap_or(0);
     loop {
         let v1::GetHistoryRequest { queue, message_id, .. } = request.clone();
-        let permit = executor.read_permit(Consistency::Stale).await;
+        let permit = executor.read_permit(Consistency::Stale).await?;
         let found =
             permit.read(move |machine, store| machine.messages_by_id(store, &queue, &message_id, newest)).await??;
         match found.and_then(|found| Some((found.messages.last()?.sequence, found.has_more))) {
@@ -104,7 +104,7 @@ impl Walk<'_> {
         let request = v1::GetHistoryRequest { queue: queue.to_owned(), sequence, message_id: String::new() };
         let mut before = None;
         loop {
-            let page = read_page(self.executor.read_permit(Consistency::Stale).await, request.clone(), before).await?;
+            let page = read_page(self.executor.read_permit(Consistency::Stale).await?, request.clone(), before).await?;
             let has_start = page.events.iter().any(|event| event.kind() == HistoryEventKind::Published);
             self.follow(sequence, page.links);
             stage.events.extend(page.events.into_iter().filter_map(|event| self.admit(event)));
@@ -124,7 +124,7 @@ impl Walk<'_> {
 
     /// Returns a stage without events, and the time at which the message was stored, or 0 if it is gone.
     async fn read_stored(&mut self, queue: String, sequence: u64) -> Result<(v1::JobStage, u64), RequestError> {
-        let stored = self.executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
+        let stored = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, store| {
             let view = machine.message(store, &queue, sequence)?;
             let from = view.as_ref().and_then(|view| view.record.moved_from.as_ref());
             Ok::<_, RequestError>((from.map(|from| machine.history_link(from.queue, from.sequence)), view))

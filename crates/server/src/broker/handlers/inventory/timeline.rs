@@ -35,7 +35,7 @@ pub(super) async fn read(
     }
     loop {
         let caller = call.caller.clone();
-        let step = executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
+        let step = executor.read_permit(Consistency::Stale).await?.read(move |machine, store| {
             let step = caller.with_permissions(|meets| scan.step(machine, store, |it| meets(&Requirement::List(it))));
             step.map(|timeline| (timeline, scan))
         });

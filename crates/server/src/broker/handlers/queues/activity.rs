@@ -21,7 +21,7 @@ impl QueuesHandler {
         let (page_size, queue) = (validate::page_size(request.page_size)?, request.queue.clone());
         let after =
             after(request.page_token).map_or(Ok(0), |token| token.parse::<u64>()).map_err(|_| invalid_token())?;
-        let permit = self.executor.read_permit(call.consistency()).await;
+        let permit = self.executor.read_permit(call.consistency()).await?;
         let consumers = permit.read(move |machine, _| machine.consumers(&queue, after, page_size + 1)).await?;
         let page = Page::new(consumers.ok_or(Refusal::QueueNotFound { queue: request.queue })?, page_size);
         Ok(v1::ListConsumersResponse {

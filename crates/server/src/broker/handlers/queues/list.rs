@@ -62,7 +62,7 @@ impl QueuesHandler {
         name_contains: String,
     ) -> Result<(Vec<Vitals>, Option<VitalsScan>), RequestError> {
         let caller = call.caller.clone();
-        let read = self.executor.read_permit(consistency).await.read(move |machine, store| -> Result<_, StoreError> {
+        let read = self.executor.read_permit(consistency).await?.read(move |machine, store| -> Result<_, StoreError> {
             caller.with_permissions(|meets| {
                 machine
                     .scan_vitals(store, &scan, |name| name.contains(&name_contains) && meets(&Requirement::List(name)))

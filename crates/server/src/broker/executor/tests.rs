@@ -1,0 +1,98 @@
+//! Tests of the order in which calls get read permits.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use dwell_consensus::group::Consistency;
+use dwell_proto::{metadata, v1};
+use futures::FutureExt as _;
+use tempfile::TempDir;
+use tokio::time::timeout;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use super::{Executor, ReadPermit};
+use crate::admission::principal::Principal;
+use crate::auth::Caller;
+use crate::broker::context::CallContext;
+use crate::broker::handlers::inventory::InventoryHandler;
+use crate::broker::handlers::queues::QueuesHandler;
+use crate::broker::output::Encoding;
+use crate::node::environment::Extensions;
+use crate::node::test_server::TestServer;
+
+/// The timeout for detecting a hung call.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A node with the queue `q`.
+struct Fixture {
+    server: TestServer,
+    executor: Executor,
+    queues: QueuesHandler,
+    /// A context for stale reads, which ask for their permit when they are first polled.
+    call: CallContext,
+    _directory: TempDir,
+}
+
+impl Fixture {
+    async fn start() -> Fixture {
+        let directory = tempfile::tempdir().unwrap();
+        let server = TestServer::start(directory.path().join("data"), None, Extensions::default()).await.unwrap();
+        let mut call = CallContext {
+            caller: Caller::new(&http::HeaderMap::new(), &server.resources().access).unwrap(),
+            principal: Principal::at(None),
+            metadata: MetadataMap::new(),
+            encoding: Encoding::Typed,
+            deadline: None,
+            absent_replica: None,
+        };
+        call.metadata.insert(metadata::CONSISTENCY, MetadataValue::from_static(metadata::CONSISTENCY_STALE));
+        let (executor, queues) = (Executor::new(server.resources()), QueuesHandler::new(server.resources()));
+        queues.declare_queue(&call, v1::DeclareQueueRequest { queue: "q".into(), ..Default::default() }).await.unwrap();
+        Fixture { server, executor, queues, call, _directory: directory }
+    }
+
+    fn take_all_permits(&self) -> Vec<ReadPermit<'_>> {
+        std::iter::from_fn(|| self.executor.read_permit(Consistency::Stale).now_or_never()?.ok()).collect()
+    }
+
+    async fn describe(&self) {
+        let request = v1::DescribeQueueRequest { queue: "q".into(), ..Default::default() };
+        let described = timeout(TIMEOUT, self.queues.describe_queue(&self.call, request)).await;
+        described.expect("the call should get its permit").unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn describing_a_queue_does_not_wait_for_later_reads() {
+    let fixture = Fixture::start().await;
+    let earlier = fixture.take_all_permits();
+    let mut describing = pin!(fixture.describe());
+    let mut later = pin!(fixture.executor.read_permit(Consistency::Stale));
+    assert!(describing.as_mut().now_or_never().is_none() && later.as_mut().now_or_never().is_none());
+    drop(earlier);
+    describing.await;
+    fixture.executor.group().stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn describing_a_queue_does_not_wait_for_a_backlog_of_message_reads() {
+    let fixture = Fixture::start().await;
+    let inventory = InventoryHandler::new(fixture.server.resources());
+    let request = v1::GetMessageRequest { queue: "q".into(), sequence: 1, ..Default::default() };
+    let mut backlog: Vec<_> =
+        (0..20).map(|_| Box::pin(inventory.get_message(&fixture.call, request.clone()))).collect();
+    // A read that is not polled again keeps its permit or its place in the wait queue.
+    backlog.retain_mut(|read| read.now_or_never().is_none());
+    assert!(!backlog.is_empty());
+    fixture.describe().await;
+    fixture.executor.group().stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leadership_is_confirmed_without_a_permit() {
+    let fixture = Fixture::start().await;
+    let _held = fixture.take_all_permits();
+    fixture.executor.group().stop().await;
+    let permit = timeout(TIMEOUT, fixture.executor.read_permit(Consistency::Linearizable)).await;
+    assert!(permit.expect("the read should fail without waiting for a permit").is_err());
+}
