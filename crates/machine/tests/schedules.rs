@@ -175,6 +175,17 @@ fn changing_the_due_times_keeps_waiting_firings_or_reports_them_as_skipped() {
 }
 
 #[test]
+fn carried_over_firings_wait_at_a_quota() {
+    let mut node = Node::new(&every(1000));
+    node.apply(Command::SetStorageLimits(StorageLimits { messages_max: 2, ..Default::default() }));
+    node.now_ms += 3000;
+    node.apply(declare(&every(86_400_000)));
+    assert_eq!(node.advance(1), [Stored, Stored]);
+    node.finish_one("q");
+    assert_eq!(node.advance(1), [Stored]);
+}
+
+#[test]
 fn waiting_firings_survive_any_number_of_redefinitions() {
     let mut node = Node::new(&to_small(1000, 0));
     for misfires_max in 1..30 {

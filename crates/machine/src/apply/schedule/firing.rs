@@ -83,7 +83,9 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
         return Ok(());
     }
     schedule.prune_history(now_ms);
-    while let Some(index) = step.schedules[id].due_held(now_ms) {
+    while may_fire(step)
+        && let Some(index) = step.schedules[id].due_held(now_ms)
+    {
         let held = step.schedules[id].row().held[index].clone();
         if attempt(step, id, held.due_ms, now_ms - held.at_ms)? == Attempt::Failed {
             step.schedule_handler().retry_later(id);
@@ -92,7 +94,7 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
         step.schedules.modify(id).remove_held(index);
     }
     for _ in 0..FIRINGS_STEP_MAX {
-        if step.budget.is_exhausted() {
+        if !may_fire(step) {
             break;
         }
         let Some((due_ms, late_ms)) = step.schedules[id].due(now_ms) else { break };
@@ -105,9 +107,6 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
             }
         };
         step.schedules.modify(id).advance(after_ms);
-        if !storage_limits::allow_firing(step.meta, step.queues) {
-            break;
-        }
     }
     match step.schedules[id].row().next_due_ms {
         // If the clock was set back, a new search could find a due time that has already passed once.
@@ -116,6 +115,11 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
         due_ms => step.schedule_handler().plan(id, due_ms - 1),
     }
     Ok(())
+}
+
+/// Returns whether the work budget and the storage limits allow another firing.
+fn may_fire(step: &Step<'_, impl Store>) -> bool {
+    !step.budget.is_exhausted() && storage_limits::allow_firing(step.meta, step.queues)
 }
 
 fn attempt(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, late_ms: u64) -> StoreResult<Attempt> {
