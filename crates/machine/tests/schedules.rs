@@ -402,6 +402,17 @@ fn a_carried_over_firing_does_not_revive_a_past_date_after_the_clock_is_set_back
 }
 
 #[test]
+fn a_carried_over_firing_is_not_repeated_after_the_clock_is_set_back() {
+    let mut node = Node::new(&to_small(100_000, 1));
+    assert_eq!(node.advance(190_000), [Unroutable]);
+    node.apply(declare(&every(100_000)));
+    let (at_ms, expected_now_ms) = (START_MS + 50_000, node.now_ms);
+    node.apply(Command::SetClusterTime(SetClusterTime { at_ms, expected_now_ms, expected_epoch: 0 }));
+    node.now_ms = at_ms;
+    assert_eq!(node.advance(50_000), [Stored]);
+}
+
+#[test]
 fn only_hours_that_the_time_zone_skips_or_repeats_meet_a_transition() {
     let node = Node::new(&every(1000));
     for (zone, expected) in [

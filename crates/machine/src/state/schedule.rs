@@ -276,7 +276,7 @@ impl Schedule {
     ///
     /// The schedule resumes from `after_ms`, but does not repeat due times that it has already handled:
     ///
-    /// - Due times that the history records as fired.
+    /// - Due times that the history records as fired, or that were carried over from an earlier definition.
     /// - Due times between `before_ms` and the stored next due time. The schedule had already advanced past these
     ///   before the clock was set back, either this time or on an earlier occasion.
     fn next_after_rewind(&self, before_ms: u64, after_ms: u64) -> Option<u64> {
@@ -293,7 +293,7 @@ impl Schedule {
             }
             let mut attempts = self.row.history.iter().filter(|firing| firing.due_ms == due_ms);
             let has_fired = attempts.any(|firing| !firing.skipped && !self.is_retryable(firing));
-            if !has_fired {
+            if !has_fired && self.row.held.iter().all(|held| held.due_ms != due_ms) {
                 return next;
             }
             next = self.next_after(due_ms);

@@ -74,7 +74,7 @@ fn next_after_setting(schedule: &Schedule, before_ms: u64, after_ms: u64) -> Opt
             .history
             .iter()
             .any(|firing| firing.due_ms == due_ms && !firing.skipped && !schedule.retries(firing));
-        is_recent || is_remembered
+        is_recent || is_remembered || schedule.held.iter().any(|(held_ms, _)| *held_ms == due_ms)
     };
     let following = |due_ms: &u64| next_after(&schedule.definition, *due_ms);
     let mut due_times = std::iter::successors(next_after(&schedule.definition, after_ms), following);
