@@ -7,17 +7,25 @@ use dwell_proto::v1;
 use dwell_proto::v1::cluster_client::ClusterClient;
 use dwell_proto::v1::set_cluster_time_request::Target;
 use dwell_proto::v1::time_client::TimeClient;
+use dwell_test_support::environment::until;
 use tonic::{Code, Status};
 
 use crate::api::cluster::{Client, client_of_a_follower, delayed, lease_of, message};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Returns the clock status of the node that `client` is connected to.
+/// Returns the clock status of the node that `client` is connected to. Waits until that node has applied a command,
+/// because a follower may not know cluster time before then.
 async fn status(client: &Client) -> v1::ClockStatus {
     let mut cluster = ClusterClient::new(client.channel.clone());
-    let status = cluster.get_cluster_status(v1::GetClusterStatusRequest {}).await;
-    status.unwrap().into_inner().clock.unwrap()
+    let mut clock = v1::ClockStatus::default();
+    until("the node knows cluster time", async || {
+        let status = cluster.get_cluster_status(v1::GetClusterStatusRequest {}).await;
+        clock = status.unwrap().into_inner().clock.unwrap();
+        clock.cluster_time_us() > 0
+    })
+    .await;
+    clock
 }
 
 async fn set(
@@ -72,7 +80,8 @@ async fn cluster_time_that_is_ahead_can_be_set_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_time_is_rejected() {
-    let (_cluster, client) = client_of_a_follower().await;
+    let (_cluster, mut client) = client_of_a_follower().await;
+    client.declare("q", v1::QueueSettings::default()).await;
     let seen = status(&client).await;
     for (target, field) in [(None, "target"), (Some(Target::ClusterTimeMs(0)), "cluster_time_ms")] {
         let refused = set(&client, target, &seen).await.unwrap_err();
