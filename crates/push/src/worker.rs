@@ -59,10 +59,10 @@ impl Worker {
         let mut options = ConsumeOptions::default().worker(NAME).credit(credit).session_timeout(SESSION_TIMEOUT);
         options.memory = Some(self.budget.delivery_memory());
         let mut url_change = pin!(self.wait_for_new_url(queue.clone()));
-        let Some(attached) = stop.run_until_cancelled(self.client.consume(queue, options)).await else { return Ok(()) };
         // These outlive the consumer, because dropping a delivery before it would count as an attempt.
         let (mut requests, mut settlements) = (JoinSet::<(Delivery, Slot, Outcome)>::new(), JoinSet::new());
-        let (mut consumer, mut is_stopping) = (attached?, false);
+        // `stop` must not interrupt this: a consumer that is not closed keeps its messages until its session times out.
+        let (mut consumer, mut is_stopping) = (self.client.consume(queue, options).await?, false);
         while !is_stopping || !requests.is_empty() {
             let mut unsettled = None;
             tokio::select! {
