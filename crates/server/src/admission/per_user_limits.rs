@@ -46,6 +46,9 @@ const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum number of pending requests that read a queue's contents. Each such request blocks the state machine for
 /// several milliseconds.
 const READS_MAX: usize = 4;
+/// The maximum number of running scans, which are calls that build a response from several reads. One user can run half
+/// of them.
+const SCANS_MAX: usize = 32;
 /// The memory budgeted for each RPC. Dividing the request memory limit by this value gives the maximum number of
 /// concurrent RPCs. An RPC actually uses about 10 KiB. Budgeting roughly half of that is enough, because a single user
 /// is limited to half of the maximum number of RPCs.
@@ -74,6 +77,7 @@ pub struct PerUserLimits {
     calls: Shares<Principal>,
     public_calls: Shares<Principal>,
     reads: Shares<FairnessKey>,
+    scans: Shares<FairnessKey>,
     cpu_scheduler: CpuScheduler,
     searches: SearchPacer,
     refused: IntCounterVec,
@@ -109,6 +113,7 @@ impl PerUserLimits {
             calls: Shares::new(request_bytes / CALL_BYTES),
             public_calls: Shares::new(PUBLIC_CALLS_MAX),
             reads: Shares::new(READS_MAX),
+            scans: Shares::new(SCANS_MAX),
             cpu_scheduler: CpuScheduler::new(registry)?,
             searches: SearchPacer::new(registry)?,
             refused_requests: refused.with_label_values(&["requests"]),
@@ -180,6 +185,11 @@ impl PerUserLimits {
     /// Waits for a permit to read queue contents.
     pub async fn acquire_read(&self, fairness_key: FairnessKey) -> Share<FairnessKey> {
         self.reads.wait_for(fairness_key, 1).await
+    }
+
+    /// Waits for a slot to run a scan.
+    pub async fn acquire_scan(&self, fairness_key: FairnessKey) -> Share<FairnessKey> {
+        self.scans.wait_for(fairness_key, 1).await
     }
 
     /// Checks that a page of messages fits in the client's remaining memory budget for responses. This allows a call to

@@ -50,7 +50,7 @@ impl Executor {
     /// Waits for a read permit for the current call.
     ///
     /// Each permit means a wait behind all of the user's pending reads. A call that clients make in bursts must take
-    /// only one, or the whole burst can time out halfway, and do so again on every retry.
+    /// only one, or hold a [`Self::scan_slot`].
     pub async fn read_permit(&self, consistency: Consistency) -> Result<ReadPermit<'_>, ReadError> {
         self.permit_for(fairness_key(), consistency).await
     }
@@ -65,6 +65,17 @@ impl Executor {
         // Confirm leadership without a permit, so that any number of reads can share a round trip to the followers.
         self.group.reads().await_current(consistency).await?;
         Ok(ReadPermit { group: &self.group, turn: self.in_flight.acquire_read(key).await })
+    }
+
+    /// Waits for a slot for a call that builds its response from several reads. Those reads can be stale, because the
+    /// replica is already current enough. To avoid a deadlock, the caller must not hold a permit or another slot.
+    ///
+    /// Without slots, the calls of a burst would advance in lockstep. Each would hold a partial response in memory, and
+    /// all of them could time out halfway.
+    pub async fn scan_slot(&self, consistency: Consistency) -> Result<Share<FairnessKey>, ReadError> {
+        // Confirm leadership first, so that a namespace without a quorum holds none of the node's slots.
+        self.group.reads().await_current(consistency).await?;
+        Ok(self.in_flight.acquire_scan(fairness_key()).await)
     }
 
     /// Runs `inspect_with` on the local state machine, and returns a warning for each configuration problem found.

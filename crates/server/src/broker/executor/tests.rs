@@ -6,6 +6,7 @@ use std::time::Duration;
 use dwell_consensus::group::Consistency;
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
+use futures::future::try_join_all;
 use tempfile::TempDir;
 use tokio::time::timeout;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -85,6 +86,20 @@ async fn describing_a_queue_does_not_wait_for_a_backlog_of_message_reads() {
     backlog.retain_mut(|read| read.now_or_never().is_none());
     assert!(!backlog.is_empty());
     fixture.describe().await;
+    fixture.executor.group().stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_scans_of_a_burst_finish_before_the_last_one_starts() {
+    let fixture = Fixture::start().await;
+    let earlier = fixture.take_all_permits();
+    let list = || Box::pin(fixture.queues.list_queues(&fixture.call, v1::ListQueuesRequest::default()));
+    let mut burst: Vec<_> = std::iter::repeat_with(list).take(40).collect();
+    assert!(burst.iter_mut().all(|scan| scan.now_or_never().is_none()));
+    // This scan is not polled again, so it blocks every read that queues behind it.
+    let _last = burst.pop();
+    drop(earlier);
+    timeout(TIMEOUT, try_join_all(burst)).await.expect("the earlier scans should finish").unwrap();
     fixture.executor.group().stop().await;
 }
 

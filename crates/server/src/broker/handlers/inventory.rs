@@ -10,6 +10,7 @@ mod timeline;
 
 use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
+use dwell_consensus::group::Consistency;
 use dwell_machine::{ExpireNow, Mutation, Recall, Refusal};
 use dwell_proto::v1;
 
@@ -158,7 +159,8 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::GetHistoryRequest,
     ) -> Result<v1::GetHistoryResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await?;
+        let _slot = self.executor.scan_slot(call.consistency()).await?;
+        let permit = self.executor.read_permit(Consistency::Stale).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         history::read(&self.executor, permit, &request).await
     }
@@ -169,10 +171,11 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::GetJobHistoryRequest,
     ) -> Result<v1::GetJobHistoryResponse, RequestError> {
+        let _slot = self.executor.scan_slot(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         let v1::GetJobHistoryRequest { queue, sequence, message_id } = request;
         let request = v1::GetHistoryRequest { queue, sequence, message_id };
-        let start = job_history::find_start(&self.executor, call, &request).await?;
+        let start = job_history::find_start(&self.executor, &request).await?;
         let start = start.ok_or_else(|| message_not_found(&request.queue, &format!("ID `{}`", request.message_id)))?;
         job_history::read(&self.executor, call, &self.namespace, start).await
     }
@@ -183,7 +186,8 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::ListFinishedJobsRequest,
     ) -> Result<v1::ListFinishedJobsResponse, RequestError> {
-        let permit = self.executor.read_permit(call.consistency()).await?;
+        let _slot = self.executor.scan_slot(call.consistency()).await?;
+        let permit = self.executor.read_permit(Consistency::Stale).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         finished_jobs::list(&self.executor, permit, &request).await
     }
@@ -285,6 +289,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::GetTimelineRequest,
     ) -> Result<v1::GetTimelineResponse, RequestError> {
+        let _slot = self.executor.scan_slot(call.consistency()).await?;
         timeline::read(&self.executor, call, request, self.clock.now_ms()).await
     }
 

@@ -23,13 +23,11 @@ const STAGES_MAX: usize = 100;
 /// Finds the requested message. Returns `None` if neither the queue nor its history has the message ID.
 pub(super) async fn find_start(
     executor: &Executor,
-    call: &CallContext,
     request: &v1::GetHistoryRequest,
 ) -> Result<Option<HistoryLink>, RequestError> {
     validate::history_subject(request)?;
-    // Only this read needs the requested consistency. The others see the same state or a later one.
     let queue = request.queue.clone();
-    if !executor.group().read(call.consistency(), move |it| it.queue(&queue).is_some()).await? {
+    if !executor.group().read(Consistency::Stale, move |it| it.queue(&queue).is_some()).await? {
         return Err(Refusal::QueueNotFound { queue: request.queue.clone() }.into());
     }
     let sequence = if request.sequence == 0 { newest_with_id(executor, request).await? } else { request.sequence };

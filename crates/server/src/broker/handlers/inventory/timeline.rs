@@ -21,8 +21,7 @@ pub(super) async fn read(
     now_ms: u64,
 ) -> Result<v1::GetTimelineResponse, RequestError> {
     let queue = request.queue.clone();
-    // Only this read needs the requested consistency. The steps see the same state or a later one.
-    let lookup = executor.group().read(call.consistency(), move |machine| {
+    let lookup = executor.group().read(Consistency::Stale, move |machine| {
         let zones = (!machine.needs_bundled_tzdb(build_tzdb_version())).then(|| Arc::clone(machine.zones()));
         (queue.is_empty() || machine.queue(&queue).is_some(), zones)
     });

@@ -27,12 +27,11 @@ impl QueuesHandler {
         if unhealthy_first {
             (start, scan.limit) = (scan.after.take().map(|token| parse_token(&token)).transpose()?, usize::MAX);
         }
-        let (mut first, mut rest, mut consistency) = (BTreeMap::new(), Some(scan), call.consistency());
+        let _slot = self.executor.scan_slot(call.consistency()).await?;
+        let (mut first, mut rest) = (BTreeMap::new(), Some(scan));
         while let Some(scan) = rest {
             let page;
-            (page, rest) = self.scan(call, consistency, scan, name_contains.clone()).await?;
-            // Later reads of this replica are at least as current as the first.
-            consistency = Consistency::Stale;
+            (page, rest) = self.scan(call, scan, name_contains.clone()).await?;
             for queue in page.into_iter().map(|vitals| self.monitor.assess(self.executor.group(), vitals)) {
                 let key = (if unhealthy_first { rank(queue.status()) } else { 0 }, queue.vitals.name.clone());
                 if start.as_ref().is_none_or(|start| key > *start) {
@@ -57,12 +56,12 @@ impl QueuesHandler {
     async fn scan(
         &self,
         call: &CallContext,
-        consistency: Consistency,
         scan: VitalsScan,
         name_contains: String,
     ) -> Result<(Vec<Vitals>, Option<VitalsScan>), RequestError> {
         let caller = call.caller.clone();
-        let read = self.executor.read_permit(consistency).await?.read(move |machine, store| -> Result<_, StoreError> {
+        let permit = self.executor.read_permit(Consistency::Stale).await?;
+        let read = permit.read(move |machine, store| -> Result<_, StoreError> {
             caller.with_permissions(|meets| {
                 machine
                     .scan_vitals(store, &scan, |name| name.contains(&name_contains) && meets(&Requirement::List(name)))
