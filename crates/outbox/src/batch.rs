@@ -9,7 +9,7 @@ use crate::row::Row;
 pub(crate) const BATCH_ROWS_MAX: usize = 8000;
 
 /// A producer and the sequence number at which its next batch starts.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Cursor {
     pub producer_id: String,
     pub next_sequence: u64,

@@ -16,6 +16,8 @@ use crate::tables::Tables;
 
 /// The interval of heartbeats, polls and retries.
 const TICK: Duration = Duration::from_secs(1);
+/// The interval at which an idle relay checks for a restore. The check only reads, so the namespace can hibernate.
+const RESTORE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which an unresponsive connection to PostgreSQL is replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -80,6 +82,7 @@ impl Relay {
         tracing::info!(producer = %cursor.producer_id, "relaying the outbox");
         self.metrics.active.set(1);
         let (mut planner, mut pruned_at) = (Planner::new(tables.full_destinations().await?), Instant::now());
+        let mut checked_at = Instant::now();
         loop {
             if let Some(batch) = planner.next_batch(tables, &self.client).await? {
                 tables.begin(&cursor, &batch).await?;
@@ -88,6 +91,12 @@ impl Relay {
                 planner.adapt(&batch, &results);
             } else if until_empty && planner.retry_in().is_none() {
                 return tables.prune_missed().await;
+            } else if checked_at.elapsed() >= RESTORE_CHECK_INTERVAL {
+                // The next batch would also reveal a restore, but there may never be one.
+                if self.recover(tables).await? != cursor {
+                    return Err(Error::Superseded);
+                }
+                checked_at = Instant::now();
             } else {
                 // The timeout finds room in full queues, and rows that were inserted without the trigger.
                 let _ = timeout(planner.retry_in().unwrap_or(TICK), tables.inserted()).await;

@@ -346,8 +346,11 @@ async fn the_relay_stops_if_either_system_has_lost_its_progress() {
     fixture.drain().await;
     for is_dwell_behind in [true, false] {
         if is_dwell_behind {
+            let idle = fixture.relay();
+            idle.until_metric("dwell_outbox_active", 1).await;
             let producer = fixture.sql("SELECT producer_id FROM dwell.outbox_journal").remove(0);
             fixture.client.delete_producer(producer, None).await.unwrap();
+            idle.until_metric("dwell_outbox_errors_total", 2).await;
         } else {
             fixture.sql("UPDATE dwell.outbox_journal SET next_sequence = next_sequence - 1");
         }
