@@ -1,6 +1,7 @@
 //! The relay's main loop.
 
 use std::convert::Infallible;
+use std::iter::successors;
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, ErrorReason};
@@ -21,6 +22,29 @@ const RESTORE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which an unresponsive connection to PostgreSQL is replaced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The state that a relay last logged. Only changes are logged, because an error can last until an operator acts.
+#[derive(PartialEq)]
+enum State {
+    Starting,
+    StandingBy,
+    Relaying,
+    /// The messages of an error and its sources.
+    Failing(Vec<String>),
+}
+
+impl State {
+    fn failing(error: &(dyn std::error::Error + 'static)) -> State {
+        State::Failing(successors(Some(error), |&error| error.source()).map(|error| error.to_string()).collect())
+    }
+
+    /// Enters `next`, and returns whether that is a change.
+    fn enter(&mut self, next: State) -> bool {
+        let is_change = *self != next;
+        *self = next;
+        is_change
+    }
+}
+
 /// A relay from one outbox to one namespace. It holds two batches, each of at most 8 MiB plus one row of at most
 /// 32 MiB. Its futures can be dropped at any time.
 pub struct Relay {
@@ -35,13 +59,16 @@ impl Relay {
         Relay { database, client, metrics }
     }
 
-    /// Relays rows indefinitely. After an error, logs it and reconnects.
+    /// Relays rows indefinitely. Reconnects after an error, and logs it unless it repeats.
     pub async fn run(&self) -> Infallible {
+        let mut state = State::Starting;
         loop {
-            if let Err(error) = self.session(false).await {
+            if let Err(error) = self.session(&mut state, false).await {
                 self.metrics.active.set(0);
                 self.metrics.errors.inc();
-                tracing::error!(error = &error as &dyn std::error::Error, "cannot relay the outbox; retrying");
+                if state.enter(State::failing(&error)) {
+                    tracing::error!(error = &error as &dyn std::error::Error, "cannot relay the outbox; retrying");
+                }
             }
             sleep(TICK).await;
         }
@@ -49,14 +76,14 @@ impl Relay {
 
     /// Relays rows until there are none, or until the first error.
     pub async fn run_until_empty(&self) -> Result<(), Error> {
-        self.session(true).await
+        self.session(&mut State::Starting, true).await
     }
 
-    async fn session(&self, until_empty: bool) -> Result<(), Error> {
+    async fn session(&self, state: &mut State, until_empty: bool) -> Result<(), Error> {
         let tables = in_time(Tables::open(&self.database)).await?;
         tokio::select! {
             result = self.heartbeat(&tables) => result,
-            result = self.lead(&tables, until_empty) => result,
+            result = self.lead(&tables, state, until_empty) => result,
         }
     }
 
@@ -68,18 +95,17 @@ impl Relay {
         }
     }
 
-    async fn lead(&self, tables: &Tables, until_empty: bool) -> Result<(), Error> {
-        if !tables.try_lock().await? {
-            tracing::info!("standing by, because another relay is active");
-            while !tables.try_lock().await? {
-                if until_empty && tables.is_empty().await? {
-                    return Ok(());
-                }
-                sleep(TICK).await;
+    async fn lead(&self, tables: &Tables, state: &mut State, until_empty: bool) -> Result<(), Error> {
+        while !tables.try_lock().await? {
+            if state.enter(State::StandingBy) {
+                tracing::info!("standing by, because another relay is active");
             }
+            if until_empty && tables.is_empty().await? {
+                return Ok(());
+            }
+            sleep(TICK).await;
         }
         let mut cursor = self.recover(tables).await?;
-        tracing::info!(producer = %cursor.producer_id, "relaying the outbox");
         self.metrics.active.set(1);
         let (mut planner, mut pruned_at) = (Planner::new(tables.full_destinations().await?), Instant::now());
         let mut checked_at = Instant::now();
@@ -104,6 +130,10 @@ impl Relay {
             if pruned_at.elapsed() >= TICK {
                 tables.prune_missed().await?;
                 pruned_at = Instant::now();
+            }
+            // This comes last, so that a lasting error in the steps above does not alternate with it.
+            if state.enter(State::Relaying) {
+                tracing::info!(producer = %cursor.producer_id, "relaying the outbox");
             }
         }
     }

@@ -346,11 +346,15 @@ async fn the_relay_stops_if_either_system_has_lost_its_progress() {
     fixture.drain().await;
     for is_dwell_behind in [true, false] {
         if is_dwell_behind {
-            let idle = fixture.relay();
+            let log = tempfile::NamedTempFile::new().unwrap();
+            let mut idle = fixture.relay_logging_to(log.reopen().unwrap().into());
             idle.until_metric("dwell_outbox_active", 1).await;
             let producer = fixture.sql("SELECT producer_id FROM dwell.outbox_journal").remove(0);
             fixture.client.delete_producer(producer, None).await.unwrap();
-            idle.until_metric("dwell_outbox_errors_total", 2).await;
+            idle.until_metric("dwell_outbox_errors_total", 3).await;
+            idle.process.kill().await.unwrap();
+            let text = std::fs::read_to_string(&log).unwrap();
+            assert_eq!(text.matches(REMEDY).count(), 1, "{text}");
         } else {
             fixture.sql("UPDATE dwell.outbox_journal SET next_sequence = next_sequence - 1");
         }

@@ -1,6 +1,6 @@
 //! A node, a PostgreSQL server with an outbox, and relay processes.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use dwell_client::{BrowseOptions, Client, MessageState, QueueSettings, StoredMessage};
 use dwell_local_cluster::{free_ports, http_get};
@@ -62,8 +62,12 @@ impl Fixture {
     }
 
     pub fn relay(&self) -> Relay {
+        self.relay_logging_to(Stdio::inherit())
+    }
+
+    pub fn relay_logging_to(&self, log: Stdio) -> Relay {
         let address = format!("127.0.0.1:{}", free_ports(1).unwrap()[0]);
-        Relay { process: self.command(&["--metrics-listen", &address]).spawn().unwrap(), address }
+        Relay { process: self.command(&["--metrics-listen", &address]).stderr(log).spawn().unwrap(), address }
     }
 
     pub fn sql(&mut self, sql: &str) -> Vec<String> {
