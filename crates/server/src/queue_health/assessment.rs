@@ -21,9 +21,11 @@ impl Assessment {
     /// Returns the most urgent status that applies.
     pub fn status(&self) -> QueueStatus {
         let Vitals { counts, is_paused, obstacle, .. } = &self.vitals;
-        let should_wait =
-            matches!(obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry | Obstacle::NamespacePaused));
-        if self.lateness_ms() >= LATE_AFTER_MS && !should_wait {
+        let should_wait = matches!(obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
+        if matches!(obstacle, Some(Obstacle::NamespacePaused)) {
+            // Restored failures must not hide that nothing is delivered until an operator resumes the namespace.
+            QueueStatus::Paused
+        } else if self.lateness_ms() >= LATE_AFTER_MS && !should_wait {
             QueueStatus::Late
         } else if counts.failed > 0 || counts.retained > 0 || self.fails_often() || self.push_problem.is_some() {
             QueueStatus::Failing
@@ -234,6 +236,17 @@ mod tests {
             let queue = waiting(obstacle, LATE_AFTER_MS);
             assert_eq!((queue.status(), queue.cause()), (status, cause));
         }
+    }
+
+    #[test]
+    fn a_paused_namespace_outranks_lateness_and_failures() {
+        let mut queue = waiting(Obstacle::NamespacePaused, LATE_AFTER_MS);
+        queue.vitals.is_paused = true;
+        queue.vitals.counts.failed = 1;
+        let health = queue.to_api(false);
+        assert_eq!(health.status(), QueueStatus::Paused);
+        assert!(health.explanation.starts_with("The namespace is paused"), "{health:?}");
+        assert!(health.explanation.contains("1 failed message"), "{health:?}");
     }
 
     #[test]
