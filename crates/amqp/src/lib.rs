@@ -37,6 +37,7 @@ use dwell_transport::{Incoming, LogThrottle};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use prometheus::Registry;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -98,6 +99,7 @@ pub struct Gateway {
     unacked_bytes_max: usize,
     metrics: Metrics,
     stopping: CancellationToken,
+    is_removed: watch::Receiver<bool>,
 }
 
 impl Gateway {
@@ -112,7 +114,8 @@ impl Gateway {
         stopping: CancellationToken,
     ) -> Result<Gateway, prometheus::Error> {
         let (limits, metrics) = (PublishLimits::default(), Metrics::register(registry)?);
-        Ok(Gateway { options, limits, unacked_bytes_max: UNACKED_BYTES_DEFAULT, metrics, stopping })
+        let (_, is_removed) = watch::channel(false);
+        Ok(Gateway { options, limits, unacked_bytes_max: UNACKED_BYTES_DEFAULT, metrics, stopping, is_removed })
     }
 
     /// Sets the memory limits for published messages.
@@ -126,9 +129,14 @@ impl Gateway {
         Gateway { unacked_bytes_max, ..self }
     }
 
+    /// Makes the gateway close its connections and refuse new ones while its node is removed from the cluster.
+    pub fn with_removal(self, is_removed: watch::Receiver<bool>) -> Gateway {
+        Gateway { is_removed, ..self }
+    }
+
     /// Serves incoming connections until shutdown begins, then waits for the open connections to close.
     pub fn serve(self, incoming: Incoming, backend: Backend) -> BoxFuture<'static, ()> {
-        let Gateway { options, limits, unacked_bytes_max, metrics, stopping } = self;
+        let Gateway { options, limits, unacked_bytes_max, metrics, stopping, is_removed } = self;
         let shared = Shared {
             accounts: Accounts::new(backend),
             vhost_connections: VhostConnections::default(),
@@ -141,24 +149,33 @@ impl Gateway {
             transaction_memory: TransactionMemory::new(limits.transaction_bytes, metrics.transaction_bytes.clone()),
             version_warnings: LogThrottle::default(),
             metrics,
-            stopping,
+            is_removed,
         };
         // Box the future so that it is compiled once here instead of in every crate that awaits it.
-        Box::pin(serve_all(incoming, Arc::new(shared)))
+        Box::pin(serve_all(incoming, Arc::new(shared), stopping))
     }
 }
 
-async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>) {
+async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>, stopping: CancellationToken) {
     let mut sessions = JoinSet::new();
+    let (mut is_removed, mut closing) = (shared.is_removed.clone(), stopping.child_token());
     loop {
+        if *is_removed.borrow_and_update() {
+            closing.cancel();
+        }
         tokio::select! {
             Some(connection) = incoming.next() => {
                 if let Ok(connection) = connection {
-                    sessions.spawn(session::serve(connection, shared.clone()));
+                    // The node may have been added again, or a lagging peer may have reported its removal in error.
+                    if closing.is_cancelled() && !*is_removed.borrow() {
+                        closing = stopping.child_token();
+                    }
+                    sessions.spawn(session::serve(connection, shared.clone(), closing.clone()));
                 }
             }
             Some(_) = sessions.join_next() => {}
-            () = shared.stopping.cancelled() => break,
+            Ok(()) = is_removed.changed() => {}
+            () = stopping.cancelled() => break,
         }
     }
     // Close the listener so that new clients fail fast and try another node.

@@ -16,7 +16,7 @@ use dwell_pools::DeliveryMemory;
 use dwell_transport::{CertificateName, Connection as Socket, ConnectionLabels, LogThrottle};
 use futures::FutureExt as _;
 use futures::future::join;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -32,6 +32,7 @@ use crate::codec::{FrameKind, Reply, Table, read_frame};
 use crate::connection::{Command, Connection, Credentials, Event};
 use crate::error::{Code, Failure};
 use crate::io::outbox::Outbox;
+use crate::io::shutdown::cleanup_cutoff;
 use crate::io::socket::{CHUNKS, Reader, read_protocol_header, write};
 use crate::metrics::{Dropped, GaugeGuard, Metrics};
 
@@ -79,13 +80,15 @@ pub struct Shared {
     pub version_warnings: LogThrottle,
     /// The gateway's metrics.
     pub metrics: Metrics,
-    /// The token that is cancelled when shutdown begins.
-    pub stopping: CancellationToken,
+    /// Whether the gateway's node has been removed from the cluster.
+    pub is_removed: watch::Receiver<bool>,
 }
 
 /// A client connection that has sent a valid protocol header.
 struct Session {
     shared: Arc<Shared>,
+    /// The token that is cancelled when shutdown begins or the node is removed.
+    stopping: CancellationToken,
     from: Option<SocketAddr>,
     labels: ConnectionLabels,
     /// The identity in the client's certificate, if certificate authentication is enabled.
@@ -146,11 +149,11 @@ struct OpenVhost {
 }
 
 /// Serves a connection until either side closes it.
-pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
+pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: CancellationToken) {
     let (from, labels) = (socket.remote().address, socket.remote().labels.clone());
     let certificate = socket.remote().certificate.clone().filter(|_| shared.accepts_certificates);
     let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket, &shared.version_warnings));
-    match shared.stopping.run_until_cancelled(greeting).await {
+    match stopping.run_until_cancelled(greeting).await {
         Some(Ok(true)) => {}
         Some(Ok(false)) => return shared.metrics.dropped(Dropped::Greeting),
         Some(Err(_)) => return shared.metrics.dropped(Dropped::Handshake),
@@ -159,8 +162,7 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
     let (reader, writer) = tokio::io::split(socket);
     let (sender, chunks) = mpsc::channel(CHUNKS);
     let (heartbeat_s, written_bytes) = (Arc::new(AtomicU16::new(0)), Arc::new(AtomicUsize::new(0)));
-    let writing =
-        tokio::spawn(write(writer, chunks, heartbeat_s.clone(), written_bytes.clone(), shared.stopping.clone()));
+    let writing = tokio::spawn(write(writer, chunks, heartbeat_s.clone(), written_bytes.clone(), stopping.clone()));
     let mechanisms = if certificate.is_some() { MECHANISMS_WITH_CERTIFICATE } else { MECHANISMS };
     let (connection, first) = Connection::new(shared.server_properties.clone(), mechanisms, shared.body_bytes_max);
     let now = Instant::now();
@@ -169,6 +171,7 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
         needs_memory: None,
         body_deadline: now,
         shared,
+        stopping,
         from,
         labels,
         certificate,
@@ -190,7 +193,7 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
         has_framing_error: false,
         capacity: Arc::new(Semaphore::new(WAITING_KIB)),
     };
-    let (mut reader, stopping) = (Reader::new(reader), session.shared.stopping.clone());
+    let (mut reader, stopping) = (Reader::new(reader), session.stopping.clone());
     let (abort, should_flush) = (writing.abort_handle(), session.run(&mut reader).await);
     drop(session);
     // Do not keep waiting for a client that has disconnected or stopped reading.
@@ -206,8 +209,8 @@ impl Session {
     ///
     /// Futures on cold paths are boxed throughout this module, to keep each connection's task small.
     async fn run(&mut self, reader: &mut Reader) -> bool {
-        let shared = self.shared.clone();
-        let mut stopping = std::pin::pin!(shared.stopping.cancelled());
+        let token = self.stopping.clone();
+        let mut stopping = std::pin::pin!(token.cancelled());
         let mut idle = std::pin::pin!(sleep_until(self.read_deadline()));
         let mut is_stopping = false;
         let should_flush = loop {
@@ -233,7 +236,11 @@ impl Session {
                 Some(Ok((number, failure))) = self.channel_tasks.join_next() => self.channel_ended(number, failure),
                 () = &mut stopping, if !is_stopping => {
                     is_stopping = true;
-                    let reason = "broker forced connection closure with reason 'shutdown'";
+                    let reason = if *self.shared.is_removed.borrow() {
+                        "this node was removed from the cluster; connect to another node"
+                    } else {
+                        "broker forced connection closure with reason 'shutdown'"
+                    };
                     self.fail(0, &Failure::new(Code::ConnectionForced, reason));
                 }
                 () = &mut idle => {
@@ -260,7 +267,7 @@ impl Session {
             // Keep both directions open until the client disconnects, because some clients fail their queued writes as
             // soon as they read the end of the stream.
             let limit = self.closing_timeout();
-            Box::pin(join(self.confirm_close(), reader.drain(limit, &shared.stopping))).await;
+            Box::pin(join(self.confirm_close(), reader.drain(limit, &token))).await;
         } else {
             Box::pin(self.end_channels()).await;
         }
@@ -276,7 +283,7 @@ impl Session {
     }
 
     fn closing_timeout(&self) -> Duration {
-        let is_short = self.login.is_none() || self.has_framing_error || self.shared.stopping.is_cancelled();
+        let is_short = self.login.is_none() || self.has_framing_error || self.stopping.is_cancelled();
         if is_short { SHORT_CLOSING_TIMEOUT } else { CLOSING_TIMEOUT }
     }
 
@@ -355,7 +362,7 @@ impl Session {
     /// begins. Returns `false` if the client has disconnected.
     async fn wait_for_memory(&mut self, number: u16) -> bool {
         self.start_blocked_notifier();
-        let (socket, stopping) = (self.socket.clone(), self.shared.stopping.clone());
+        let (socket, stopping) = (self.socket.clone(), self.stopping.clone());
         tokio::select! {
             _ = stopping.run_until_cancelled(self.reserve(number)) => {}
             () = socket.closed() => return false,
@@ -406,9 +413,13 @@ impl Session {
                 }
                 return self.send(number, &reply).await;
             }
-            Event::LogIn(credentials) => Box::pin(self.log_in(credentials)).await,
-            Event::OpenVhost { vhost, namespace } => Box::pin(self.enter(vhost, &namespace)).await,
-            Event::UpdateSecret(secret) => Box::pin(self.renew(&secret)).await,
+            Event::LogIn(credentials) => {
+                unless_stopping(self.stopping.clone(), Box::pin(self.log_in(credentials))).await;
+            }
+            Event::OpenVhost { vhost, namespace } => {
+                unless_stopping(self.stopping.clone(), Box::pin(self.enter(vhost, &namespace))).await;
+            }
+            Event::UpdateSecret(secret) => unless_stopping(self.stopping.clone(), Box::pin(self.renew(&secret))).await,
             Event::OpenChannel(number) => self.open_channel(number),
             Event::Execute(number, command) => self.forward(number, command).await,
             Event::Stop(number, failure) => self.send_to_channel(number, ready(ChannelInput::Stop(failure))).await,
@@ -535,7 +546,7 @@ impl Session {
             consumer_budget: self.shared.consumer_budget.clone(),
             transaction_memory: self.shared.transaction_memory.clone(),
             metrics: self.shared.metrics.clone(),
-            stopping: self.shared.stopping.clone(),
+            stopping: self.stopping.clone(),
         };
         let (sender, work) = mpsc::channel(COMMANDS);
         let outbox = Outbox::new(number, context.terms.frame_bytes_max, self.socket.clone());
@@ -556,7 +567,7 @@ impl Session {
             biased;
             _ = async { channel.send(work.await).await } => return,
             () = self.socket.closed() => {}
-            () = self.shared.stopping.cancelled() => {}
+            () = self.stopping.cancelled() => {}
         }
         // This input never reached the channel, so discard all later input for the channel too. Otherwise, a later
         // publish could be confirmed with the sequence number of a dropped publish.
@@ -589,8 +600,9 @@ impl Session {
         self.channels.clear();
         self.bodies.retain(|_| false);
         self.blocked_notifier.shutdown().await;
+        let cutoff = cleanup_cutoff(self.stopping.clone(), self.shared.is_removed.clone()).boxed().shared();
         let ending = async { while self.channel_tasks.join_next().await.is_some() {} };
-        if timeout(CLEANUP_TIMEOUT, ending).await.is_err() {
+        if !clean_up(ending, cutoff.clone()).await {
             tracing::warn!(
                 client = ?self.from,
                 "timed out requeuing an AMQP client's messages; they will be redelivered after the session timeout"
@@ -600,7 +612,21 @@ impl Session {
         if let Some(login) = &mut self.login {
             login.entered.iter_mut().for_each(|entered| entered.permit = None);
             // The cluster deletes any remaining queues when their owner's session times out.
-            let _ = timeout(CLEANUP_TIMEOUT, login.exclusive.delete()).await;
+            clean_up(login.exclusive.delete(), cutoff).await;
         }
+    }
+}
+
+/// Abandons a request to the cluster at shutdown. The client gets `connection.close` instead of a reply.
+async fn unless_stopping(stopping: CancellationToken, request: impl Future<Output = ()>) {
+    stopping.run_until_cancelled(request).await;
+}
+
+/// Runs `step` until [`CLEANUP_TIMEOUT`] or `cutoff`, whichever comes first. Returns whether it finished.
+async fn clean_up(step: impl Future<Output = ()>, cutoff: impl Future<Output = ()>) -> bool {
+    tokio::select! {
+        biased;
+        finished = timeout(CLEANUP_TIMEOUT, step) => finished.is_ok(),
+        () = cutoff => false,
     }
 }

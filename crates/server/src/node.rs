@@ -325,9 +325,10 @@ impl Node {
             .add_routes(grpc.clone().routes(Port::Client))
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
         let api_server = api.serve(router.clone(), &resources, &config, sign_on).map(Ok);
+        let amqp_server = amqp.serve(router, resources.catalog_sync.removal()).map(Ok);
         // Wait for the AMQP gateway too, so that the unacknowledged messages of AMQP clients are requeued before the
         // node exits.
-        let client_servers = futures::future::try_join3(client_server, api_server, amqp.serve(router).map(Ok));
+        let client_servers = futures::future::try_join3(client_server, api_server, amqp_server);
         let peer_server = peer::serve(peer_incoming, groups, grpc.routes(Port::Peer), std::future::pending());
         let unhealthy = async {
             stopping.started().await;

@@ -49,7 +49,7 @@ pub struct ChannelContext {
     pub consumer_budget: ConsumerBudget,
     /// The gateway's metrics.
     pub metrics: Metrics,
-    /// The token that is cancelled when shutdown begins.
+    /// The token that is cancelled when shutdown begins or the node is removed.
     pub stopping: CancellationToken,
 }
 

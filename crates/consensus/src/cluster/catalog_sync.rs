@@ -114,6 +114,11 @@ impl CatalogSync {
         drop(self.0.is_removed.subscribe().wait_for(|removed| *removed).await);
     }
 
+    /// Subscribes to whether this node is removed from the cluster. The value can change back to `false`.
+    pub fn removal(&self) -> watch::Receiver<bool> {
+        self.0.is_removed.subscribe()
+    }
+
     /// Returns whether this node has caught up with a leader of the system group since it started.
     pub fn has_caught_up(&self) -> bool {
         self.0.has_caught_up.load(Ordering::Relaxed)

@@ -6,6 +6,7 @@ use dwell_amqp::{Backend, DEFAULT_PORT, Gateway, GatewayOptions, listen_on_loopb
 use dwell_pools::DeliveryMemory;
 use dwell_transport::{Incoming, Transport};
 use prometheus::Registry;
+use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 
 use crate::admission::memory_budget::MemoryBudget;
@@ -77,11 +78,11 @@ impl AmqpGateway {
     }
 
     /// Serves AMQP clients until the node shuts down and all clients have disconnected.
-    pub async fn serve(self, router: Arc<Router>) {
+    pub async fn serve(self, router: Arc<Router>, is_removed: watch::Receiver<bool>) {
         let _occupied = self.occupied;
         let Some(incoming) = self.incoming else { return };
         let broker = move |client| Arc::new(NodeBroker::new(router.clone(), client)) as _;
-        self.gateway.serve(incoming, Backend::Node(Arc::new(broker))).await;
+        self.gateway.with_removal(is_removed).serve(incoming, Backend::Node(Arc::new(broker))).await;
     }
 }
 

@@ -45,19 +45,44 @@ async fn a_client_can_keep_writing_after_either_side_closes_the_connection() {
     }
 }
 
-/// Runs the gateway in this process so that the test can fast-forward its clock.
+fn gateway_options() -> GatewayOptions {
+    let memory = dwell_pools::DeliveryMemory::new(1 << 20, 1 << 20);
+    GatewayOptions { body_bytes_max: 1024, identity: Default::default(), accepts_certificates: false, memory }
+}
+
+/// Runs `gateway` in this process so that a test can fast-forward its clock. Returns a function that connects to it.
+fn serve(gateway: Gateway, cluster: &TestCluster) -> impl Fn() -> Socket + use<> {
+    let (sockets, incoming) = futures::channel::mpsc::unbounded::<Socket>();
+    let behind = Backend::Grpc { addresses: cluster.client_addresses(), options: Box::default() };
+    tokio::spawn(gateway.serve(incoming.map(Ok).boxed(), behind));
+    move || {
+        let (ours, theirs) = tokio::io::duplex(1 << 16);
+        assert!(sockets.unbounded_send(Socket::new(theirs)).is_ok());
+        Socket::new(ours)
+    }
+}
+
+#[tokio::test]
+async fn each_removal_of_the_node_closes_its_connections() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (removal, is_removed) = tokio::sync::watch::channel(false);
+    let gateway = Gateway::new(gateway_options(), &Default::default(), Default::default()).unwrap();
+    let connect = serve(gateway.with_removal(is_removed), &cluster);
+    for _ in 0..2 {
+        let mut client = guest(connect()).await;
+        removal.send_replace(true);
+        let reply = client.read_frame().await;
+        assert!(reply.contains("320") && reply.contains("removed"), "{reply}");
+        removal.send_replace(false);
+    }
+}
+
 #[tokio::test]
 async fn a_consumer_connection_is_closed_after_30_seconds_without_a_leader() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     cluster.client().declare_queue("work", Default::default()).await.unwrap();
-    let memory = dwell_pools::DeliveryMemory::new(1 << 20, 1 << 20);
-    let options =
-        GatewayOptions { body_bytes_max: 1024, identity: Default::default(), accepts_certificates: false, memory };
-    let gateway = Gateway::new(options, &Default::default(), Default::default()).unwrap();
-    let (ours, theirs) = tokio::io::duplex(1 << 16);
-    let behind = Backend::Grpc { addresses: cluster.client_addresses(), options: Box::default() };
-    tokio::spawn(gateway.serve(futures::stream::iter([Ok(Socket::new(theirs))]).boxed(), behind));
-    let mut client = guest(Socket::new(ours)).await;
+    let gateway = Gateway::new(gateway_options(), &Default::default(), Default::default()).unwrap();
+    let mut client = guest(serve(gateway, &cluster)()).await;
     let consume = basic::Consume { queue: "work".into(), ..Default::default() };
     let reply = client.request(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
     assert!(reply.contains("ConsumeOk"), "{reply}");
@@ -117,4 +142,23 @@ async fn a_stalled_client_does_not_block_shutdown() {
 
     stop_gracefully(node).await;
     assert_eq!(ready(&other, "large").await.unwrap(), MESSAGES);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shutdown_closes_a_connection_whose_deliveries_cannot_be_requeued() {
+    // The node exits before the cleanup timeout of a connection expires.
+    let cluster = TestCluster::start(&[("DWELL_SHUTDOWN_TIMEOUT_MS", "9000")]).await.unwrap();
+    let follower = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap() % 3 + 1).unwrap();
+    let (_connection, channel) = channel_of(follower).await;
+    declare(&channel, "work", &[]).await;
+    assert!(publish(&channel, "work", "order", BasicProperties::default()).await);
+    let mut consumer = consume(&channel, "work", BasicConsumeOptions::default()).await;
+    let _held = consumer.next().await.unwrap().unwrap();
+
+    for other in cluster.nodes().iter().filter(|node| node.id() != follower.id()) {
+        other.kill().await.unwrap();
+    }
+    follower.stop().await.unwrap();
+    let error = consumer.next().await.unwrap().unwrap_err().to_string();
+    assert!(error.contains("shutdown"), "{error}");
 }
