@@ -5,7 +5,7 @@ use dwell_client::Queue;
 use super::equivalence::{RETRY_TYPE, signature_value};
 
 /// The event that requeued a delivered message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RequeueCause {
     /// `basic.nack`. RabbitMQ calls such a message *returned*.
     Nack,

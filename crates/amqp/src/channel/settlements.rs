@@ -8,14 +8,17 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 
+use super::source_queue::SourceQueue;
 use super::unacked::UnackedDelivery;
 use crate::arguments::delayed_retry::RequeueCause;
 
 #[allow(clippy::vec_box, reason = "unboxing the deliveries of a large multiple-ack would double their memory")]
 type Deliveries = Vec<Box<Delivery>>;
+/// Deliveries that can share a request, by settlement and retry delay.
+type Batches = BTreeMap<(Settlement, Option<Duration>), Deliveries>;
 
 /// The outcome of a delivery: acknowledged, requeued or rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Settlement {
     /// Acknowledges the message.
     Ack,
@@ -30,6 +33,17 @@ pub enum Settlement {
 }
 
 impl Settlement {
+    /// Returns the settlement and retry delay that this outcome means for a delivery from `source`.
+    fn resolve(self, source: &SourceQueue) -> (Settlement, Option<Duration>) {
+        match self {
+            Settlement::Retry(RequeueCause::Nack) if source.snooze.is_some() => (Settlement::Requeue, source.snooze),
+            Settlement::Retry(cause) | Settlement::Abandon { cause, .. } if source.retry.restores_position(cause) => {
+                (self, Some(Duration::ZERO))
+            }
+            _ => (self, None),
+        }
+    }
+
     /// Acks, requeues or rejects `deliveries` as a batch. If `retry_delay` is `None`, the queue decides when and where
     /// to requeue retried messages.
     async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) {
@@ -57,6 +71,10 @@ pub struct Settlements {
     /// clients acknowledge one message at a time.
     acked: Deliveries,
     in_flight: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// The nacks and rejects of `basic.get` deliveries that wait for `received_in_flight` to finish. They have no stream,
+    /// so concurrent requests could overtake each other and reorder the dead letters.
+    received: Batches,
+    received_in_flight: FuturesUnordered<BoxFuture<'static, ()>>,
     /// The consumers that are waiting to be closed after the current close operation (`closed`) finishes.
     closing: Vec<Consumer>,
     /// The pending operation that closes a batch of consumers. It first waits for earlier acks, nacks and rejects to
@@ -70,25 +88,13 @@ impl Settlements {
         if settlement == Settlement::Ack {
             return self.acked.extend(deliveries.into_iter().map(|held| held.delivery));
         }
-        let (mut in_place, mut others) = (Vec::new(), Vec::new());
-        let mut snoozed = BTreeMap::<Duration, Deliveries>::new();
+        let mut consumed = Batches::new();
         for held in deliveries {
-            match (settlement, held.source.snooze) {
-                (Settlement::Retry(RequeueCause::Nack), Some(delay)) => {
-                    snoozed.entry(delay).or_default().push(held.delivery);
-                }
-                (Settlement::Retry(cause) | Settlement::Abandon { cause, .. }, _)
-                    if held.source.retry.restores_position(cause) =>
-                {
-                    in_place.push(held.delivery);
-                }
-                _ => others.push(held.delivery),
-            }
+            let batches = if held.consumer.is_some() { &mut consumed } else { &mut self.received };
+            batches.entry(settlement.resolve(&held.source)).or_default().push(held.delivery);
         }
-        self.submit(in_place, settlement, Some(Duration::ZERO));
-        self.submit(others, settlement, None);
-        for (delay, deliveries) in snoozed {
-            self.submit(deliveries, Settlement::Requeue, Some(delay));
+        for ((settlement, retry_delay), deliveries) in consumed {
+            self.submit(deliveries, settlement, retry_delay);
         }
     }
 
@@ -98,10 +104,8 @@ impl Settlements {
     }
 
     fn submit(&mut self, deliveries: Deliveries, settlement: Settlement, retry_delay: Option<Duration>) {
-        if !deliveries.is_empty() {
-            self.send_acks();
-            self.in_flight.push(settlement.send(deliveries, retry_delay).boxed());
-        }
+        self.send_acks();
+        self.in_flight.push(settlement.send(deliveries, retry_delay).boxed());
     }
 
     /// Submits the buffered acks as one batch.
@@ -127,8 +131,14 @@ impl Settlements {
                 join_all(closing.into_iter().map(close)).await;
             }));
         }
+        if self.received_in_flight.is_empty() {
+            for ((settlement, retry_delay), deliveries) in std::mem::take(&mut self.received) {
+                self.received_in_flight.push(settlement.send(deliveries, retry_delay).boxed());
+            }
+        }
         tokio::select! {
             Some(()) = self.in_flight.next() => Some(()),
+            Some(()) = self.received_in_flight.next() => Some(()),
             Some(()) = self.closed.next() => Some(()),
             else => None,
         }

@@ -144,6 +144,12 @@ impl Core {
         Core { queue_id: Some(queue_id), ..self.clone() }
     }
 
+    /// Returns whether both cores derive from the same client, and add the same metadata to their calls.
+    pub(crate) fn is_equivalent(&self, other: &Core) -> bool {
+        Arc::ptr_eq(&self.directory, &other.directory)
+            && (self.forwarded_for, self.queue_id) == (other.forwarded_for, other.queue_id)
+    }
+
     /// Sends `request`, retrying until it succeeds, fails permanently or reaches the retry deadline.
     pub(crate) async fn call<O: Operation + Clone>(&self, policy: Policy, request: O) -> Outcome<O::Response> {
         self.call_with(policy, move || Request::new(request.clone())).await

@@ -111,7 +111,7 @@ impl UnarySettler {
 
     /// Returns `true` if the leases of `self` and `other` can be sent in the same request.
     pub(crate) fn can_batch_with(&self, other: &UnarySettler) -> bool {
-        Arc::ptr_eq(&self.core, &other.core) && self.queue == other.queue
+        self.core.is_equivalent(&other.core) && self.queue == other.queue
     }
 
     /// Applies `settlement`, such as an ack or nack, to any number of leases in order. Returns the first error, if any.

@@ -61,6 +61,26 @@ async fn a_rejected_message_returns_from_a_wait_queue_by_its_routing_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn get_deliveries_are_dead_lettered_in_the_order_of_their_rejection() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare(&channel, "dead", &[]).await;
+    declare_dead_lettering(&channel, "work", "dead", &[]).await;
+    let bodies: Vec<String> = (0..20).map(|number| number.to_string()).collect();
+    for multiple in [true, false] {
+        let mut deliveries = Vec::new();
+        for body in &bodies {
+            assert!(publish(&channel, "work", body, BasicProperties::default()).await);
+            deliveries.push(get_next(&channel, "work").await);
+        }
+        for delivery in &deliveries[if multiple { bodies.len() - 1 } else { 0 }..] {
+            delivery.nack(BasicNackOptions { requeue: false, multiple }).await.unwrap();
+        }
+        assert_eq!(drain_bodies(&channel, "dead").await, bodies, "multiple: {multiple}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_letter_is_dropped_if_its_key_names_no_queue() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
