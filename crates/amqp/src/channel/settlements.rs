@@ -63,8 +63,8 @@ impl Settlement {
     }
 }
 
-/// A channel's pending requests to ack, requeue or reject deliveries and to close consumers. Requests are sent in
-/// submission order.
+/// A channel's pending requests to ack, requeue or reject deliveries and to close consumers. Settlements of the
+/// same kind keep their order within one consumer, and within one queue's `basic.get` deliveries.
 #[derive(Debug, Default)]
 pub struct Settlements {
     /// The deliveries whose acks are waiting to be sent to the cluster in one batch. Batching helps because most
@@ -77,8 +77,8 @@ pub struct Settlements {
     received_in_flight: FuturesUnordered<BoxFuture<'static, ()>>,
     /// The consumers that are waiting to be closed after the current close operation (`closed`) finishes.
     closing: Vec<Consumer>,
-    /// The pending operation that closes a batch of consumers. It first waits for earlier acks, nacks and rejects to
-    /// complete.
+    /// The pending operation that closes a batch of consumers. It first waits for their earlier acks, nacks and rejects
+    /// to complete.
     closed: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
@@ -115,7 +115,7 @@ impl Settlements {
         }
     }
 
-    /// Closes a consumer once all earlier acks, nacks and rejects have completed. The consumer's unacknowledged
+    /// Closes a consumer once its earlier acks, nacks and rejects have completed. The consumer's unacknowledged
     /// messages are requeued.
     pub fn close(&mut self, consumer: Consumer) {
         self.send_acks();
