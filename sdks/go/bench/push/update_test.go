@@ -9,7 +9,7 @@ import (
 	"dwell.example/dwell/dwelltest"
 )
 
-// The test server's clock stands still, so the session of an abandoned consumer would never time out.
+// The test server's clock does not advance, so an abandoned consumer's session would never time out.
 func TestUpdatesInQuickSuccessionLeaveOneConsumer(t *testing.T) {
 	endpoint := httptest.NewServer(http.HandlerFunc(verify))
 	defer endpoint.Close()
