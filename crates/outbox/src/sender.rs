@@ -148,15 +148,15 @@ impl<'a> Sender<'a> {
     }
 
     fn record_mutation(&mut self, row: &'a Row, mutation: &Mutation) {
-        let is_applied = |outcome| matches!(outcome, MutationOutcome::Done | MutationOutcome::Revoked);
+        let outcome = mutation.outcome();
         if mutation.has_more {
             let error = "too many messages have this ID; change the rest with `dwell recall` or `dwell reschedule`";
             self.results.failed.push((row.id, error.into()));
-        } else if let Some(missed) = mutation.mutated.iter().find(|result| !is_applied(result.outcome)) {
-            self.results.missed.push((row.id, missed.outcome.public_name().unwrap_or("unknown").into()));
-            self.missed.push(row);
-        } else {
+        } else if matches!(outcome, MutationOutcome::Done | MutationOutcome::Revoked) {
             self.results.applied.push(row.id);
+        } else {
+            self.results.missed.push((row.id, outcome.public_name().unwrap_or("unknown").into()));
+            self.missed.push(row);
         }
     }
 

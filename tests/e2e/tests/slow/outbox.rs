@@ -201,6 +201,19 @@ async fn a_missed_row_is_not_repeated_after_a_later_row_of_its_message() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_missed_row_has_the_outcome_of_the_newest_message_with_its_id() {
+    let mut fixture = Fixture::start().await;
+    fixture.sql(&insert("q", "publish reused, recall reused"));
+    fixture.sql(&insert("q", "publish reused").replace("1 hour", "0"));
+    fixture.drain().await;
+    fixture.client.receive("q", 1, READY_TIMEOUT).await.unwrap().remove(0).ack().await.unwrap();
+    fixture.sql(&insert("q", "recall reused, reschedule reused"));
+    fixture.drain().await;
+    assert_eq!(fixture.sql("SELECT outcome FROM dwell.outbox_missed"), ["acknowledged"; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn the_backlog_of_a_full_queue_is_not_read_for_other_rows() {
     const BACKLOG: usize = 2000;
     let mut fixture = Fixture::start().await;
