@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dwell_machine::Command;
 use dwell_proto::peer::{AnnounceResponse, AppendEntries, Route};
-use dwell_transport::{Tcp, Transport};
+use dwell_transport::{LogThrottle, Tcp, Transport};
 use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
@@ -72,8 +72,7 @@ pub struct PeerGroups {
     pub(super) reports: Reports,
     catalog: Option<Arc<dyn CatalogService>>,
     is_deleted: IsDeleted,
-    /// The most recently logged cluster identity error, used to suppress duplicate log messages.
-    refused: Arc<parking_lot::Mutex<String>>,
+    refusal_warnings: Arc<LogThrottle>,
     groups: Arc<RwLock<BTreeMap<GroupId, Arc<PeerGroup>>>>,
 }
 
@@ -104,7 +103,7 @@ impl PeerGroups {
     pub fn new(node: NodeId, metrics: PeerMetrics) -> Self {
         let (transport, reports) = (Arc::new(Tcp::default()), Reports::new(node, 0));
         let (identity, announcer) = (ClusterIdentity::default(), Announcer::default());
-        let (announcements, refused, groups) = Default::default();
+        let (announcements, refusal_warnings, groups) = Default::default();
         let is_deleted = Arc::new(|_| false);
         Self {
             node,
@@ -116,7 +115,7 @@ impl PeerGroups {
             reports,
             catalog: None,
             is_deleted,
-            refused,
+            refusal_warnings,
             groups,
         }
     }
@@ -265,12 +264,9 @@ impl PeerGroups {
         ) {
             return Status::unavailable(message);
         }
-        // A node from another cluster retries indefinitely. To avoid flooding the log, skip errors that repeat the
-        // previous one.
-        let mut last = self.refused.lock();
-        if *last != message {
-            last.clone_from(&message);
-            tracing::warn!(reason = message, "rejected a peer request");
+        // Rejected nodes retry indefinitely, which would flood the log.
+        if let Some(times) = self.refusal_warnings.should_log() {
+            tracing::warn!(reason = message, times, "rejected a peer request");
         }
         Status::failed_precondition(message)
     }
