@@ -352,8 +352,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.vote())
     }
 
+    /// Reads the entries of an append request, or none if the entry at `start` has been purged.
+    ///
+    /// openraft purges entries as soon as their replication fails, but the connection can still poll the failed request
+    /// stream. The remaining entries would leave a gap after the request's previous log ID, whereas openraft sends an
+    /// empty result as a heartbeat.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, REPLICATE_BYTES_MAX).await
+        let entries = self.read(start..end, REPLICATE_BYTES_MAX).await?;
+        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { Vec::new() })
     }
 
     /// Streams entries in chunks, because the backlog to apply after a restart or an election may not fit in memory.

@@ -196,6 +196,18 @@ async fn an_append_request_is_bounded_in_bytes() {
 }
 
 #[tokio::test]
+async fn an_append_request_does_not_skip_purged_entries() {
+    for open in [open, open_without_tail] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = open(directory.path());
+        append(&mut store, entries(1, 0..10)).await;
+        store.purge(log_id_of(1, 1, 4)).await.unwrap();
+        assert_eq!(store.limited_get_log_entries(4, 10).await.unwrap(), Vec::new());
+        assert_eq!(store.limited_get_log_entries(5, 10).await.unwrap(), entries(1, 5..10));
+    }
+}
+
+#[tokio::test]
 async fn groups_on_one_log_are_independent() {
     let directory = tempfile::tempdir().unwrap();
     let log = open_log(directory.path(), 1 << 20);
