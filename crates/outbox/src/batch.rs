@@ -38,6 +38,8 @@ pub(crate) struct Results {
     pub applied: Vec<i64>,
     /// The recalls and reschedules with an outcome other than `done`, which is given.
     pub missed: Vec<(i64, String)>,
+    /// The applied and missed rows, each with the sequence number that follows its request.
+    pub positions: Vec<(i64, i64)>,
     /// The missed rows whose message ID a later row has published.
     pub superseded: Vec<i64>,
     /// The rows to set aside, with their errors.
@@ -54,6 +56,11 @@ impl Results {
     /// Returns the number of rows that leave the outbox.
     pub fn removed(&self) -> usize {
         self.applied.len() + self.missed.len() + self.failed.len()
+    }
+
+    /// Records the position that follows `sequence`, the number of the request that has applied a row.
+    pub fn record_position(&mut self, row: &Row, sequence: u64) {
+        self.positions.push((row.id, (sequence + 1).cast_signed()));
     }
 
     /// Records that a row waits for room in its destination.

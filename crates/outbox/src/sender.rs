@@ -127,19 +127,20 @@ impl<'a> Sender<'a> {
         match outcome {
             SequencedOutcome::Published(outcomes) => {
                 for (&row, outcome) in rows.iter().zip(outcomes) {
-                    self.record_publish(row, outcome);
+                    self.record_publish(&producer, row, outcome);
                 }
             }
-            SequencedOutcome::Mutated(mutation) => self.record_mutation(rows[0], &mutation),
+            SequencedOutcome::Mutated(mutation) => self.record_mutation(&producer, rows[0], &mutation),
             SequencedOutcome::Refused(error) => self.record_refusal(producer, rows, unsent, &error).await?,
         }
         Ok(())
     }
 
-    fn record_publish(&mut self, row: &'a Row, outcome: PublishOutcome) {
+    fn record_publish(&mut self, producer: &ProducerSequence, row: &'a Row, outcome: PublishOutcome) {
         match outcome.stored() {
             Ok(_) => {
                 self.results.applied.push(row.id);
+                self.results.record_position(row, producer.sequence);
                 self.results.superseded.extend(self.missed.extract_if(.., |it| row.may_match(it)).map(|it| it.id));
             }
             Err(Error::Rejected { queue }) => self.rejected.entry(queue).or_default().push(row),
@@ -147,12 +148,15 @@ impl<'a> Sender<'a> {
         }
     }
 
-    fn record_mutation(&mut self, row: &'a Row, mutation: &Mutation) {
-        let outcome = mutation.outcome();
+    fn record_mutation(&mut self, producer: &ProducerSequence, row: &'a Row, mutation: &Mutation) {
         if mutation.has_more {
             let error = "too many messages have this ID; change the rest with `dwell recall` or `dwell reschedule`";
             self.results.failed.push((row.id, error.into()));
-        } else if outcome == MutationOutcome::Done {
+            return;
+        }
+        self.results.record_position(row, producer.sequence);
+        let outcome = mutation.outcome();
+        if outcome == MutationOutcome::Done {
             self.results.applied.push(row.id);
         } else {
             // This includes `Revoked`, which can also be how an earlier message with the ID ended.

@@ -145,9 +145,11 @@ impl Tables {
         let (failed, errors): (Vec<i64>, Vec<String>) = results.failed.iter().cloned().unzip();
         let next = results.next_sequence.cast_signed();
         let (full, waiting): (Vec<&String>, Vec<i64>) = results.full.iter().unzip();
+        let (kept, positions): (Vec<i64>, Vec<i64>) =
+            results.positions.iter().copied().filter(|_| is_provisional).unzip();
         let Results { applied, superseded, .. } = results;
         let values: [&(dyn ToSql + Sync); _] =
-            [&next, applied, &missed, &outcomes, &failed, &errors, superseded, &waiting, &full, &is_provisional];
+            [&next, applied, &missed, &outcomes, &failed, &errors, superseded, &waiting, &full, &kept, &positions];
         self.update_journal(&self.finish, cursor, &values).await
     }
 

@@ -23,9 +23,14 @@ WITH journal AS (
 ), keep_failed AS (
     INSERT INTO outbox_failed TABLE failed
 ), keep_provisional AS (
-    INSERT INTO outbox_provisional SELECT *, $1, $3 FROM outbox WHERE $12 AND id = ANY($4 || $5) AND EXISTS (TABLE journal)
+    INSERT INTO outbox_provisional SELECT kept.*, $1, sent.next_sequence
+    FROM unnest($12::bigint[], $13::bigint[]) AS sent (id, next_sequence), LATERAL (
+        SELECT * FROM outbox WHERE id = sent.id
+        OFFSET 0 -- Forces one index lookup per row.
+    ) AS kept
+    WHERE EXISTS (TABLE journal)
     -- A missed row can be repeated.
-    ON CONFLICT (id) DO UPDATE SET producer_id = $1, next_sequence = $3
+    ON CONFLICT (id) DO UPDATE SET producer_id = $1, next_sequence = excluded.next_sequence
 ), awaiting AS (
     -- A missed row is repeated after a publish that was inserted before it, unless that would also affect a later one,
     -- or undo a later reschedule.

@@ -66,12 +66,12 @@ CREATE INDEX IF NOT EXISTS outbox_missed_id ON {schema}.outbox_missed (id);
 -- Rows that were relayed to a restored namespace. They stay until it is resumed, in case the restore is discarded.
 CREATE TABLE IF NOT EXISTS {schema}.outbox_provisional (
     LIKE {schema}.outbox,
-    -- The position of the journal after the row's batch.
+    -- The position of the producer after the row's request. A backup can contain only part of a batch.
     producer_id text NOT NULL,
     next_sequence bigint NOT NULL,
     PRIMARY KEY (id)
 );
-CREATE INDEX IF NOT EXISTS outbox_provisional_batch ON {schema}.outbox_provisional (producer_id, next_sequence);
+CREATE INDEX IF NOT EXISTS outbox_provisional_position ON {schema}.outbox_provisional (producer_id, next_sequence);
 
 -- The relay's producer, and the batch that it is sending.
 CREATE TABLE IF NOT EXISTS {schema}.outbox_journal (

@@ -2,7 +2,12 @@
 
 mod fixture;
 
-use dwell_client::{Binding, Client, ExchangeSettings, Overflow, Permission, QueueSettings, Target};
+use std::time::Duration;
+
+use dwell_client::{
+    Binding, Client, ExchangeSettings, Overflow, Permission, ProducerSequence, PublishMessage, QueueSettings,
+    SequencedRequest, Target,
+};
 use dwell_test_support::certificates::Authority;
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, patient};
 use dwell_test_support::login::known;
@@ -424,6 +429,29 @@ async fn rows_outlive_a_restore_that_is_discarded_before_it_is_resumed() {
     fixture.drain().await;
     assert_eq!(fixture.ids("q").await, ["new", "resumed"]);
     assert_eq!(fixture.sql("SELECT count(*) FROM dwell.outbox_provisional"), ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_restore_with_part_of_a_provisional_batch_receives_only_the_rest() {
+    let mut fixture = Fixture::start().await;
+    let backup = fixture.back_up().await;
+    fixture.switch_to_restore(&backup, "first").await;
+    fixture.sql(&insert("q", "publish once, publish paid, recall paid"));
+    fixture.drain().await;
+
+    // This is the state of a backup of `first` between the batch's two requests.
+    fixture.switch_to_restore(&backup, "second").await;
+    let producer_id = fixture.sql("SELECT producer_id FROM dwell.outbox_journal").remove(0);
+    let first = ProducerSequence { producer_id, sequence: 1, ..Default::default() };
+    let messages =
+        ["once", "paid"].map(|id| PublishMessage::new("q", "").message_id(id).delay(Duration::from_hours(1)));
+    let _ = fixture.client.send_sequenced(first, SequencedRequest::Publish(messages.into())).await.unwrap();
+    assert_eq!(fixture.ids("q").await, ["once", "paid"]);
+
+    fixture.sql(REMEDY);
+    fixture.drain().await;
+    assert_eq!(fixture.ids("q").await, ["once"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
