@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use bytesize::ByteSize;
 use dwell_backup::{Backup, Base, ChunkWriter, Position, Repository};
-use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Namespace};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error, ErrorReason, Namespace};
 use dwell_storage::state::verify_chunk;
 
 use crate::report::Report;
@@ -94,6 +94,16 @@ async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
         .collect())
 }
 
+/// Returns whether the catalog confirms that a namespace is gone or being deleted.
+async fn is_deleted(client: &Client, name: &str) -> bool {
+    namespaces(client).await.is_ok_and(|all| all.iter().all(|namespace| namespace.name != name))
+}
+
+/// Returns whether another attempt may succeed although the user changes nothing.
+fn may_be_temporary(error: &Error) -> bool {
+    !matches!(error, Error::NotFound(_) | Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::NoServer(_))
+}
+
 /// A backup in progress.
 struct Transfer<'a> {
     cluster: &'a Client,
@@ -112,7 +122,11 @@ impl Transfer<'_> {
     async fn copy_all(&mut self, node: Option<u64>) -> anyhow::Result<Vec<Base>> {
         let mut bases = Vec::new();
         for Namespace { name, .. } in namespaces(self.cluster).await? {
-            bases.extend(self.copy_with_retries(&name, node).await.with_context(|| format!("namespace `{name}`"))?);
+            match self.copy(&name, node).await {
+                Ok(base) => bases.push(base),
+                Err(error) if error.is::<Error>() && is_deleted(self.cluster, &name).await => {}
+                Err(error) => return Err(error.context(format!("namespace `{name}`"))),
+            }
         }
         let system = self.copy(DEFAULT_NAMESPACE, node).await?;
         // A Raft group that existed both before and after the catalog was copied is listed in the copy.
@@ -125,24 +139,30 @@ impl Transfer<'_> {
         Ok(bases)
     }
 
-    /// Copies a namespace other than `default`. Returns `None` if it has been deleted.
-    async fn copy_with_retries(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Option<Base>> {
-        let mut attempts = 1;
-        loop {
-            let nodes = match self.cluster.describe_namespace(name).await {
-                Err(Error::NotFound(_)) => return Ok(None),
-                described => described?.node_ids,
-            };
-            match self.copy(name, node.filter(|node| nodes.contains(node))).await {
-                Err(error) if attempts < ATTEMPTS && error.is::<Error>() => attempts += 1,
-                copied => return copied.map(Some),
+    /// Copies a namespace, with up to [`ATTEMPTS`] attempts.
+    async fn copy(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Base> {
+        for _ in 1..ATTEMPTS {
+            match self.copy_once(name, node).await {
+                Err(error) if error.downcast_ref().is_some_and(may_be_temporary) => {
+                    self.report.notice(&format!("cannot copy namespace `{name}`: {error}; retrying"));
+                }
+                copied => return copied,
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+        self.copy_once(name, node).await
     }
 
-    async fn copy(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Base> {
-        let mut stream = self.cluster.with_namespace(name).create_backup(node).await?;
+    async fn copy_once(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Base> {
+        let client = self.cluster.with_namespace(name);
+        let mut stream = match client.create_backup(node).await {
+            // Only `default` has a replica on every node.
+            Err(error) if error.reason() == Some(ErrorReason::NodeNotFound) && name != DEFAULT_NAMESPACE => {
+                self.report.notice(&format!("namespace `{name}`: {error}; copying from another node"));
+                client.create_backup(None).await?
+            }
+            stream => stream?,
+        };
         let begin = stream.begin.clone();
         // The ID is empty in the first moments of a cluster.
         if let Ok(id) = u64::from_str_radix(&begin.cluster_id, 16) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,12 +14,14 @@ use dwell_client::{
 };
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
 use dwell_test_support::environment::{
-    READY_TIMEOUT, STEADY, TIMEOUT, TestCluster, binary, leader_status, now_ms, patient, until,
+    READY_TIMEOUT, STEADY, TIMEOUT, TestCluster, binary, dwell_command, leader_status, now_ms, patient, until,
 };
 use dwell_test_support::wall_clocks::WallClocks;
 use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::task::JoinHandle;
 
 /// The queue that holds a backlog. Some of its messages are acknowledged or leased before the backup starts.
@@ -454,6 +456,27 @@ async fn small_backup(to: &Path) {
     publish(&client, (0..100).map(|id| numbered(KEPT, id)).collect()).await;
     create(to, &old.client_addresses(), None).await.unwrap();
     old.kill_all().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_one_namespace_is_retried() {
+    let (cluster, directory) = (TestCluster::start_nodes(1, &[]).await.unwrap(), TempDir::new().unwrap());
+    cluster.kill_all().await.unwrap();
+    let mut command = tokio::process::Command::from(dwell_command().unwrap());
+    command.args(["backup", "create", "--namespace", "default", "--timeout", "2s", "--to"]).arg(directory.path());
+    command.env("DWELL_SERVER", &cluster.client_addresses()[0]).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut process = command.spawn().unwrap();
+    let mut log = BufReader::new(process.stderr.take().unwrap()).lines();
+    assert!(log.next_line().await.unwrap().unwrap().ends_with("retrying"));
+
+    // A slow start must not use up the attempts.
+    let pid = Pid::from_raw(process.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    kill_process(pid, Signal::CONT).unwrap();
+    assert!(process.wait().await.unwrap().success());
+    verify(directory.path()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
