@@ -61,7 +61,7 @@ impl Client {
     async fn furthest_follower(&self, status: &v1::GetClusterStatusResponse) -> Option<String> {
         let followers = status.members.iter().filter(|member| member.voter && member.node_id != status.node_id);
         let answers = join_all(followers.map(async |member| {
-            let status = self.cluster_status(&member.client_address).await.ok()?;
+            let status = self.member_status(&member.client_address).await.ok()?;
             status.replication_fault.is_empty().then(|| (status.applied_index, member.client_address.clone()))
         }));
         answers.await.into_iter().flatten().max().map(|(_, address)| address)

@@ -185,7 +185,8 @@ impl Client {
     /// Returns [`Error::Unavailable`] if the node does not respond within the attempt timeout (plus five seconds with
     /// password authentication).
     pub async fn cluster_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        let ask = |channel: Channel| channel.call(v1::GetClusterStatusRequest {});
+        // The status names the node's cluster, so any node may answer.
+        let ask = |channel: Channel| channel.expecting(None).call(v1::GetClusterStatusRequest {});
         self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await
     }
 
@@ -227,9 +228,8 @@ impl Client {
     }
 
     /// Like [`Self::cluster_status`], but fails if `address` was discovered and now belongs to another cluster.
-    async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        let cluster = self.core.directory.cluster_at(address);
-        let ask = |channel: Channel| channel.expecting(cluster).call(v1::GetClusterStatusRequest {});
+    pub(super) async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
+        let ask = |channel: Channel| channel.call(v1::GetClusterStatusRequest {});
         let status = self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await?;
         self.core.directory.learn_cluster(&status.cluster_id);
         Ok(status)
@@ -288,7 +288,8 @@ impl Client {
         }
     }
 
-    /// Makes a potentially long-running call to one node, directly or through another node, without retries.
+    /// Makes a potentially long-running call to one node, directly or through another node, without retries. A node of
+    /// another cluster rejects the call, unless the user configured its address.
     pub(crate) async fn call_node<T, A: Future<Output = Result<T, Status>>>(
         &self,
         address: &str,
@@ -300,7 +301,8 @@ impl Client {
             cause: error.failure,
         };
         let connection = self.core.connect_to_node(address).await.map_err(unavailable)?;
-        match tokio::time::timeout(max_wait, ask(connection.channel.clone())).await {
+        let channel = connection.channel.clone().expecting(self.core.directory.cluster_at(address));
+        match tokio::time::timeout(max_wait, ask(channel)).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(status)) if is_broken_connection(&status) => {
                 self.core.connections.forget(&connection);

@@ -322,6 +322,27 @@ async fn a_client_rejects_another_cluster_at_the_same_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_cluster_at_a_members_address_serves_no_backup_or_report() {
+    let ours = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let theirs = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (client, address) = (ours.client(), theirs.node(1).unwrap().client_address());
+    let (own, other) = (known_holders(&client).await.cluster_id, known_holders(&theirs.client()).await.cluster_id);
+    // A salvaged copy of a node advertises the address of the original.
+    client.add_member(1, ours.node(1).unwrap().peer_address(), &address, CATCH_UP_TIMEOUT).await.unwrap();
+
+    for result in [
+        client.create_backup(None).await.map(drop),
+        client.create_snapshot(&address).await.map(drop),
+        client.erasure_status(&address).await.map(drop),
+        client.list_connections(&address).await.map(drop),
+    ] {
+        assert!(matches!(result, Err(Error::Unavailable { .. })), "{result:?}");
+    }
+    assert_eq!(client.cluster_status(&address).await.unwrap().cluster_id, other);
+    assert_eq!(client.leader_status().await.unwrap().cluster_id, own);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_call_is_served_only_by_the_cluster_that_it_names() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let client = cluster.client();
