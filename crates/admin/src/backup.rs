@@ -158,7 +158,7 @@ impl Transfer<'_> {
         let mut stream = match client.create_backup(node).await {
             // Only `default` has a replica on every node.
             Err(error) if error.reason() == Some(ErrorReason::NodeNotFound) && name != DEFAULT_NAMESPACE => {
-                self.report.notice(&format!("namespace `{name}`: {error}; copying from another node"));
+                self.report.notice(&format!("the chosen node has no replica of `{name}`; copying from another"));
                 client.create_backup(None).await?
             }
             stream => stream?,
