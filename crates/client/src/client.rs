@@ -124,6 +124,7 @@ impl Client {
             return self.clone();
         }
         let client = Client::new(self.core.directory.given(), options, self.core.connections.within(scope));
+        client.core.directory.inherit_cluster(&self.core.directory);
         Client { consistency: self.consistency, incomplete_reads: self.incomplete_reads.clone(), ..client }
     }
 

@@ -40,7 +40,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// - [`Error::Unavailable`] if there is no leader.
+    /// - [`Error::Unavailable`] if there is no leader, or another cluster has the node's address.
     /// - [`Error::NotFound`] if `node_id` is not a member.
     /// - [`Error::ResourceExhausted`] if the node is busy with other backups.
     pub async fn create_backup(&self, node_id: Option<u64>) -> Result<BackupStream, Error> {
@@ -54,6 +54,11 @@ impl Client {
             self.call_node(&leader, INDEX_TIMEOUT, backup_index).await?;
         let begin = |channel| begin_backup(channel, v1::CreateBackupRequest { index_min });
         let (begin, parts) = self.call_node(&address, BEGIN_TIMEOUT, begin).await?;
+        // Any cluster may answer at a configured address. The ID is empty in the first moments of a cluster.
+        if !status.cluster_id.is_empty() && !begin.cluster_id.is_empty() && begin.cluster_id != status.cluster_id {
+            let cause = format!("{address} belongs to cluster {}, not {}", begin.cluster_id, status.cluster_id);
+            return Err(Error::Unavailable { deadline: self.core.options.connect_timeout, cause: cause.into() });
+        }
         Ok(BackupStream { begin, recovery_point_ms: u64::try_from(time_ms).unwrap_or(0), address, parts })
     }
 
@@ -61,8 +66,9 @@ impl Client {
     async fn furthest_follower(&self, status: &v1::GetClusterStatusResponse) -> Option<String> {
         let followers = status.members.iter().filter(|member| member.voter && member.node_id != status.node_id);
         let answers = join_all(followers.map(async |member| {
-            let status = self.member_status(&member.client_address).await.ok()?;
-            status.replication_fault.is_empty().then(|| (status.applied_index, member.client_address.clone()))
+            let follower = self.cluster_status(&member.client_address).await.ok()?;
+            let is_usable = follower.cluster_id == status.cluster_id && follower.replication_fault.is_empty();
+            is_usable.then(|| (follower.applied_index, member.client_address.clone()))
         }));
         answers.await.into_iter().flatten().max().map(|(_, address)| address)
     }

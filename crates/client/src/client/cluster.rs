@@ -180,12 +180,13 @@ impl Client {
     /// If the client cannot connect to a member's advertised address, another node relays the call. The same applies to
     /// digests, snapshots, scrubs and backups. Calls to an address passed to [`Client::connect`] are never relayed.
     ///
+    /// A node of any cluster may answer, so compare the `cluster_id` before you take the node for a member.
+    ///
     /// # Errors
     ///
     /// Returns [`Error::Unavailable`] if the node does not respond within the attempt timeout (plus five seconds with
     /// password authentication).
     pub async fn cluster_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        // The status names the node's cluster, so any node may answer.
         let ask = |channel: Channel| channel.expecting(None).call(v1::GetClusterStatusRequest {});
         self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await
     }
@@ -228,7 +229,7 @@ impl Client {
     }
 
     /// Like [`Self::cluster_status`], but fails if `address` was discovered and now belongs to another cluster.
-    pub(super) async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
+    async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
         let ask = |channel: Channel| channel.call(v1::GetClusterStatusRequest {});
         let status = self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await?;
         self.core.directory.learn_cluster(&status.cluster_id);

@@ -152,6 +152,12 @@ impl Directory {
         if self.is_given(address) { None } else { self.state.lock().cluster_id.clone() }
     }
 
+    /// Starts with the cluster ID that `other` knows, so that even the first call to a discovered address names it.
+    pub(crate) fn inherit_cluster(&self, other: &Directory) {
+        let cluster_id = other.state.lock().cluster_id.clone();
+        self.state.lock().cluster_id = cluster_id;
+    }
+
     /// Records the cluster ID that a node reported, unless it is empty.
     ///
     /// Discovered nodes reject calls for another cluster, so a different ID means that the cluster at a configured

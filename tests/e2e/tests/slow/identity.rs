@@ -7,7 +7,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use dwell_checker::load::Load;
-use dwell_client::{Client, ClientOptions, ClusterStatus, Error, PublishMessage, QueueSettings};
+use dwell_client::{Client, ClientOptions, ClusterStatus, Error, NamespaceSettings, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
 use dwell_proto::peer::append_request::Part;
@@ -16,7 +16,8 @@ use dwell_proto::peer::{AppendRequest, ProposeRequest, Route};
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{DescribeQueueRequest, DescribeQueueResponse};
 use dwell_test_support::environment::{
-    READY_TIMEOUT, SILENCE_MAX, STEADY, STEADY_SILENCE_MAX, TestCluster, binary, leader_status, patient, until,
+    READY_TIMEOUT, SILENCE_MAX, STEADY, STEADY_SILENCE_MAX, TestCluster, binary, dwell_command, leader_status, patient,
+    until,
 };
 
 const QUEUE: &str = "identity";
@@ -327,6 +328,9 @@ async fn another_cluster_at_a_members_address_serves_no_backup_or_report() {
     let theirs = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (client, address) = (ours.client(), theirs.node(1).unwrap().client_address());
     let (own, other) = (known_holders(&client).await.cluster_id, known_holders(&theirs.client()).await.cluster_id);
+    for client in [&client, &theirs.client()] {
+        client.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
+    }
     // A salvaged copy of a node advertises the address of the original.
     client.add_member(1, ours.node(1).unwrap().peer_address(), &address, CATCH_UP_TIMEOUT).await.unwrap();
 
@@ -335,11 +339,44 @@ async fn another_cluster_at_a_members_address_serves_no_backup_or_report() {
         client.create_snapshot(&address).await.map(drop),
         client.erasure_status(&address).await.map(drop),
         client.list_connections(&address).await.map(drop),
+        client.with_namespace("shop").scrub(&address, |_| {}).await.map(drop),
     ] {
         assert!(matches!(result, Err(Error::Unavailable { .. })), "{result:?}");
     }
     assert_eq!(client.cluster_status(&address).await.unwrap().cluster_id, other);
     assert_eq!(client.leader_status().await.unwrap().cluster_id, own);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_cluster_at_a_configured_address_is_not_taken_for_a_member() {
+    let ours = TestCluster::start(&STEADY).await.unwrap();
+    let before = known_holders(&ours.client()).await;
+    let follower = ours.node(before.node_id % 3 + 1).unwrap();
+    let directory = ours.directory().unwrap();
+    follower.kill().await.unwrap();
+    let peer = format!("127.0.0.1:{}", dwell_local_cluster::free_ports(1).unwrap()[0]);
+    let stranger = StandaloneServer::start_at(
+        [follower.client_address(), peer, follower.http_address()],
+        follower.id(),
+        directory,
+        &directory.join("stranger"),
+        &["--member".to_owned(), format!("{}=PEER,CLIENT", follower.id())],
+    );
+    // The follower with the highest index serves the backup.
+    let theirs = Client::connect([&stranger.client]).unwrap();
+    theirs.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    for _ in 0..before.applied_index + 100 {
+        theirs.publish_one(PublishMessage::new(QUEUE, "theirs")).await.unwrap();
+    }
+    until("the stranger has an ID", async || !leader_status(&theirs).await.cluster_id.is_empty()).await;
+
+    let leader = ours.node(before.node_id).unwrap().client_address();
+    let client = Client::connect([&leader, &stranger.client]).unwrap();
+    assert_eq!(client.create_backup(None).await.unwrap().begin.cluster_id, before.cluster_id);
+    let chosen = client.create_backup(Some(follower.id())).await;
+    assert!(matches!(chosen, Err(Error::Unavailable { .. })), "{chosen:?}");
+    let status = dwell_command().unwrap().args(["--server", &leader, "cluster", "status"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&status.stdout).contains("degraded: 2 of 3 nodes up"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,8 +47,9 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let newest = responses.max_by_key(|status| (status.applied_index, status.leader_id == Some(status.node_id)));
     let newest = newest.unwrap_or(&first);
     let members = newest.members.iter().map(|member| member.node_id);
+    let others = members.filter(|id| *id != first.node_id);
     let down: BTreeSet<u64> =
-        members.filter(|id| *id != first.node_id && nodes.get(id).is_some_and(|node| is_down(*id, node))).collect();
+        others.filter(|id| nodes.get(id).is_some_and(|node| is_down(&first.cluster_id, *id, node))).collect();
     let assessment = quorum::assess(global.namespace(), newest, &down);
     let mut health = Health::assess(newest, &down, nodes.iter().map(|(id, node)| (*id, &node.status)));
     health.warnings.extend(assessment.at_risk.iter().map(ToString::to_string));
@@ -69,10 +70,12 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
 }
 
 /// Returns whether a member is not running at its address. A node that refuses the call is running.
-fn is_down(id: u64, node: &Node) -> bool {
+fn is_down(cluster_id: &str, id: u64, node: &Node) -> bool {
+    // The ID is empty in the first moments of a cluster.
+    let is_foreign = |other: &str| !cluster_id.is_empty() && !other.is_empty() && other != cluster_id;
     match &node.status {
         // A pod that has lost its volume returns at the same address with a new ID.
-        Ok(status) => status.node_id != id,
+        Ok(status) => status.node_id != id || is_foreign(&status.cluster_id),
         Err(error) => {
             !matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::ResourceExhausted(_))
         }
