@@ -67,8 +67,8 @@ pub async fn prune(
         return Ok(());
     }
     let node_ids: Vec<u64> = leaving.iter().map(|(_, node_id)| *node_id).collect();
-    let probes = layout.members.iter().map(|member| client.cluster_status(&member.client_address));
-    let responsive = join_all(probes).await.into_iter().flatten().map(|status| status.node_id).collect();
+    let probe = async |member: &Member| layout.is_responsive(client, member).await.then_some(member.node_id);
+    let responsive = join_all(layout.members.iter().map(probe)).await.into_iter().flatten().collect();
     layout.check_removal(&node_ids.iter().copied().collect(), &responsive)?;
     drain(client, &node_ids, timeout.unwrap_or(BLOCKED_DRAIN_TIMEOUT), report).await?;
     for (ordinal, node_id) in leaving {

@@ -273,7 +273,7 @@ impl Hook<'_> {
         let checks = layout.members.iter().map(async |member| {
             let is_available = match self.pod.hosts.ordinal(&member.peer_address) {
                 Some(ordinal) => ready.contains(&ordinal),
-                None => client.cluster_status(&member.client_address).await.is_ok(),
+                None => layout.is_responsive(client, member).await,
             };
             is_available.then_some(member.node_id)
         });

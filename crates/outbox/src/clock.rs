@@ -15,7 +15,8 @@ const SAMPLES_MAX: usize = 3;
 /// An upper bound on cluster time minus PostgreSQL's time. Its error makes messages late, but never early.
 #[derive(Debug, Default)]
 pub(crate) struct ClockOffset {
-    leader_address: Option<String>,
+    /// The cluster ID and the address of the previous leader.
+    leader: Option<(String, String)>,
     previous_ms: Option<i64>,
 }
 
@@ -41,15 +42,16 @@ impl ClockOffset {
 
     /// Asks the previous leader first, because a search can wait for nodes that are down.
     async fn leader_status(&mut self, client: &Client) -> Result<ClusterStatus, Error> {
-        if let Some(address) = &self.leader_address
+        if let Some((cluster_id, address)) = &self.leader
             && let Ok(status) = client.cluster_status(address).await
+            && status.cluster_id == *cluster_id
             && status.leader_id == Some(status.node_id)
         {
             return Ok(status);
         }
         let status = client.leader_status().await?;
         let leader = status.members.iter().find(|member| member.node_id == status.node_id);
-        self.leader_address = leader.map(|member| member.client_address.clone());
+        self.leader = leader.map(|member| (status.cluster_id.clone(), member.client_address.clone()));
         Ok(status)
     }
 }
