@@ -59,7 +59,8 @@ impl Latencies {
         all.sort_unstable();
         let took = Latencies { least: all[0], half: all[(all.len() - 1) / 2], most: all[all.len() - 1], control };
         assert!(took.least >= DELAY_MIN, "early: {took}");
-        assert!(took.half <= DELAY_MAX + took.control, "late: {took}");
+        // A delayed message can meet two stalls: one when it is published, and another when it is due.
+        assert!(took.half <= DELAY_MAX + 2 * took.control, "late: {took}");
         took
     }
 }
