@@ -10,7 +10,7 @@
 //!   skipped if the leader's monotonic clock contradicts the apparent downtime.
 //! - After that, only an administrator can make cluster time jump. A clock correction looks the same as a clock fault,
 //!   and following either with a jump would end running delays early.
-//! - A new leader continues from the previous leader's time, regardless of its own wall clock.
+//! - A new leader continues from the previous leader's time, to within one round trip, however wrong its own clock is.
 //! - A namespace leader timestamps entries with the time obtained from the cluster leader. While the cluster leader is
 //!   unreachable, the namespace leader keeps time by these same rules.
 //! - A node timestamps no entries until it obtains cluster time from a peer, an agreeing majority of the clocks or its

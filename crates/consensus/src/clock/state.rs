@@ -80,6 +80,8 @@ pub(super) struct State {
     agreement: Option<Agreement>,
     /// The time according to a majority of the clocks, expressed as an offset from the local monotonic clock.
     pub agreed_offset_us: Option<i64>,
+    /// The local wall clock, expressed as an offset from the local monotonic clock.
+    own_offset_us: Option<i64>,
     /// The monotonic time at which this node first declined an imprecise sample of cluster time.
     declined_at_us: Option<i64>,
     /// Whether the operator vouches for the local wall clock at startup.
@@ -113,6 +115,7 @@ impl State {
         let now_us = moment.monotonic_us;
         self.samples.retain(|node_id| now.voters.contains(&node_id));
         self.reported.retain(|node_id, _| now.voters.contains(node_id));
+        self.own_offset_us = Some(moment.offset_us());
         let quorum = now.voters.len() / 2 + 1;
         let source = |node_id: &NodeId| {
             if *node_id == own_id {
@@ -129,11 +132,19 @@ impl State {
         self.agreed_offset_us = self.agreement.as_ref().map(|agreed| {
             // A majority of the clocks agree on a range of times. Pick a point in that range. Prefer the local clock if
             // it is part of the majority, because it has no measurement error. Otherwise, use the saved checkpoint if
-            // there is one. This improves accuracy at startup, when slow responses widen the range.
-            let known_us = agreed.agreeing.contains(&own_id).then(|| moment.offset_us()).or(saved_offset_us);
+            // there is one. This improves accuracy at startup, when slow responses widen the range. A learner's
+            // clock is never part of the majority, so it counts only if a precise range confirms it.
+            let known_us = self.own_offset_us.filter(|_| agreed.agreeing.contains(&own_id)).or(saved_offset_us);
+            let known_us = known_us.or_else(|| self.confirmed_offset_us(agreed.lower_us, agreed.upper_us));
             let middle_us = agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2;
             known_us.map_or(middle_us, |known_us| known_us.clamp(agreed.lower_us, agreed.upper_us))
         });
+    }
+
+    /// Returns the local wall clock's offset if a precise measurement with the given bounds confirms it.
+    fn confirmed_offset_us(&self, lower_us: i64, upper_us: i64) -> Option<i64> {
+        let is_precise = (upper_us - lower_us) / 2 <= PRECISE_US;
+        self.own_offset_us.filter(|own_us| is_precise && (lower_us..=upper_us).contains(own_us))
     }
 
     /// Updates the drift estimate and detects jumps in the agreed time.
@@ -321,10 +332,13 @@ impl State {
     /// Estimates the offset of cluster time from the local monotonic clock, given a peer's sample of cluster time.
     ///
     /// A sample gives a range of possible offsets, which is wide if the peer was slow to respond. If the nodes' clocks
-    /// agree, the estimate is their common offset, clamped to this range. Otherwise, it is the lower bound of the
-    /// range, because late delivery is safer than early delivery.
+    /// agree, the estimate is their common offset, clamped to this range. Otherwise, it is the local clock if a
+    /// precise sample confirms it. The last resort is the lower bound of the range: a new leader that is behind must
+    /// shorten delays to catch up, but one that is ahead would end them at once.
     fn within(&self, reported: &Sample) -> i64 {
-        self.agreed_offset_us.unwrap_or(reported.lower_us).clamp(reported.lower_us, reported.upper_us)
+        let Sample { lower_us, upper_us, .. } = *reported;
+        let confirmed_us = self.confirmed_offset_us(lower_us, upper_us);
+        self.agreed_offset_us.or(confirmed_us).unwrap_or(lower_us).clamp(lower_us, upper_us)
     }
 
     pub fn status(&self, own_id: NodeId, moment: Moment) -> ClockStatus {

@@ -230,6 +230,34 @@ fn slow_first_responses_do_not_offset_the_time_of_a_restarted_node() {
 }
 
 #[test]
+fn a_new_member_with_a_correct_clock_takes_over_without_any_error() {
+    for first_polled in [vec![1], vec![2, 3, 1]] {
+        for latency in [(MS, 9 * MS), (9 * MS, MS)] {
+            let mut cluster = Cluster::new(4);
+            (cluster.down, cluster.learners) = ([4].into(), [4].into());
+            cluster.run(2 * SECOND);
+            cluster.down.clear();
+            first_polled.iter().for_each(|peer| poll(&mut cluster, 4, *peer, latency));
+            cluster.round();
+            cluster.pass(ROUND);
+            cluster.learners.clear();
+            cluster.lead(4);
+            assert_eq!(cluster.errors_during(5 * SECOND), (0, 0), "{first_polled:?}, {latency:?}");
+        }
+    }
+}
+
+#[test]
+fn slow_responses_do_not_confirm_the_wrong_clock_of_a_learner() {
+    let mut cluster = Cluster::new(4);
+    cluster.learners = [4].into();
+    cluster.sources[&4].set_wall(400 * MS);
+    (1..=3).for_each(|peer| poll(&mut cluster, 4, peer, (450 * MS, 0)));
+    let agreed_error = cluster.nodes[&4].agreed_ms().unwrap() as i64 * MS - (BEGIN + cluster.elapsed);
+    assert_eq!(agreed_error, 225 * MS, "the middle of the range is expected");
+}
+
+#[test]
 fn a_new_leader_starts_from_the_most_precise_sample() {
     let mut cluster = Cluster::started(5);
     cluster.sources[&2].set_wall(DAY);

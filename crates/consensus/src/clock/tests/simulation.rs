@@ -67,6 +67,7 @@ pub struct Cluster {
     pub sources: BTreeMap<NodeId, ManualClock>,
     pub nodes: BTreeMap<NodeId, ClusterClock>,
     pub down: BTreeSet<NodeId>,
+    pub learners: BTreeSet<NodeId>,
     pub leader: NodeId,
     /// The true time elapsed since the start of the test.
     pub elapsed: i64,
@@ -87,7 +88,7 @@ impl Cluster {
     pub fn new(count: u64) -> Cluster {
         let sources: BTreeMap<NodeId, ManualClock> = (1..=count).map(|id| (id, ManualClock::default())).collect();
         let nodes = sources.iter().map(|(id, source)| (*id, clock_of(*id, source))).collect();
-        Cluster { sources, nodes, down: BTreeSet::new(), leader: 1, elapsed: 0, latency: MS }
+        Cluster { sources, nodes, down: BTreeSet::new(), learners: BTreeSet::new(), leader: 1, elapsed: 0, latency: MS }
     }
 
     pub fn started(count: u64) -> Cluster {
@@ -124,7 +125,7 @@ impl Cluster {
     }
 
     pub fn conclude_in(&self, node: NodeId, round: Round) {
-        let voters = self.nodes.keys().copied().collect();
+        let voters = self.nodes.keys().copied().filter(|id| !self.learners.contains(id)).collect();
         let now = GroupView { voters, leader: Some(self.leader), leads: node == self.leader };
         self.nodes[&node].conclude(&now, round);
     }
