@@ -54,6 +54,37 @@ async fn a_new_cluster_without_an_id_is_not_mistaken_for_the_leader() {
     assert!(foreign.published.try_recv().is_err());
 }
 
+/// Starts the only node of `cluster`.
+async fn only_node_of(cluster: &'static str) -> FakeNode {
+    let node = FakeNode::start().await;
+    become_only_node_of(&node, cluster);
+    node
+}
+
+fn become_only_node_of(node: &FakeNode, cluster: &'static str) {
+    let mut status = cluster_status(1, &[(1, &node.address)]);
+    (status.node_id, status.cluster_id) = (1, cluster.into());
+    let mut script = node.script.lock();
+    (script.cluster, script.status) = (Some(cluster), Some(status));
+}
+
+#[tokio::test]
+async fn a_pinned_client_rejects_another_cluster_at_a_configured_address() {
+    let (first, second) = (only_node_of("ours").await, only_node_of("ours").await);
+    let connect = |pin| Client::connect_with([&first.address, &second.address], long_timeouts().pin_cluster(pin));
+    let (pinned, unpinned) = (connect(true).unwrap(), connect(false).unwrap());
+    for client in [&pinned, &unpinned] {
+        assert_eq!(client.discover().await.unwrap().cluster_id, "ours");
+    }
+
+    become_only_node_of(&first, "theirs");
+    declare(&pinned, "queue").await.unwrap();
+    assert_eq!(second.script.lock().declared, ["queue"]);
+    assert!(matches!(pinned.cluster_status(&first.address).await, Err(Error::Unavailable { .. })));
+    assert_eq!(pinned.leader_status().await.unwrap().cluster_id, "ours");
+    assert_eq!(unpinned.leader_status().await.unwrap().cluster_id, "theirs");
+}
+
 #[tokio::test]
 async fn leader_hints_are_ignored_without_follow_leader() {
     let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);

@@ -6,7 +6,7 @@ use dwell_admin::{MoveTimeout, Report, drain};
 use dwell_client::{Client, Error, Member};
 use futures::future::join_all;
 
-use crate::quorum::Layout;
+use crate::quorum::{Layout, is_responsive};
 use crate::topology::{HostTemplate, Topology};
 
 /// The maximum time that each join attempt waits for this node to catch up with the leader.
@@ -67,7 +67,7 @@ pub async fn prune(
         return Ok(());
     }
     let node_ids: Vec<u64> = leaving.iter().map(|(_, node_id)| *node_id).collect();
-    let probe = async |member: &Member| layout.is_responsive(client, member).await.then_some(member.node_id);
+    let probe = async |member: &Member| is_responsive(client, member).await.then_some(member.node_id);
     let responsive = join_all(layout.members.iter().map(probe)).await.into_iter().flatten().collect();
     layout.check_removal(&node_ids.iter().copied().collect(), &responsive)?;
     drain(client, &node_ids, timeout.unwrap_or(BLOCKED_DRAIN_TIMEOUT), report).await?;

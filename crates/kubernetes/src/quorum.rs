@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dwell_client::{Client, ClusterStatus, DEFAULT_NAMESPACE, Error, Member, Namespace};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Member, Namespace};
 
 /// The maximum number of namespaces that an error names.
 const NAMES_MAX: usize = 10;
@@ -26,9 +26,13 @@ pub(crate) enum QuorumError {
     TooFewNodes { names: String, remaining: usize },
 }
 
+/// Returns `true` if `member` answers at its address, and not a node that has replaced it. `client` must be pinned.
+pub(crate) async fn is_responsive(client: &Client, member: &Member) -> bool {
+    client.cluster_status(&member.client_address).await.is_ok_and(|status| status.node_id == member.node_id)
+}
+
 /// The members of a cluster, and the nodes that host each namespace other than `default`.
 pub(crate) struct Layout {
-    cluster_id: String,
     pub members: Vec<Member>,
     namespaces: Vec<Namespace>,
 }
@@ -39,14 +43,7 @@ impl Layout {
         let mut namespaces = client.list_namespaces().await?;
         // The entry for `default` does not distinguish voters from learners.
         namespaces.retain(|namespace| namespace.name != DEFAULT_NAMESPACE && !namespace.deleting);
-        let ClusterStatus { cluster_id, members, .. } = client.leader_status().await?;
-        Ok(Layout { cluster_id, members, namespaces })
-    }
-
-    /// Returns `true` if `member` answers at its address, and not a replacement or a node of another cluster.
-    pub async fn is_responsive(&self, client: &Client, member: &Member) -> bool {
-        let status = client.cluster_status(&member.client_address).await;
-        status.is_ok_and(|status| status.cluster_id == self.cluster_id && status.node_id == member.node_id)
+        Ok(Layout { members: client.leader_status().await?.members, namespaces })
     }
 
     /// Checks that every group in which `node_id` votes has a majority among the other `available` nodes.
@@ -123,7 +120,6 @@ mod tests {
     fn layout(voters: u64, shop: &[u64]) -> Layout {
         let (node_ids, replicas) = (shop.to_vec(), shop.len() as u32);
         Layout {
-            cluster_id: String::new(),
             members: (1..=voters).map(|node_id| Member { node_id, voter: true, ..Member::default() }).collect(),
             namespaces: vec![Namespace { name: "shop".into(), node_ids, replicas, ..Namespace::default() }],
         }

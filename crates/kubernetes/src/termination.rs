@@ -26,7 +26,7 @@ use k8s_openapi::jiff::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::{StatefulSetApi, StatefulSetState, ordinal_of};
-use crate::quorum::{Layout, NodeIds};
+use crate::quorum::{Layout, NodeIds, is_responsive};
 use crate::topology::{HostTemplate, Topology};
 use crate::{addresses, membership, status_server};
 
@@ -198,7 +198,7 @@ impl Hook<'_> {
     }
 
     fn options(&self) -> Result<ClientOptions, dwell_client::Error> {
-        Ok((self.pod.options)()?.retry_deadline(REQUEST_TIMEOUT))
+        Ok((self.pod.options)()?.retry_deadline(REQUEST_TIMEOUT).pin_cluster(true))
     }
 
     async fn check_restart(&self, state: &StatefulSetState, history: &mut History) -> anyhow::Result<()> {
@@ -273,7 +273,7 @@ impl Hook<'_> {
         let checks = layout.members.iter().map(async |member| {
             let is_available = match self.pod.hosts.ordinal(&member.peer_address) {
                 Some(ordinal) => ready.contains(&ordinal),
-                None => layout.is_responsive(client, member).await,
+                None => is_responsive(client, member).await,
             };
             is_available.then_some(member.node_id)
         });

@@ -144,12 +144,17 @@ impl GlobalArguments {
         LocalZone { name: self.time_zone.as_deref(), output: self.output }
     }
 
-    /// Creates a client for one-off requests.
+    /// Creates a client for one-off requests. It stays with the first cluster that answers.
     pub fn client(&self) -> Result<Client, Error> {
-        Client::connect_with(&self.server, self.options(CALL_DEADLINE)?)
+        Client::connect_with(&self.server, self.options(CALL_DEADLINE)?.pin_cluster(true))
     }
 
-    /// Creates a client for long-running commands.
+    /// Creates a client for a long task that must not continue in another cluster.
+    pub fn task_client(&self) -> Result<Client, Error> {
+        Client::connect_with(&self.server, self.streaming_options()?.pin_cluster(true))
+    }
+
+    /// Creates a client for long-running commands. It follows a restore.
     pub fn streaming_client(&self) -> Result<Client, Error> {
         Client::connect_with(&self.server, self.streaming_options()?)
     }

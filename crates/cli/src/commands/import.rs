@@ -73,7 +73,7 @@ async fn rabbitmq(global: &GlobalArguments, arguments: RabbitMqArguments) -> any
     use dwell_import::{Selection, import_definitions, move_messages};
 
     let RabbitMqArguments { definitions, vhost, replicas, dry_run, drain, drain_ca } = arguments;
-    let cluster = global.without_namespace().streaming_client()?;
+    let cluster = global.without_namespace().task_client()?;
     let selection = Selection { file: &definitions, vhost: vhost.as_deref(), namespace: global.named_namespace() };
     match drain {
         Some(uri) => move_messages(&cluster, selection, &uri, drain_ca, &global.output).await,

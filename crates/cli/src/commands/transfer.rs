@@ -75,7 +75,7 @@ pub async fn import(global: &GlobalArguments, arguments: ImportArguments) -> any
 
     use crate::output::{self, json_fields, plural};
 
-    let client = global.streaming_client()?;
+    let client = global.task_client()?;
     let counts = match import_messages(&client, &arguments.queue, &arguments.name, std::io::stdin()).await {
         Err(ImportError::Cluster(error)) => return Err(error.into()),
         result => result?,

@@ -7,6 +7,7 @@ use dwell_api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::create_backup_response::Part;
 use futures::future::join_all;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
 
 use crate::client::Client;
@@ -45,20 +46,19 @@ impl Client {
     /// - [`Error::ResourceExhausted`] if the node is busy with other backups.
     pub async fn create_backup(&self, node_id: Option<u64>) -> Result<BackupStream, Error> {
         let status = self.leader_status().await?;
+        // The source must belong to the leader's cluster, even if the client is not pinned. The ID is empty in the
+        // first moments of a cluster.
+        let cluster = status.cluster_id.parse::<AsciiMetadataValue>().ok().filter(|id| !id.is_empty());
         let leader = member_address(&status, status.node_id)?;
         let address = match node_id {
             Some(node_id) => member_address(&status, node_id)?,
             None => self.furthest_follower(&status).await.unwrap_or_else(|| leader.clone()),
         };
+        let index = |channel: Channel| channel.expecting(cluster.clone()).call(v1::GetBackupIndexRequest {});
         let v1::GetBackupIndexResponse { index: index_min, time_ms } =
-            self.call_node(&leader, INDEX_TIMEOUT, backup_index).await?;
-        let begin = |channel| begin_backup(channel, v1::CreateBackupRequest { index_min });
+            self.call_node(&leader, INDEX_TIMEOUT, index).await?;
+        let begin = |channel: Channel| begin_backup(channel.expecting(cluster), v1::CreateBackupRequest { index_min });
         let (begin, parts) = self.call_node(&address, BEGIN_TIMEOUT, begin).await?;
-        // Any cluster may answer at a configured address. The ID is empty in the first moments of a cluster.
-        if !status.cluster_id.is_empty() && !begin.cluster_id.is_empty() && begin.cluster_id != status.cluster_id {
-            let cause = format!("{address} belongs to cluster {}, not {}", begin.cluster_id, status.cluster_id);
-            return Err(Error::Unavailable { deadline: self.core.options.connect_timeout, cause: cause.into() });
-        }
         Ok(BackupStream { begin, recovery_point_ms: u64::try_from(time_ms).unwrap_or(0), address, parts })
     }
 
@@ -93,10 +93,6 @@ impl BackupStream {
             Err(status) => Err(Error::from_status(&status)),
         }
     }
-}
-
-async fn backup_index(channel: Channel) -> Result<v1::GetBackupIndexResponse, Status> {
-    channel.call(v1::GetBackupIndexRequest {}).await
 }
 
 async fn begin_backup(

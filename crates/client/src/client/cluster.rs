@@ -180,14 +180,15 @@ impl Client {
     /// If the client cannot connect to a member's advertised address, another node relays the call. The same applies to
     /// digests, snapshots, scrubs and backups. Calls to an address passed to [`Client::connect`] are never relayed.
     ///
-    /// A node of any cluster may answer, so compare the `cluster_id` before you take the node for a member.
+    /// Once the client knows its cluster, only nodes that have joined that cluster answer these calls. The addresses
+    /// passed to [`Client::connect`] are exempt unless [the cluster is pinned](crate::ClientOptions::pin_cluster).
     ///
     /// # Errors
     ///
     /// Returns [`Error::Unavailable`] if the node does not respond within the attempt timeout (plus five seconds with
-    /// password authentication).
+    /// password authentication), or has not joined the client's cluster.
     pub async fn cluster_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        let ask = |channel: Channel| channel.expecting(None).call(v1::GetClusterStatusRequest {});
+        let ask = |channel: Channel| channel.call(v1::GetClusterStatusRequest {});
         self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await
     }
 
@@ -228,10 +229,9 @@ impl Client {
             .map(drop)
     }
 
-    /// Like [`Self::cluster_status`], but fails if `address` was discovered and now belongs to another cluster.
+    /// Like [`Self::cluster_status`], but also learns the cluster ID.
     async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        let ask = |channel: Channel| channel.call(v1::GetClusterStatusRequest {});
-        let status = self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await?;
+        let status = self.cluster_status(address).await?;
         self.core.directory.learn_cluster(&status.cluster_id);
         Ok(status)
     }
@@ -289,8 +289,7 @@ impl Client {
         }
     }
 
-    /// Makes a potentially long-running call to one node, directly or through another node, without retries. A node of
-    /// another cluster rejects the call, unless the user configured its address.
+    /// Makes a potentially long-running call to one node, directly or through another node, without retries.
     pub(crate) async fn call_node<T, A: Future<Output = Result<T, Status>>>(
         &self,
         address: &str,

@@ -39,6 +39,11 @@ pub struct ClientOptions {
     /// The client connects in the background. If that takes more than a twentieth of `connect_timeout`, or has failed
     /// recently, calls go through another node until it succeeds. The advertised addresses may thus be unreachable.
     pub follow_leader: bool,
+    /// Whether to try the addresses in order, and stay with the first cluster that answers. Defaults to `false`.
+    ///
+    /// By default, the client trusts any cluster at the addresses that it was given, so it follows a restore. A pinned
+    /// client treats the nodes of other clusters as unavailable. Use it for a task that spans several calls.
+    pub pin_cluster: bool,
     /// The credentials to authenticate with. Defaults to `None`. No credentials are needed if authentication is
     /// disabled or if the client authenticates with a certificate (see [`ClientOptions::tls`]).
     pub login: Option<Login>,
@@ -61,6 +66,7 @@ impl Default for ClientOptions {
             attempt_timeout: Duration::from_secs(5),
             heartbeat_timeout: SILENCE_TIMEOUT_MIN,
             follow_leader: true,
+            pin_cluster: false,
             login: None,
             login_without_tls: false,
             transport: Arc::new(Tcp::default()),
@@ -108,6 +114,12 @@ impl ClientOptions {
     /// Sets [`ClientOptions::follow_leader`].
     pub fn follow_leader(mut self, follow: bool) -> ClientOptions {
         self.follow_leader = follow;
+        self
+    }
+
+    /// Sets [`ClientOptions::pin_cluster`].
+    pub fn pin_cluster(mut self, pin: bool) -> ClientOptions {
+        self.pin_cluster = pin;
         self
     }
 

@@ -7,6 +7,8 @@ use dwell_proto::metadata;
 use parking_lot::Mutex;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
+use crate::config::options::ClientOptions;
+
 /// How long the client ignores leader hints that point to an address after failing to reach it. This is needed because
 /// nodes keep reporting a dead leader until a new one is elected.
 const FAILURE_COOLDOWN: Duration = Duration::from_millis(300);
@@ -17,6 +19,7 @@ const LEARNED_MAX: usize = 32;
 #[derive(Debug)]
 pub(crate) struct Directory {
     follow_leader: bool,
+    pin_cluster: bool,
     state: Mutex<State>,
 }
 
@@ -37,13 +40,14 @@ struct State {
 
 impl Directory {
     /// Creates a directory from `addresses`, which must not be empty.
-    pub(crate) fn new(addresses: Vec<String>, follow_leader: bool) -> Directory {
-        // Start at a random node to spread the load of clients that share an address list.
-        let next = rand::random_range(0..addresses.len().max(1));
+    pub(crate) fn new(addresses: Vec<String>, options: &ClientOptions) -> Directory {
+        // Start at a random node to spread the load of clients that share an address list. Chance must not select the
+        // cluster to pin.
+        let next = if options.pin_cluster { 0 } else { rand::random_range(0..addresses.len().max(1)) };
         let given = addresses.len();
         let (cluster_id, leader, failed_at) = Default::default();
         let state = State { addresses, given, cluster_id, leader, reported_leader: None, failed_at, next };
-        Directory { follow_leader, state: Mutex::new(state) }
+        Directory { follow_leader: options.follow_leader, pin_cluster: options.pin_cluster, state: Mutex::new(state) }
     }
 
     /// Returns the address to try next. Uses the leader if it is known, and otherwise prefers an address that has not
@@ -146,10 +150,10 @@ impl Directory {
         }
     }
 
-    /// Returns the ID of the cluster that the node at `address` must belong to, or `None` for an address that the user
-    /// configured. A former member that lost its data may have bootstrapped a new cluster at a discovered address.
+    /// Returns the ID of the cluster that the node at `address` must belong to, because a former member that lost its
+    /// data may have bootstrapped a new cluster there. Configured addresses are exempt unless the cluster is pinned.
     pub(crate) fn cluster_at(&self, address: &str) -> Option<AsciiMetadataValue> {
-        if self.is_given(address) { None } else { self.state.lock().cluster_id.clone() }
+        if !self.pin_cluster && self.is_given(address) { None } else { self.state.lock().cluster_id.clone() }
     }
 
     /// Starts with the cluster ID that `other` knows, so that even the first call to a discovered address names it.
@@ -161,10 +165,12 @@ impl Directory {
     /// Records the cluster ID that a node reported, unless it is empty.
     ///
     /// Discovered nodes reject calls for another cluster, so a different ID means that the cluster at a configured
-    /// address was replaced. The addresses of the previous cluster are then discarded.
+    /// address was replaced. The addresses of the previous cluster are then discarded. A pinned ID never changes.
     pub(crate) fn learn_cluster(&self, cluster_id: &str) {
         let state = &mut *self.state.lock();
-        if cluster_id.is_empty() || state.cluster_id.as_ref().is_some_and(|known| known == cluster_id) {
+        if cluster_id.is_empty()
+            || state.cluster_id.as_ref().is_some_and(|known| self.pin_cluster || known == cluster_id)
+        {
             return;
         }
         let Ok(cluster_id) = AsciiMetadataValue::try_from(cluster_id) else { return };
@@ -213,7 +219,7 @@ mod tests {
     use super::*;
 
     fn directory() -> Directory {
-        Directory::new(vec!["a:1".into(), "b:1".into(), "c:1".into()], true)
+        Directory::new(vec!["a:1".into(), "b:1".into(), "c:1".into()], &ClientOptions::default())
     }
 
     #[test]
@@ -249,7 +255,7 @@ mod tests {
 
     #[test]
     fn the_fallback_is_a_configured_or_connected_address() {
-        let directory = Directory::new(vec!["seed:1".into()], true);
+        let directory = Directory::new(vec!["seed:1".into()], &ClientOptions::default());
         directory.learn_members(["a:1", "b:1"].into_iter());
         directory.unreachable("seed:1");
         assert_eq!(directory.fallback(|_| false), "seed:1");
@@ -264,6 +270,16 @@ mod tests {
         directory.learn_cluster("");
         assert_eq!(directory.cluster_at("a:1"), None);
         assert_eq!(directory.cluster_at("d:1").unwrap(), "one");
+    }
+
+    #[test]
+    fn the_cluster_at_the_first_address_is_pinned_for_every_address() {
+        let addresses = (1..1000).map(|port| format!("a:{port}")).collect();
+        let directory = Directory::new(addresses, &ClientOptions::default().pin_cluster(true));
+        assert_eq!(directory.choose(), "a:1");
+        directory.learn_cluster("one");
+        directory.learn_cluster("two");
+        assert_eq!(directory.cluster_at("a:2").unwrap(), "one");
     }
 
     #[test]

@@ -120,7 +120,7 @@ impl<T> Outcome<T> {
 
 impl Core {
     pub(crate) fn new(addresses: Vec<String>, options: ClientOptions, connections: Connections) -> Core {
-        let directory = Arc::new(Directory::new(addresses, options.follow_leader));
+        let directory = Arc::new(Directory::new(addresses, &options));
         let connections = Arc::new(connections);
         let dialer = Dialer::new(directory.clone(), connections.clone(), options.connect_timeout);
         Core {

@@ -88,7 +88,7 @@ impl GrpcService {
             // This check precedes authentication, because the credentials of another cluster would cause an error that
             // the client does not retry.
             Port::Client if self.is_for_another_cluster(&call) => {
-                return Err(unavailable("the call is addressed to another cluster; try another node"));
+                return Err(unavailable("this node is not in the cluster that the call names; try another node"));
             }
             Port::Client => self.router.admit(call).await?,
             Port::Peer => {

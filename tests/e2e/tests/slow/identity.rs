@@ -88,6 +88,12 @@ impl StandaloneServer {
             .unwrap();
         StandaloneServer { child, log, peer, client }
     }
+
+    /// Waits until the server reports its status.
+    async fn responds(&self) {
+        let client = Client::connect([&self.client]).unwrap();
+        until("the server responds", async || client.discover().await.is_ok()).await;
+    }
 }
 
 impl Drop for StandaloneServer {
@@ -327,24 +333,29 @@ async fn another_cluster_at_a_members_address_serves_no_backup_or_report() {
     let ours = TestCluster::start_nodes(1, &[]).await.unwrap();
     let theirs = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (client, address) = (ours.client(), theirs.node(1).unwrap().client_address());
-    let (own, other) = (known_holders(&client).await.cluster_id, known_holders(&theirs.client()).await.cluster_id);
+    let own = known_holders(&client).await.cluster_id;
     for client in [&client, &theirs.client()] {
         client.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
     }
     // A salvaged copy of a node advertises the address of the original.
     client.add_member(1, ours.node(1).unwrap().peer_address(), &address, CATCH_UP_TIMEOUT).await.unwrap();
 
-    for result in [
-        client.create_backup(None).await.map(drop),
-        client.create_snapshot(&address).await.map(drop),
-        client.erasure_status(&address).await.map(drop),
-        client.list_connections(&address).await.map(drop),
-        client.with_namespace("shop").scrub(&address, |_| {}).await.map(drop),
-    ] {
-        assert!(matches!(result, Err(Error::Unavailable { .. })), "{result:?}");
+    let both = [&ours.node(1).unwrap().client_address(), &address];
+    let pinned = Client::connect_with(both, ClientOptions::default().pin_cluster(true)).unwrap();
+    for client in [client, pinned] {
+        for result in [
+            client.create_backup(None).await.map(drop),
+            client.cluster_status(&address).await.map(drop),
+            client.create_snapshot(&address).await.map(drop),
+            client.erasure_status(&address).await.map(drop),
+            client.list_connections(&address).await.map(drop),
+            client.state_digest(&address, None).await.map(drop),
+            client.with_namespace("shop").scrub(&address, |_| {}).await.map(drop),
+        ] {
+            assert!(matches!(result, Err(Error::Unavailable { .. })), "{result:?}");
+        }
+        assert_eq!(client.leader_status().await.unwrap().cluster_id, own);
     }
-    assert_eq!(client.cluster_status(&address).await.unwrap().cluster_id, other);
-    assert_eq!(client.leader_status().await.unwrap().cluster_id, own);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -375,8 +386,35 @@ async fn another_cluster_at_a_configured_address_is_not_taken_for_a_member() {
     assert_eq!(client.create_backup(None).await.unwrap().begin.cluster_id, before.cluster_id);
     let chosen = client.create_backup(Some(follower.id())).await;
     assert!(matches!(chosen, Err(Error::Unavailable { .. })), "{chosen:?}");
-    let status = dwell_command().unwrap().args(["--server", &leader, "cluster", "status"]).output().unwrap();
-    assert!(String::from_utf8_lossy(&status.stdout).contains("degraded: 2 of 3 nodes up"), "{status:?}");
+    let servers = format!("{leader},{}", stranger.client);
+    for command in ["scrub", "snapshot"] {
+        let output = dwell_command().unwrap().args(["--server", &servers, "cluster", command]).output().unwrap();
+        let is_explained = String::from_utf8_lossy(&output.stdout).contains("not in the cluster");
+        assert!(!output.status.success() && is_explained, "{command}: {output:?}");
+    }
+    let status = cluster_status_text(&servers);
+    assert!(status.contains("degraded: 2 of 3 nodes up") && status.contains("not in the cluster"), "{status}");
+    assert_eq!(status.matches(" leader ").count(), 1, "{status}");
+}
+
+fn cluster_status_text(servers: &str) -> String {
+    let status = dwell_command().unwrap().args(["--server", servers, "cluster", "status"]).output().unwrap();
+    assert!(status.status.success(), "{status:?}");
+    String::from_utf8(status.stdout).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_has_not_received_the_cluster_id_is_reported_as_up() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let directory = cluster.directory().unwrap();
+    let learner = StandaloneServer::start(2, directory, &directory.join("second"), &["--join".to_owned()]);
+    learner.responds().await;
+    known_holders(&cluster.client()).await;
+    let unused = format!("127.0.0.1:{}", dwell_local_cluster::free_ports(1).unwrap()[0]);
+    let added = cluster.client().add_member(2, unused, &learner.client, Duration::from_millis(1)).await;
+    assert!(matches!(added, Err(Error::FailedPrecondition(_))), "{added:?}");
+    let status = cluster_status_text(&cluster.node(1).unwrap().client_address());
+    assert!(status.contains("2 of 2 nodes up") && status.contains(" learner "), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -387,7 +425,7 @@ async fn a_client_call_is_served_only_by_the_cluster_that_it_names() {
     let own = known_holders(&client).await.cluster_id;
     let directory = cluster.directory().unwrap();
     let without_id = StandaloneServer::start(2, directory, &directory.join("second"), &["--join".to_owned()]);
-    until("the new node responds", async || client.cluster_status(&without_id.client).await.is_ok()).await;
+    without_id.responds().await;
     let describe = async |address: &str, meant_for: &str| {
         let mut request = tonic::Request::new(DescribeQueueRequest { queue: QUEUE.into(), ..Default::default() });
         request.metadata_mut().insert(metadata::CLUSTER, meant_for.parse().unwrap());
@@ -399,7 +437,7 @@ async fn a_client_call_is_served_only_by_the_cluster_that_it_names() {
     for result in [describe(&member, "0123456789abcdef").await, describe(&without_id.client, &own).await] {
         let refused = result.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::Unavailable);
-        assert!(refused.message().contains("another cluster"), "{refused}");
+        assert!(refused.message().contains("not in the cluster"), "{refused}");
         assert!(!refused.metadata().contains_key(metadata::CLUSTER), "the client would adopt the ID");
     }
 }

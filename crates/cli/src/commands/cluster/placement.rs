@@ -25,7 +25,7 @@ pub struct DrainArguments {
 
 pub async fn drain(global: &GlobalArguments, arguments: DrainArguments) -> anyhow::Result<()> {
     let DrainArguments { node_id, cancel, no_wait } = arguments;
-    let client = global.streaming_client()?;
+    let client = global.task_client()?;
     let (replicas, text) = if cancel {
         (client.cancel_drain(node_id).await?, "accepts replicas again".to_owned())
     } else if no_wait {

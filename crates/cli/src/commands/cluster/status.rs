@@ -6,7 +6,7 @@ mod quorum;
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::Table;
-use dwell_client::{ArchiveStatus, ClusterStatus, DiskSpace, Error};
+use dwell_client::{ArchiveStatus, Client, ClusterStatus, DiskSpace, Error, Member};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ struct Node {
 }
 
 pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
-    let client = global.client()?;
+    let (client, unbound) = (global.client()?, global.client()?);
     let first = client.discover().await?;
     if let Some(name) = global.named_namespace() {
         let hint = "run `dwell namespace list` to see which nodes host it";
@@ -36,7 +36,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         );
     }
     let nodes: BTreeMap<u64, Node> = join_all(first.members.iter().map(async |member| {
-        let status = client.cluster_status(&member.client_address).await;
+        let status = member_status(&client, &unbound, member).await;
         (member.node_id, Node { address: member.client_address.clone(), voter: member.voter, status })
     }))
     .await
@@ -48,8 +48,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let newest = newest.unwrap_or(&first);
     let members = newest.members.iter().map(|member| member.node_id);
     let others = members.filter(|id| *id != first.node_id);
-    let down: BTreeSet<u64> =
-        others.filter(|id| nodes.get(id).is_some_and(|node| is_down(&first.cluster_id, *id, node))).collect();
+    let down: BTreeSet<u64> = others.filter(|id| nodes.get(id).is_some_and(|node| is_down(*id, node))).collect();
     let assessment = quorum::assess(global.namespace(), newest, &down);
     let mut health = Health::assess(newest, &down, nodes.iter().map(|(id, node)| (*id, &node.status)));
     health.warnings.extend(assessment.at_risk.iter().map(ToString::to_string));
@@ -57,7 +56,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         OutputFormat::Json => print_json(&nodes, &health, &newest.draining_node_ids, &assessment)?,
         OutputFormat::Table => {
             output::line(format!("{health}\n"))?;
-            print(&nodes)?;
+            print(&newest.cluster_id, &nodes)?;
             print_archive(&nodes)?;
             print_next_steps(&newest.draining_node_ids, &assessment)?;
         }
@@ -69,13 +68,24 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns whether a member is not running at its address. A node that refuses the call is running.
-fn is_down(cluster_id: &str, id: u64, node: &Node) -> bool {
-    // The ID is empty in the first moments of a cluster.
-    let is_foreign = |other: &str| !cluster_id.is_empty() && !other.is_empty() && other != cluster_id;
+/// Returns a member's status. A new member rejects `client` until it has received the cluster ID with its first data,
+/// so it is first asked with `unbound`, a client that knows no cluster.
+async fn member_status(client: &Client, unbound: &Client, member: &Member) -> Result<ClusterStatus, Error> {
+    if !member.holds_data {
+        match unbound.cluster_status(&member.client_address).await {
+            Ok(status) if status.cluster_id.is_empty() => return Ok(status),
+            Err(error @ Error::Unavailable { .. }) => return Err(error),
+            _ => {}
+        }
+    }
+    client.cluster_status(&member.client_address).await
+}
+
+/// Returns whether a member is not running at its address. A node that refuses the login is running.
+fn is_down(id: u64, node: &Node) -> bool {
     match &node.status {
         // A pod that has lost its volume returns at the same address with a new ID.
-        Ok(status) => status.node_id != id || is_foreign(&status.cluster_id),
+        Ok(status) => status.node_id != id,
         Err(error) => {
             !matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::ResourceExhausted(_))
         }
@@ -115,7 +125,7 @@ fn print_next_steps(draining: &[u64], assessment: &Assessment) -> anyhow::Result
     Ok(())
 }
 
-fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
+fn print(cluster_id: &str, nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
     let titles = [
         "node",
         "address",
@@ -130,10 +140,7 @@ fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
         "format",
         "tzdb",
     ];
-    let clusters: BTreeSet<&str> =
-        nodes.values().flat_map(|node| &node.status).map(|status| status.cluster_id.as_str()).collect();
-    let names: Vec<&str> = clusters.into_iter().map(|id| if id.is_empty() { "(none yet)" } else { id }).collect();
-    output::line(format!("cluster {}", names.join(", ")))?;
+    output::line(format!("cluster {}", if cluster_id.is_empty() { "(none yet)" } else { cluster_id }))?;
     let mut table = output::table(&titles);
     for (id, node) in nodes {
         let mut row = vec![id.to_string(), node.address.clone(), role(*id, node).to_owned()];
@@ -154,6 +161,11 @@ fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
         table.add_row(row);
     }
     output::print_table(&table)?;
+    for (id, node) in nodes {
+        if let Err(Error::Unavailable { cause, .. }) = &node.status {
+            output::line(format!("node {id}: {cause}"))?;
+        }
+    }
     output::line("")?;
     let statuses = nodes.iter().filter_map(|(id, node)| Some((*id, node.status.as_ref().ok()?.disk.as_ref()?)));
     output::print_table(&disk_table(statuses))

@@ -30,7 +30,7 @@ pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Resul
                 let text = format!("node {node_id} (pod {ordinal}) was removed");
                 output::print(global.output, text, json!({ "ordinal": ordinal, "node_id": node_id }))
             };
-            prune(&global.streaming_client()?, &host, replicas, global.timeout, report, print).await
+            prune(&global.task_client()?, &host, replicas, global.timeout, report, print).await
         }
     }
 }
