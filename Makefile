@@ -12,7 +12,7 @@ DEMO = --bin dwell --example failover
 ## Try and test. `.ci/run` calls all five.
 
 run: setup ## start three servers, publish and recall delayed messages, kill the leader, and report what arrived
-	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. On two cores, the first build takes 10 to 20 minutes."
+	@[ -e $(TARGET)/debug/dwell ] || echo "Compiling Dwell. On two cores, the first build takes 5 to 20 minutes."
 	@[ ! -t 2 ] || export $(PROGRESS_BAR); $(CARGO) build --quiet $(DEMO) $(KEPT_FEATURES)
 	@sync # Otherwise, writing the build to disk delays the servers' own writes.
 	@$(TARGET)/debug/examples/failover
