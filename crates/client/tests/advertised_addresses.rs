@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::fake::consume::{attached, deliver, lease, next};
-use crate::fake::{FakeNode, cluster_status, delivery, long_timeouts};
+use crate::fake::{FakeNode, cluster_status, dead_address, delivery, long_timeouts};
 use dwell_client::{Client, ConsumeOptions, QueueSettings};
 use dwell_transport::{Connection, Incoming, Tcp, Transport};
 use futures::future::BoxFuture;
@@ -72,4 +72,18 @@ async fn calls_and_streams_use_the_seed_until_the_leader_is_reachable() {
     assert_eq!(attach.holding, [lease(1, 1)]);
     client.declare_queue("third", QueueSettings::default()).await.unwrap();
     assert_eq!(leader.script.lock().declared, ["third"]);
+}
+
+#[tokio::test]
+async fn the_node_that_answered_discovery_relays_calls_to_a_new_member() {
+    let (faulty, relay) = (FakeNode::start().await, FakeNode::start().await);
+    let mut status = cluster_status(1, &[(1, &relay.address), (2, &dead_address())]);
+    status.cluster_id = "one".into();
+    relay.script.lock().cluster = Some("one");
+    relay.script.lock().status = Some(status);
+    let addresses = [dead_address(), faulty.address.clone(), relay.address.clone()];
+    let client = Client::connect_with(addresses, long_timeouts().pin_cluster(true)).unwrap();
+    let members = client.discover().await.unwrap().members;
+    assert!(!members[1].holds_data);
+    client.member_status(&members[1]).await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dwell_proto::{metadata, v1};
 use futures::future::join_all;
-use tonic::metadata::MetadataValue;
+use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::{Code, Status};
 
 use crate::client::{Client, PAGE};
@@ -188,8 +188,30 @@ impl Client {
     /// Returns [`Error::Unavailable`] if the node does not respond within the attempt timeout (plus five seconds with
     /// password authentication), or has not joined the client's cluster.
     pub async fn cluster_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
+        self.status_in(self.core.directory.cluster_at(address), address).await
+    }
+
+    /// Like [`Self::cluster_status`], but a new member also answers before it has received the cluster ID with its
+    /// first data. Until then, its status has an empty `cluster_id`, and it refuses relayed calls.
+    pub async fn member_status(&self, member: &v1::Member) -> Result<v1::GetClusterStatusResponse, Error> {
+        if !member.holds_data {
+            match self.status_in(None, &member.client_address).await {
+                Ok(status) if status.cluster_id.is_empty() => return Ok(status),
+                Err(error @ Error::Unavailable { .. }) => return Err(error),
+                // The answer may come from another cluster.
+                _ => {}
+            }
+        }
+        self.cluster_status(&member.client_address).await
+    }
+
+    async fn status_in(
+        &self,
+        cluster: Option<AsciiMetadataValue>,
+        address: &str,
+    ) -> Result<v1::GetClusterStatusResponse, Error> {
         let ask = |channel: Channel| channel.call(v1::GetClusterStatusRequest {});
-        self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await
+        self.call_node_in(cluster, address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await
     }
 
     /// Returns the cluster status from the first node that responds. As a side effect, the client learns the addresses
@@ -201,7 +223,7 @@ impl Client {
     pub async fn discover(&self) -> Result<v1::GetClusterStatusResponse, Error> {
         let mut last = None;
         for address in self.core.directory.addresses() {
-            match self.member_status(&address).await {
+            match self.probe(&address).await {
                 Ok(status) => {
                     self.core.learn(&status);
                     return Ok(status);
@@ -229,22 +251,23 @@ impl Client {
             .map(drop)
     }
 
-    /// Like [`Self::cluster_status`], but also learns the cluster ID.
-    async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        let status = self.cluster_status(address).await?;
+    /// Like [`Self::cluster_status`], but also learns the cluster ID. After a failure, calls and relays prefer another
+    /// node.
+    async fn probe(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
+        let status = self.cluster_status(address).await.inspect_err(|_| self.core.directory.not_ready(address))?;
         self.core.directory.learn_cluster(&status.cluster_id);
         Ok(status)
     }
 
     async fn follow_to_leader(&self, address: &str) -> Result<Option<v1::GetClusterStatusResponse>, Error> {
-        let mut status = self.member_status(address).await?;
+        let mut status = self.probe(address).await?;
         for _ in 0..LEADER_HOPS_MAX {
             if status.leader_id == Some(status.node_id) {
                 return Ok(Some(status));
             }
             let leader = status.members.iter().find(|member| Some(member.node_id) == status.leader_id);
             let Some(leader) = leader else { return Ok(None) };
-            status = self.member_status(&leader.client_address).await?;
+            status = self.probe(&leader.client_address).await?;
         }
         Ok(None)
     }
@@ -296,13 +319,23 @@ impl Client {
         max_wait: Duration,
         ask: impl FnOnce(Channel) -> A,
     ) -> Result<T, Error> {
+        self.call_node_in(self.core.directory.cluster_at(address), address, max_wait, ask).await
+    }
+
+    /// Like [`Self::call_node`], but the node must belong to `cluster`. With `None`, any node answers.
+    async fn call_node_in<T, A: Future<Output = Result<T, Status>>>(
+        &self,
+        cluster: Option<AsciiMetadataValue>,
+        address: &str,
+        max_wait: Duration,
+        ask: impl FnOnce(Channel) -> A,
+    ) -> Result<T, Error> {
         let unavailable = |error: AttemptError| Error::Unavailable {
             deadline: self.core.options.connect_timeout,
             cause: error.failure,
         };
-        let connection = self.core.connect_to_node(address).await.map_err(unavailable)?;
-        let channel = connection.channel.clone().expecting(self.core.directory.cluster_at(address));
-        match tokio::time::timeout(max_wait, ask(channel)).await {
+        let connection = self.core.connect_to_node(address, cluster).await.map_err(unavailable)?;
+        match tokio::time::timeout(max_wait, ask(connection.channel.clone())).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(status)) if is_broken_connection(&status) => {
                 self.core.connections.forget(&connection);

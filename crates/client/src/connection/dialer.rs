@@ -119,9 +119,9 @@ impl Dialer {
         self.connections.get(address).await.inspect_err(|_| self.directory.unreachable(address))
     }
 
-    fn expecting_cluster(&self, mut connection: Connection) -> Connection {
-        connection.channel = connection.channel.expecting(self.directory.cluster_at(&connection.address));
-        connection
+    fn expecting_cluster(&self, connection: Connection) -> Connection {
+        let cluster = self.directory.cluster_at(&connection.address);
+        connection.expecting(cluster)
     }
 
     /// Returns the running attempt to connect to `address`, starting one if needed.

@@ -10,6 +10,7 @@ use dwell_api::Broker;
 use dwell_transport::{FRAME_BYTES_MAX, LIBRARY_PING_TIMEOUT, Link, Transport, watched};
 use futures::TryFutureExt as _;
 use parking_lot::Mutex;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Endpoint;
 use tower::ServiceExt as _;
 
@@ -45,6 +46,11 @@ impl Connection {
     /// Returns `true` if `self` and `other` are the same connection, not just two connections to the same address.
     pub(crate) fn is_same(&self, other: &Connection) -> bool {
         self.id == other.id
+    }
+
+    /// Makes the node reject calls unless it belongs to `cluster`.
+    pub(crate) fn expecting(self, cluster: Option<AsciiMetadataValue>) -> Connection {
+        Connection { channel: self.channel.expecting(cluster), ..self }
     }
 }
 

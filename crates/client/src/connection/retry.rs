@@ -8,7 +8,7 @@ use dwell_api::Operation;
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
 use tokio::time::Instant;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Status};
 
 use crate::config::login::Login;
@@ -311,14 +311,19 @@ impl Core {
         status.is_ok_and(|status| status.leader_id == Some(status.node_id))
     }
 
-    /// Returns a connection whose calls are executed by the node at `address`. If the client cannot connect to that
-    /// address, another node relays them.
-    pub(crate) async fn connect_to_node(&self, address: &str) -> Result<Connection, AttemptError> {
-        self.dialer.direct_or(address, || self.relay_to(address).boxed()).await
+    /// Returns a connection whose calls are executed by the node at `address`, if it belongs to `cluster` or that is
+    /// `None`. If the client cannot connect to the address, another node relays them.
+    pub(crate) async fn connect_to_node(
+        &self,
+        address: &str,
+        cluster: Option<AsciiMetadataValue>,
+    ) -> Result<Connection, AttemptError> {
+        let connection = self.dialer.direct_or(address, || self.relay_to(address, cluster.clone()).boxed()).await?;
+        Ok(connection.expecting(cluster))
     }
 
-    async fn relay_to(&self, address: &str) -> Result<Connection, AttemptError> {
-        let mut connection = self.dialer.fallback().await?;
+    async fn relay_to(&self, address: &str, cluster: Option<AsciiMetadataValue>) -> Result<Connection, AttemptError> {
+        let mut connection = self.dialer.fallback().await?.expecting(cluster);
         connection.channel.relay_to = Some(address.parse().map_err(|_| format!("invalid address {address:?}"))?);
         // Test the route with a read, so that a relay that cannot reach the member counts as a failed connection.
         match self.status(&connection, self.options.attempt_timeout).await {

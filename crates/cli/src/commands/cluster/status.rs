@@ -6,7 +6,7 @@ mod quorum;
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::Table;
-use dwell_client::{ArchiveStatus, Client, ClusterStatus, DiskSpace, Error, Member};
+use dwell_client::{ArchiveStatus, ClusterStatus, DiskSpace, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ struct Node {
 }
 
 pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
-    let (client, unbound) = (global.client()?, global.client()?);
+    let client = global.client()?;
     let first = client.discover().await?;
     if let Some(name) = global.named_namespace() {
         let hint = "run `dwell namespace list` to see which nodes host it";
@@ -36,7 +36,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         );
     }
     let nodes: BTreeMap<u64, Node> = join_all(first.members.iter().map(async |member| {
-        let status = member_status(&client, &unbound, member).await;
+        let status = client.member_status(member).await;
         (member.node_id, Node { address: member.client_address.clone(), voter: member.voter, status })
     }))
     .await
@@ -66,19 +66,6 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     anyhow::ensure!(lost.is_empty(), "these namespaces have lost their majority: {}", lost.join(", "));
     pause::print_notice(&client, global.output).await;
     Ok(())
-}
-
-/// Returns a member's status. A new member rejects `client` until it has received the cluster ID with its first data,
-/// so it is first asked with `unbound`, a client that knows no cluster.
-async fn member_status(client: &Client, unbound: &Client, member: &Member) -> Result<ClusterStatus, Error> {
-    if !member.holds_data {
-        match unbound.cluster_status(&member.client_address).await {
-            Ok(status) if status.cluster_id.is_empty() => return Ok(status),
-            Err(error @ Error::Unavailable { .. }) => return Err(error),
-            _ => {}
-        }
-    }
-    client.cluster_status(&member.client_address).await
 }
 
 /// Returns whether a member is not running at its address. A node that refuses the login is running.
