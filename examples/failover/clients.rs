@@ -66,7 +66,7 @@ pub async fn schedule(
     Ok(scheduled)
 }
 
-/// Recalls messages, and returns how many it removed. A message that was already delivered is not recalled.
+/// Recalls messages, and returns how many it removed before any consumer received them.
 pub async fn recall(client: &Client, ledger: &Ledger, messages: &[Scheduled]) -> anyhow::Result<usize> {
     let results = client.recall(Target::sequences(QUEUE, messages.iter().map(|message| message.sequence))).await?;
     let mut recalled = 0;

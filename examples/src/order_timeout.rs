@@ -1,8 +1,8 @@
 //! Cancels an order unless it is paid in time.
 //!
 //! Placing an order publishes a timeout message that is due at the payment deadline. A payment recalls (cancels) that
-//! message, and the outcome of the recall shows whether the payment was in time. `Done` guarantees that the timeout
-//! will never be delivered, so the order can ship. Otherwise, the timeout has been or will be handled.
+//! message, and the outcome of the recall shows whether the payment was in time. `Done` guarantees that no consumer
+//! has received the timeout or ever will, so the order can ship. Otherwise, a consumer may have cancelled it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -79,8 +79,14 @@ async fn pay(client: &Client, name: &str, orders: &mut Orders) -> anyhow::Result
             orders.shipped.insert(name.to_owned());
             Ok(true)
         }
-        // The timeout message has already been delivered to a consumer.
-        MutationOutcome::Leased | MutationOutcome::Revoked | MutationOutcome::Acknowledged | MutationOutcome::Gone => {
+        // The timeout message has already been delivered to a consumer. Even a failed attempt may have cancelled the order.
+        MutationOutcome::Leased
+        | MutationOutcome::Revoked
+        | MutationOutcome::RetryCancelled
+        | MutationOutcome::Failed
+        | MutationOutcome::Acknowledged
+        | MutationOutcome::Discarded
+        | MutationOutcome::Gone => {
             println!("{name}: paid too late ({outcome:?}); refunded");
             Ok(false)
         }

@@ -28,17 +28,17 @@ def test_a_session_and_its_bulk_actions_are_recorded(node):
     selection = {"filter": {"headers": {"customer": "1"}}}
     api.post(f"/queues/{source}/bulk/reschedule", {**selection, "delay": "1h"}, headers=csrf)
     api.post(f"/queues/{source}/bulk/recall", selection, headers=csrf)
-    api.post(f"/queues/{source}/bulk/redrive", {"all": True, "to_queue": target}, headers=csrf)
+    api.post(f"/queues/{source}/bulk/move", {"all": True, "to_queue": target}, headers=csrf)
     api.delete(f"/queues/{target}", headers=csrf)
     api.delete("/session", headers=csrf)
 
     assert [it["event"] for it in records(node, user="admin", session=True)] == ["login", "logout"]
     assert {it["credentials"] for it in records(node, event="login")} == {"password"}
-    reschedule, recall, redrive, delete = records(node, user="admin", namespace="default", outcome="Ok", count=25)
+    reschedule, recall, move, delete = records(node, user="admin", namespace="default", outcome="Ok", count=25)
     assert reschedule["arguments"]["time"] == {"delay_ms": 3_600_000}
     assert recall["arguments"] == {"selection": {"queue": source, **selection}}
     assert recall["from"].startswith("127.0.0.1:")
-    assert redrive["arguments"]["to_queue"] == delete["queue"] == target
+    assert move["arguments"]["to_queue"] == delete["queue"] == target
     events = node.api.get(f"/queues/{source}/history", id="m1")["events"]
     assert [it["user"] for it in events] == [None, "admin", "admin"]
 

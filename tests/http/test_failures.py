@@ -1,7 +1,5 @@
 """Job histories and error groups, as users with limited permissions see them."""
 
-import pytest
-
 from support.node import Node
 
 
@@ -30,7 +28,7 @@ def test_failures_in_queues_that_the_user_may_not_browse_are_withheld(tmp_path):
         assert ([it["queue"] for it in errors["groups"]], errors["queues_skipped"]) == (["dead"], 1)
 
 
-def test_retrying_a_group_of_dead_letters_points_to_redrive(tmp_path):
+def test_the_cli_retries_a_group_of_dead_letters(tmp_path):
     with Node(tmp_path) as node:
         api = node.wait_until_ready().api
         api.put("/queues/dead", {})
@@ -39,5 +37,5 @@ def test_retrying_a_group_of_dead_letters_points_to_redrive(tmp_path):
         [message] = api.receive("work")
         api.post("/queues/work/nack", {"leases": [message["lease"]], "reject": True, "error": "boom"})
         [group] = api.get("/errors")["groups"]
-        with pytest.raises(AssertionError, match="dwell redrive"):
-            node.cli("retry", "dead", "--error-group", group["latest"]["error_group"])
+        node.cli("retry", "dead", "--error-group", group["latest"]["error_group"])
+        assert (api.counts("work"), api.counts("dead")) == ({"ready": 1}, {})

@@ -18,7 +18,8 @@ BODIES = {
     "expire": {"id": "a"},
     "reschedule": {"id": "a", "delay": "1s"},
     "bulk/recall": {"all": True, "dry_run": True},
-    "bulk/redrive": {"all": True},
+    "bulk/retry": {"all": True},
+    "bulk/move": {"all": True, "to_queue": "mine"},
     "bulk/reschedule": {"all": True, "delay": "1s"},
     "bindings": {"queue": "mine"},
     "unbind": {"queue": "mine"},
@@ -103,7 +104,7 @@ def test_other_names_in_a_body_are_denied(user, name):
     for request in [
         ("POST", "/messages", {"messages": [{"queue": "mine"}, {"queue": name}]}),
         ("POST", "/exchanges/mine/bindings", {"queue": name}),
-        ("POST", "/queues/mine/bulk/redrive", {"all": True, "to_queue": name}),
+        ("POST", "/queues/mine/bulk/move", {"all": True, "to_queue": name}),
         ("PATCH", "/queues/mine", {"dead_letter": {"routing_key": name}}),
         ("PUT", "/schedules/mine?replace=true", {"every": "1h", "message": {"queue": name}}),
         ("PUT", f"/namespaces/{name}"),

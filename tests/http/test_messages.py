@@ -118,6 +118,32 @@ def test_a_leased_message_is_recalled_only_with_revoke(api, queue):
     assert api.counts(queue) == {}
 
 
+@pytest.mark.parametrize(
+    ("nack", "outcome"),
+    [
+        ({"delay": "1h"}, "retry_cancelled"),
+        ({"delay": "1h", "may_be_running": True}, "revoked"),
+        ({"reject": True}, "failed"),
+    ],
+)
+def test_a_recall_is_not_done_after_a_delivery(api, queue, nack, outcome):
+    api.publish(queue, id="a")
+    api.post(f"/queues/{queue}/nack", {"leases": [api.receive(queue)[0]["lease"]], **nack})
+    assert outcomes(api.post(f"/queues/{queue}/recall", {"id": "a"})) == [outcome]
+    assert api.counts(queue) == {}
+
+
+def test_a_dead_letter_is_retried_by_id_or_sequence_number(api, queue):
+    origin = api.new_queue(dead_letter={"routing_key": queue})
+    api.publish(origin, id="a")
+    for by in ["id", "sequences"]:
+        api.post(f"/queues/{origin}/nack", {"leases": [api.receive(origin)[0]["lease"]], "reject": True})
+        [letter] = api.items(f"/queues/{queue}/messages", state="ready")
+        target = {"id": "a", "sequences": [letter["sequence"]]}[by]
+        assert outcomes(api.post(f"/queues/{queue}/retry", {by: target})) == ["done"]
+        assert (api.counts(origin), api.counts(queue)) == ({"ready": 1}, {})
+
+
 def test_reschedule_and_expire(api, queue):
     target = {"sequences": [api.publish(queue, delay="1h")]}
     assert outcomes(api.post(f"/queues/{queue}/reschedule", {**target, "delay": "0s"})) == ["done"]

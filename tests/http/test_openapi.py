@@ -26,11 +26,13 @@ OPERATIONS = [result.ok() for result in SCHEMA.get_all_operations()]
 CHECKS = [not_a_server_error, content_type_conformance, response_schema_conformance]
 
 NAME = "known"
+DESTINATION = "destination"
 TIMES = [(datetime.now(UTC) + timedelta(days=days)).isoformat() for days in [1, -1, 3649, -3649]]
 DURATIONS = ["1h", "0s", "1ms", "100ms", "3650d", "9223372036854775807ms"]
 # Random strings are almost never existing names, durations, or times within the accepted range.
 PLAUSIBLE = {
-    **dict.fromkeys(["queue", "exchange", "to_queue", "to_exchange", "id"], (NAME,)),
+    **dict.fromkeys(["queue", "exchange", "to_exchange", "id"], (NAME,)),
+    "to_queue": [DESTINATION, NAME],
     **dict.fromkeys(["due_at", "expires_at", "due_from", "due_before", "from", "anchor", "start_at", "end_at"], TIMES),
     **dict.fromkeys(["delay", "ttl", "max_wait", "span", "within", "every", "jitter", "misfire_after"], DURATIONS),
     **dict.fromkeys(["lease_timeout", "work_timeout", "default_delay", "message_ttl", "idle_ttl", "aging"], DURATIONS),
@@ -42,12 +44,14 @@ SCHEDULE = {"cron": "0 9 * * *", "message": {"queue": NAME}}
 BODIES = {
     **{name: {"leases": ["1-1"]} for name in ["ack", "nack", "extend"]},
     **{name: {"id": NAME} for name in ["recall", "expire", "retry"]},
-    **{name: {"all": True} for name in ["bulk_recall", "redrive"]},
+    **{name: {"all": True} for name in ["bulk_recall", "bulk_retry"]},
+    "bulk_move": {"all": True, "to_queue": DESTINATION},
+    "move_across_queues": {"handles": [{"queue": NAME, "sequence": 1}], "to_queue": DESTINATION},
     **{name: {"queue": NAME} for name in ["bind", "unbind"]},
     **dict.fromkeys(["declare_schedule", "preview_schedule"], SCHEDULE),
     "reschedule": {"id": NAME, "delay": "1h"},
     "bulk_reschedule": {"all": True, "delay": "1h"},
-    **{f"{name}_across_queues": {"filter": {"id": NAME}} for name in ["recall", "redrive"]},
+    **{f"{name}_across_queues": {"filter": {"id": NAME}} for name in ["recall", "retry"]},
     "reschedule_across_queues": {"filter": {"id": NAME}, "delay": "1h"},
     "publish_batch": {"messages": [{"queue": NAME}]},
     "update_queue": {"paused": False},
@@ -73,6 +77,7 @@ def existing(target, operation):
     for kind, body in [("queues", {}), ("exchanges", {"kind": "fanout"}), ("schedules", SCHEDULE)]:
         api.request("DELETE", f"/{kind}/{NAME}")
         api.put(f"/{kind}/{NAME}", body)
+    api.put(f"/queues/{DESTINATION}", {})
     if "{namespace}" in operation.path:
         api.put(f"/namespaces/{NAME}")
     api.post(f"/exchanges/{NAME}/bindings", {"queue": NAME})

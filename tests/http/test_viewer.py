@@ -32,7 +32,7 @@ def test_only_browse_reveals_content(shared):
         assert "secret" not in viewers.text, path
 
 
-@pytest.mark.parametrize("action", ["recall", "redrive"])
+@pytest.mark.parametrize("action", ["recall", "retry"])
 def test_a_viewer_cannot_start_an_action_over_all_queues(shared, action):
     browser = shared.client(shared.add_user(browse=".*"))
     browser.fails(403, "permission_denied", "POST", f"/bulk/{action}", {"filter": {"headers": CONTENT["headers"]}})

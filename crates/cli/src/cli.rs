@@ -77,23 +77,33 @@ pub enum Command {
     #[command(after_help = settle::EXIT_STATUS)]
     Receive(receive::ReceiveArguments),
     /// Cancel messages so that they are not delivered
-    #[command(visible_alias = "cancel", after_help = mutate::EXIT_STATUS)]
+    ///
+    /// A message that a delayed exchange holds is recalled in its destination queue only if it has no other destination,
+    /// and you may also recall in the holding queue, EXCHANGE@delayed. Otherwise, name the holding queue.
+    #[command(visible_alias = "cancel", after_help = mutate::RECALL_EXIT_STATUS)]
     Recall(mutate::SelectorArguments),
     /// Change the due time of messages
     ///
     /// Prints the new due time in cluster time. It is marked as an estimate if it cannot be read from a message, as
-    /// with --delay and a filter.
+    /// with --delay and a filter. A failed job is not changed; use `dwell retry`.
     #[command(after_help = mutate::EXIT_STATUS)]
     Reschedule(mutate::RescheduleArguments),
     /// Expire messages immediately
     #[command(after_help = mutate::EXIT_STATUS)]
     Expire(mutate::SelectorArguments),
-    /// Deliver failed messages again, with all their attempts
+    /// Run failed messages and dead letters again, with all their attempts
     ///
-    /// To retry a message later, use `dwell reschedule`.
+    /// Name the queue in which the jobs are kept. A failed or retained message becomes ready in that queue, and a dead
+    /// letter returns to the queue that last dead-lettered it. Other messages do not match. A job stays where it is if
+    /// its deadline has passed, a newer message with its ID takes its place, or its queue is full.
+    #[command(after_help = mutate::RETRY_EXIT_STATUS)]
     Retry(mutate::RetryArguments),
-    /// Move dead letters back to their original queue, or to another queue
-    Redrive(mutate::RedriveArguments),
+    /// Move messages to another queue
+    ///
+    /// Messages keep their due time and deadline, and get all their attempts. --all and filters select failed and
+    /// retained messages only with --state or --error-group. To return dead letters to their queues, use `dwell retry`.
+    #[command(after_help = mutate::RETRY_EXIT_STATUS)]
+    Move(mutate::MoveArguments),
     /// Show a message with its state and history, without consuming it
     ///
     /// For a message that has left the queue, shows how and when it ended, as long as the queue's history covers it.
@@ -192,7 +202,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Reschedule(arguments) => Box::pin(mutate::reschedule(global, arguments)),
         Command::Expire(arguments) => Box::pin(mutate::expire(global, arguments)),
         Command::Retry(arguments) => Box::pin(mutate::retry(global, arguments)),
-        Command::Redrive(arguments) => Box::pin(mutate::redrive(global, arguments)),
+        Command::Move(arguments) => Box::pin(mutate::move_messages(global, arguments)),
         Command::Attempts(arguments) => Box::pin(attempts::run(global, arguments)),
         Command::Finished(arguments) => Box::pin(finished::run(global, arguments)),
         Command::Errors(arguments) => Box::pin(error_groups::run(global, arguments)),

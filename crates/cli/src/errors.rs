@@ -6,6 +6,6 @@ mod hint;
 #[cfg(not(all(feature = "import", feature = "kubernetes", feature = "outbox", feature = "transfer")))]
 pub mod missing_feature;
 pub mod incomplete;
-pub mod revoked;
+pub mod received;
 pub mod unconfirmed;
 pub mod report;

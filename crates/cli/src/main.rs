@@ -26,8 +26,8 @@ use rustix::process::umask;
 
 use crate::cli::Arguments;
 use crate::errors::incomplete::Incomplete;
+use crate::errors::received::Received;
 use crate::errors::report;
-use crate::errors::revoked::Revoked;
 use crate::errors::unconfirmed::Unconfirmed;
 
 // Disabled in tests, because dwell-test-support installs its own allocator.
@@ -64,8 +64,8 @@ async fn run() -> ExitCode {
     report::print_error(&global, &error).await;
     if error.is::<Incomplete>() {
         ExitCode::from(Incomplete::EXIT_STATUS)
-    } else if error.is::<Revoked>() {
-        ExitCode::from(Revoked::EXIT_STATUS)
+    } else if error.is::<Received>() {
+        ExitCode::from(Received::EXIT_STATUS)
     } else if error.is::<Unconfirmed>() {
         ExitCode::from(Unconfirmed::EXIT_STATUS)
     } else {

@@ -112,6 +112,12 @@ pub fn list<const N: usize, T: Listed<N>>(format: OutputFormat, items: &[T]) -> 
     }
 }
 
+/// Quotes text as a single shell word, if it needs that.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@=:".contains(c);
+    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', "'\\''")) }
+}
+
 /// Formats bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -151,7 +151,7 @@ impl Client {
     /// Returns a client that uses the same connections, and treats a queue as missing unless it has this
     /// [ID](v1::Queue::id). A late call or a reconnecting consumer then cannot reach a new queue with the same name.
     ///
-    /// This affects the consume, receive, bind, unbind, recall, reschedule, expire and redrive methods, and the
+    /// This affects the consume, receive, bind, unbind, recall, reschedule, expire, retry and move methods, and the
     /// deletion of queues.
     pub fn pinned_to_queue(&self, queue_id: u64) -> Client {
         Client { core: Arc::new(self.core.pinned_to_queue(queue_id)), ..self.clone() }

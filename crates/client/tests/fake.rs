@@ -391,7 +391,8 @@ impl Inventory for Service {
     type RecallMatchingStream = Responses<v1::MutationProgress>;
     type RescheduleMatchingStream = Responses<v1::MutationProgress>;
     type ExpireMatchingStream = Responses<v1::MutationProgress>;
-    type RedriveMatchingStream = Responses<v1::MutationProgress>;
+    type RetryMatchingStream = Responses<v1::MutationProgress>;
+    type MoveMatchingStream = Responses<v1::MutationProgress>;
     type SearchMessagesStream = Responses<v1::SearchProgress>;
 
     async fn recall(&self, request: Request<v1::RecallRequest>) -> Result<Response<v1::MutationResponse>, Status> {
@@ -427,10 +428,21 @@ impl Inventory for Service {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 
-    async fn redrive_matching(
+    async fn retry(&self, _: Request<v1::RetryRequest>) -> Result<Response<v1::MutationResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn retry_matching(
         &self,
-        _: Request<v1::RedriveMatchingRequest>,
-    ) -> Result<Response<Self::RedriveMatchingStream>, Status> {
+        _: Request<v1::RetryMatchingRequest>,
+    ) -> Result<Response<Self::RetryMatchingStream>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn move_matching(
+        &self,
+        _: Request<v1::MoveMatchingRequest>,
+    ) -> Result<Response<Self::MoveMatchingStream>, Status> {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 

@@ -64,7 +64,7 @@ async fn transaction_retries_reuse_the_sequence_number() {
 #[tokio::test]
 async fn a_retried_recall_is_in_doubt_only_if_its_sequence_number_is_rejected() {
     let (node, client) = start().await;
-    let mutated = |outcome: MutationOutcome| v1::MutationResult { handle: None, outcome: outcome.into() };
+    let mutated = |outcome: MutationOutcome| v1::MutationResult { outcome: outcome.into(), ..Default::default() };
     let gone = vec![mutated(MutationOutcome::Gone)];
     let lost_answer = Err(Status::unavailable("the leader is gone"));
     let out_of_step = Err(v1::ErrorReason::SequenceGap.status(""));
@@ -79,7 +79,8 @@ async fn a_retried_recall_is_in_doubt_only_if_its_sequence_number_is_rejected() 
 #[tokio::test]
 async fn recall_retries_reuse_the_sequence_number_unless_it_is_rejected() {
     let (node, client) = start().await;
-    let mutated = |outcome: MutationOutcome| Ok(vec![v1::MutationResult { handle: None, outcome: outcome.into() }]);
+    let mutated =
+        |outcome: MutationOutcome| Ok(vec![v1::MutationResult { outcome: outcome.into(), ..Default::default() }]);
     let lost_answer = || Err(Status::unavailable("the leader is gone"));
     let out_of_step = Err(v1::ErrorReason::SequenceGap.status(""));
     let done = || mutated(MutationOutcome::Done);

@@ -44,7 +44,7 @@ pub struct Permissions {
     pub publish: bool,
     /// Whether the user may consume.
     pub read: bool,
-    /// Whether the user may recall, reschedule, expire and redrive messages.
+    /// Whether the user may recall, reschedule, expire, retry and move messages.
     pub recall: bool,
     /// Whether the user may inspect messages.
     pub browse: bool,

@@ -34,14 +34,16 @@ use error::{ApplyError, ApplyResult};
 use message::{follow_up, retention};
 use mutation::{bulk, targeted};
 use schedule::firing;
-use step::Step;
+use step::{Step, System};
 use topology::{declare_queue, delete_queue, exchange, policy};
 
 /// Applies the commands of one log entry in order.
 pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: Vec<Command>) -> StoreResult<Applied> {
-    let mut step = Step::new(state, store);
+    let (mut step, mut system) = Step::new(state, store);
     match stamp.settings {
-        Some(changes) if changes != step.clock.changes() => cluster_time::follow(&mut step, stamp.at_ms, changes),
+        Some(changes) if changes != step.clock.changes() => {
+            cluster_time::follow(&mut step, &mut system, stamp.at_ms, changes)
+        }
         _ => step.clock.advance(stamp.at_ms),
     }
     step.applied.replies.reserve(commands.len());
@@ -53,19 +55,20 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
             retention::request_scan(step.meta);
         }
         let before = step.budget.command_cost();
-        let reply = handle(&mut step, command).or_else(ApplyError::into_reply)?;
+        let reply = handle(&mut step, &mut system, command).or_else(ApplyError::into_reply)?;
         follow_up::run(&mut step)?;
+        debug_assert!(step.scratch.suspended.is_empty(), "a transaction must resume its queues");
         step.applied.replies.push(reply);
         step.applied.costs.push(step.budget.command_cost() - before);
     }
     Ok(step.applied)
 }
 
-fn handle_pinned(step: &mut Step<'_, impl Store>, pinned: Pinned) -> ApplyResult {
+fn handle_pinned(step: &mut Step<'_, impl Store>, system: &mut System<'_>, pinned: Pinned) -> ApplyResult {
     let mut command = pinned.command.ok_or(Refusal::NothingToDo)?;
     let queue = command.pinnable_queue().ok_or(Refusal::NothingToDo)?;
     if step.queues.find(queue).is_some_and(|found| found.id == pinned.queue_id) {
-        return handle(step, command);
+        return handle(step, system, command);
     }
     let refusal = Refusal::QueueNotFound { queue: queue.to_owned() };
     // As for a missing queue, the refusal uses up the sequence number, and a retry gets its original reply.
@@ -74,9 +77,9 @@ fn handle_pinned(step: &mut Step<'_, impl Store>, pinned: Pinned) -> ApplyResult
     })
 }
 
-fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
+fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Command) -> ApplyResult {
     match command {
-        Command::Pinned(pinned) => handle_pinned(step, *pinned),
+        Command::Pinned(pinned) => handle_pinned(step, system, *pinned),
         Command::Publish(command) => publish::publish(step, command),
         Command::Transact(command) => publish::transact(step, command),
         Command::DeleteProducer(command) => publish::idempotence::delete_producer(step, &command.producer_id),
@@ -89,8 +92,8 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::Ack(command) => settle::ack(step, &command),
         Command::Nack(command) => settle::nack(step, &command),
         Command::Extend(command) => settle::extend(step, &command),
-        Command::Release(release) => tick::run(step, release.limit as usize),
-        Command::ResumeNamespace(_) => pause::resume(step),
+        Command::Release(release) => tick::run(step, system.users, release.limit as usize),
+        Command::ResumeNamespace(_) => pause::resume(step, system.users),
         Command::DeclareQueue(command) => declare_queue::declare(step, command),
         Command::UpdateQueue(command) => declare_queue::update(step, &command),
         Command::DeleteQueue(command) => delete_queue::delete(step, command),
@@ -104,30 +107,30 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::Mutate(command) => targeted::by_handle(step, command),
         Command::MutateById(command) => targeted::by_id(step, command),
         Command::MutateMatching(command) => bulk::mutate(step, &command),
-        Command::RedriveMatching(command) => bulk::redrive(step, &command),
+        Command::MoveMatching(command) => bulk::move_messages(step, &command),
         Command::DeclareSchedule(command) => schedule::declare(step, *command),
         Command::DeleteSchedule(command) => schedule::delete(step, &command),
         Command::ControlSchedule(command) => schedule::control(step, &command),
-        Command::FireSchedules(command) => firing::fire_pending(step, command.turn),
+        Command::FireSchedules(command) => firing::fire_pending(step, system.users, command.turn),
         Command::SetStorageLimits(limits) => storage_limits::set(step, limits),
         Command::Identify(command) => Ok(step.meta.identify(&command)),
         Command::RequestErasure(()) => Ok(step.meta.request_erasure(step.clock)),
-        Command::AdvanceIds(command) => Ok(ids::advance(step, &command)),
-        Command::PutUser(command) => user::put(step, command),
-        Command::SyncExternalUser(command) => user::sync_external(step, command),
-        Command::RemoveUser(command) => user::remove(step, &command.user),
-        Command::OpenConsoleSession(command) => Ok(console_session::open(step, *command)),
-        Command::TouchConsoleSessions(command) => Ok(console_session::touch(step, &command)),
-        Command::EndConsoleSessions(command) => console_session::end(step, command),
+        Command::AdvanceIds(command) => Ok(ids::advance(step, system, &command)),
+        Command::PutUser(command) => user::put(step, system, command),
+        Command::SyncExternalUser(command) => user::sync_external(step, system, command),
+        Command::RemoveUser(command) => user::remove(step, system, &command.user),
+        Command::OpenConsoleSession(command) => Ok(console_session::open(step, system, *command)),
+        Command::TouchConsoleSessions(command) => Ok(console_session::touch(step, system, &command)),
+        Command::EndConsoleSessions(command) => console_session::end(step, system, command),
         Command::SetWriteGrants(command) => Ok(user::set_write_grants(step, command)),
-        Command::SetClusterTime(command) => cluster_time::set(step, command),
+        Command::SetClusterTime(command) => cluster_time::set(step, system, command),
         Command::RenewTimeZones(command) => tzdb_update::update(step, command),
-        Command::CreateNamespace(command) => Ok(NamespaceHandler::new(step).create(command)?),
-        Command::UpdateNamespace(command) => Ok(NamespaceHandler::new(step).update(command)?),
-        Command::DeleteNamespace(command) => Ok(NamespaceHandler::new(step).delete(&command)?),
-        Command::FinishDeletion(command) => Ok(NamespaceHandler::new(step).finish_deletion(command)),
-        Command::PlaceNamespace(command) => Ok(NamespaceHandler::new(step).place(command)?),
-        Command::SettleNamespace(command) => Ok(NamespaceHandler::new(step).settle(command)?),
-        Command::DrainNode(command) => Ok(NamespaceHandler::new(step).drain_node(command)?),
+        Command::CreateNamespace(command) => Ok(NamespaceHandler::new(step, system).create(command)?),
+        Command::UpdateNamespace(command) => Ok(NamespaceHandler::new(step, system).update(command)?),
+        Command::DeleteNamespace(command) => Ok(NamespaceHandler::new(step, system).delete(&command)?),
+        Command::FinishDeletion(command) => Ok(NamespaceHandler::new(step, system).finish_deletion(command)),
+        Command::PlaceNamespace(command) => Ok(NamespaceHandler::new(step, system).place(command)?),
+        Command::SettleNamespace(command) => Ok(NamespaceHandler::new(step, system).settle(command)?),
+        Command::DrainNode(command) => Ok(NamespaceHandler::new(step, system).drain_node(command)?),
     }
 }

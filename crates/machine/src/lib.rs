@@ -51,6 +51,7 @@ pub use machine::browse::{Browse, Page};
 pub use machine::consumers::{ConsumerState, ConsumerView};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
+pub use machine::dry_run::DryRun;
 pub use machine::erasure::PendingDeletions;
 pub use machine::error_groups::{ErrorGroup, ErrorScan};
 pub use machine::export::{ExportPage, Exported};
@@ -71,8 +72,8 @@ pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
     AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
-    FiringProblem, FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, MovedSchedule,
-    MutationOutcome, NamespaceRecord, Totals, UserRecord,
+    FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, MovedSchedule,
+    MutationOutcome, NamespaceRecord, QueueKind, Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};
@@ -80,7 +81,8 @@ pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version,
 pub use recurrence::{meets_transition, preview};
 pub use refusal::Refusal;
 pub use reply::{
-    Applied, NotRedriven, OriginalState, PublishResult, Released, Reply, RoutedCopy, SettingDifference, TimeSet,
+    Applied, BulkCounts, OriginalState, PublishResult, Released, Reply, RoutedCopy, ScanStart, SettingDifference,
+    Skipped, TimeSet,
 };
 pub use state::catalog::{Catalog, read_catalog};
 pub use state::last_failures::LastFailure;

@@ -150,7 +150,7 @@ pub const DEDUPE_ENTRIES_MAX: u64 = 1_000_000;
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum number of messages that a bulk recall, reschedule or expiry examines per batch.
 pub const MUTATE_STEP_MAX: usize = 2000;
-/// Maximum number of message bytes to read in one batch of a bulk mutation or redrive. These operations must read
+/// Maximum number of message bytes to read in one batch of a bulk mutation or move. These operations must read
 /// entire messages in order to filter them by header or rewrite them.
 pub const MUTATE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Maximum number of messages that one recall, reschedule or expire command can select by handle or by message ID.

@@ -15,7 +15,7 @@ pub(crate) mod search;
 
 pub(crate) mod history;
 pub(crate) mod finished_jobs;
-mod dry_run;
+pub(crate) mod dry_run;
 pub(crate) mod growth;
 pub(crate) mod authorization;
 mod held_count;

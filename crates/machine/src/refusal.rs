@@ -18,6 +18,18 @@ pub enum Refusal {
     QueueNotEmpty { queue: String, messages: u64 },
     #[error("cannot delete queue `{queue}`: it has {messages} waiting message(s) and `if_empty` is set")]
     QueueHasBacklog { queue: String, messages: u64 },
+    #[error(
+        "cannot delete queue `{queue}`: `if_empty` is set, and `{holding_queue}` {} messages for it; recall them first",
+        if *.is_certain { "holds" } else { "is too large to rule out that it holds" }
+    )]
+    QueueAwaitsHeld { queue: String, holding_queue: String, is_certain: bool },
+    #[error(
+        "cannot declare queue `{queue}`: names that end in `{}` belong to delayed exchanges; use another name",
+        crate::command::HOLDING_QUEUE_SUFFIX
+    )]
+    QueueNameReserved { queue: String },
+    #[error("cannot pause `{queue}`: a delayed exchange always routes on time; pause its destination queues instead")]
+    HoldingQueuePaused { queue: String },
     #[error("cannot delete queue `{queue}`: it has {consumers} consumer(s) and `if_unused` is set")]
     QueueInUse { queue: String, consumers: u64 },
     #[error("queue setting `{field}` cannot be changed; delete the queue and declare it again")]
@@ -67,13 +79,13 @@ pub enum Refusal {
         .limit / (1024 * 1024)
     )]
     TooMuchCopying { bytes: usize, limit: usize },
-    /// A mutation names too many large messages that delayed exchanges hold.
+    /// A mutation names too many large messages that it would have to read.
     #[error(
-        "the handles refer to at least {bytes} bytes of messages in delayed exchanges (limit {} MiB); pass fewer \
+        "the handles refer to at least {bytes} bytes of held messages or failed jobs (limit {} MiB); pass fewer \
          handles, or use a filter",
         .limit / (1024 * 1024)
     )]
-    TooMuchHeld { bytes: u64, limit: usize },
+    HandlesTooLarge { bytes: u64, limit: usize },
     #[error(
         "delayed exchanges hold too many messages with this ID to search them for queue `{queue}` (limit {} messages); \
          use a handle or a filter",
@@ -91,6 +103,11 @@ pub enum Refusal {
     QueueFull { queue: String },
     #[error("queue `{queue}` is too full to retry failed messages; wait for its consumers, or raise its limits")]
     NoRoomToRetry { queue: String },
+    #[error(
+        "the message only waits to expire in the delay queue `{queue}`, and a new due time would start its TTL again; \
+         to pass it on now, expire it (`dwell expire`); for another time, recall it and publish it again"
+    )]
+    InDelayQueue { queue: String },
     #[error("the lease on message {sequence} in queue `{queue}` is no longer held")]
     LeaseLost { queue: String, sequence: u64 },
     #[error("empty or unsupported command; a newer version of Dwell may be required")]

@@ -1,10 +1,14 @@
 //! The result of applying a log entry, and the replies to its commands.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::command::{DeclareAction, Lease};
 use crate::effect::{Delivery, Effect};
-use crate::record::{ConflictResult, FiringRecord, MovedSchedule, MutationOutcome, NamespaceRecord};
+use crate::record::{
+    ConflictResult, FiringRecord, HeldMessages, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord,
+};
 use crate::refusal::Refusal;
 
 /// The result of applying one log entry.
@@ -114,7 +118,7 @@ pub enum Reply {
         /// `false` if the binding did not exist.
         existed: bool,
     },
-    /// The reply to recalling, rescheduling or expiring messages by handle or by message ID.
+    /// The reply to recalling, rescheduling, expiring or retrying messages by handle or by message ID.
     Mutated {
         /// The sequence number and outcome of each selected message.
         ///
@@ -122,30 +126,22 @@ pub enum Reply {
         /// are none of those either, it has one entry with sequence number 0. Its outcome is
         /// [`MutationOutcome::Unknown`], or [`MutationOutcome::Gone`] if the queue may have forgotten the message.
         outcomes: Vec<(u64, MutationOutcome)>,
+        /// The holding queues of the messages with the outcome [`MutationOutcome::Held`].
+        held: Vec<HeldMessages>,
         /// Whether more messages with this ID follow the last one in `outcomes`.
         has_more: bool,
         /// Whether the command was a retry. If so, this reply is a copy of the original reply.
         duplicate: bool,
     },
-    /// The reply to one batch of a bulk mutation or redrive.
+    /// The reply to one batch of a bulk mutation or move.
     MutatedMatching {
-        /// The number of messages examined.
-        examined: u64,
-        /// The number of messages mutated or redriven.
-        mutated: u64,
-        /// The number of mutated messages whose leases were revoked, or that were recalled after a lost lease.
-        revoked: u64,
-        /// The number of matching messages that were skipped because they are leased.
-        leased: u64,
-        /// The number of matching messages that already had the requested due time.
-        ///
-        /// Only the sum over all batches is meaningful. Rescheduling can move a message ahead of the scan cursor, where
-        /// a later batch counts it as unchanged. To compensate, the batch that moves the message subtracts 1.
-        unchanged: i64,
-        /// The number of matching messages that could not be redriven.
-        not_redriven: NotRedriven,
+        /// The counts of this batch.
+        counts: Box<BulkCounts>,
         /// The cursor for the next batch, or `None` if the scan is complete.
         next: Option<Bytes>,
+        /// Set once messages have changed their state or due time between two batches, so that the scan may miss them.
+        /// The caller must then also apply the operation to the matches of a [search](crate::Search::limit_to).
+        rescan: Option<ScanStart>,
     },
     /// The reply to a command that declares a schedule.
     ScheduleDeclared {
@@ -200,17 +196,72 @@ pub enum Reply {
     Refused(Refusal),
 }
 
-/// The number of messages that could not be redriven, by reason.
+/// The counts of one batch of a bulk mutation or move.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct BulkCounts {
+    /// The number of messages examined.
+    pub examined: u64,
+    /// The number of messages changed. In a dry run, this and the next three counts are predictions.
+    pub mutated: u64,
+    /// Those of `mutated` with the outcome [`MutationOutcome::Revoked`].
+    pub revoked: u64,
+    /// Those of `mutated` with the outcome [`MutationOutcome::RetryCancelled`].
+    pub retries_cancelled: u64,
+    /// Those of `mutated` with the outcome [`MutationOutcome::Failed`].
+    pub failed_removed: u64,
+    /// The number of matching messages that already had the requested due time.
+    ///
+    /// Only the sum over all batches is meaningful. Rescheduling can move a message ahead of the scan cursor, where
+    /// a later batch counts it as unchanged. To compensate, the batch that moves the message subtracts 1.
+    pub unchanged: i64,
+    /// The matching messages to which the operation was not applied.
+    pub skipped: Skipped,
+    /// The names of the queues that hold the messages in [`Skipped::held`].
+    pub holding_queues: BTreeSet<String>,
+}
+
+/// The number of messages that a bulk operation has skipped, by reason.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct NotRedriven {
-    /// Messages that are not dead letters, or that are already in their target queue.
-    pub without_origin: u64,
-    /// The number of messages whose original queue no longer exists.
+pub struct Skipped {
+    /// Messages that are leased.
+    pub leased: u64,
+    /// Messages with the outcome [`MutationOutcome::Held`].
+    pub held: u64,
+    /// Failed jobs, which a reschedule or expiry does not change.
+    pub failed: u64,
+    /// Messages that cannot be retried or moved, because their deadline has passed.
+    pub expired: u64,
+    /// Dead letters whose original queue no longer exists.
     pub queue_missing: u64,
-    /// Messages that the target queue rejected because it is full.
+    /// Messages for which the target queue has no room.
     pub queue_full: u64,
-    /// Messages that were dropped, because the target queue has seen a newer message with their ID.
+    /// Messages whose place a newer message with their ID takes.
     pub superseded: u64,
+}
+
+impl Skipped {
+    /// Returns the sum over all reasons.
+    pub fn total(&self) -> u64 {
+        let Skipped { leased, held, failed, expired, queue_missing, queue_full, superseded } = self;
+        leased + held + failed + expired + queue_missing + queue_full + superseded
+    }
+}
+
+/// The moment at which a bulk operation started. Later arrivals are not affected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScanStart {
+    /// The cluster time.
+    pub at_ms: u64,
+    /// The highest sequence number.
+    pub last_sequence: u64,
+}
+
+impl ScanStart {
+    /// Returns whether the queue showed a message at this moment. Routing may since have given it a new sequence number.
+    pub(crate) fn includes(&self, sequence: u64, record: &MessageRecord) -> bool {
+        let has_changed_queue = record.moved_from.is_some() && record.published_at_ms >= self.at_ms;
+        sequence <= self.last_sequence || record.version_or(sequence) <= self.last_sequence && !has_changed_queue
+    }
 }
 
 /// The result of setting cluster time.

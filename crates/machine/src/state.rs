@@ -36,8 +36,9 @@ mod console_sessions;
 mod write_grants;
 mod recall_patterns;
 pub(crate) mod versions;
-pub(crate) mod exclusions;
 pub(crate) mod held;
+mod contents;
+pub(crate) mod mutation_rules;
 mod filter_scan;
 
 use std::sync::Arc;
@@ -51,10 +52,11 @@ pub(crate) use clock::Clock;
 pub(crate) use console_sessions::ConsoleSessions;
 pub(crate) use consumer::{Availability, Consumer};
 pub(crate) use consumers::{ConsumerHandler, Consumers};
+pub(crate) use contents::{Contents, Entry, IdPage, IndexRow, scan_index};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
 pub(crate) use due_scan::scan_due;
-pub(crate) use filter_scan::{FilterScan, Phase, Plan, matches_filter, scan_index};
-pub(crate) use held::{Held, Upstream};
+pub(crate) use filter_scan::{FilterScan, Visit};
+pub(crate) use held::Held;
 pub(crate) use id_index::IdIndex;
 pub(crate) use leases::{Leases, NO_CONSUMER};
 pub(crate) use messages::{Located, MessageState};
@@ -66,7 +68,7 @@ pub(crate) use queue::dedupe::DedupeIndex;
 pub(crate) use queue::outcome_log::OutcomeCache;
 pub(crate) use queue::ready_index::{Next, Suspects};
 pub(crate) use queue::{Load, Queue};
-pub(crate) use queues::{HOLDING_QUEUE_MARKER, Queues};
+pub(crate) use queues::Queues;
 pub(crate) use read_ahead::ReadAhead;
 pub(crate) use recall_patterns::RecallPatterns;
 pub(crate) use schedule::Schedule;
@@ -153,8 +155,8 @@ impl State {
         })
     }
 
-    pub fn upstream(&self, queue_id: u64) -> Upstream<'_> {
-        Upstream { queue_id, queues: &self.queues, topology: &self.topology, meta: &self.meta }
+    pub fn contents(&self, queue_id: u64) -> Contents<'_> {
+        Contents { queue_id, queues: &self.queues, topology: &self.topology, meta: &self.meta }
     }
 
     /// Writes buffered changes to the store. Called after each log entry has been applied.

@@ -174,15 +174,6 @@ fn a_new_version_of_an_amqp_queue_keeps_failed_messages_by_default() {
 }
 
 #[test]
-fn a_declaration_cannot_update_a_holding_queue() {
-    let mut node = Replicas::new();
-    let exchange = DeclareExchange { exchange: "e".into(), routes_when_due: true, ..Default::default() };
-    let queue = DeclareQueue { queue: "e@delayed".into(), version: 1, ..Default::default() };
-    let reply = node.run_all(vec![Command::DeclareExchange(exchange), Command::DeclareQueue(queue)]);
-    assert!(matches!(reply, Reply::Refused(Refusal::QueueDiffers { field: "declared_with", .. })), "{reply:?}");
-}
-
-#[test]
 fn a_declaration_needs_permission_only_for_the_action_that_it_takes() {
     use DeclareAction::{Create, Divert, Update};
     let mut node = Replicas::new();

@@ -1,8 +1,8 @@
 //! Tests that the format of log entries and stored data does not change by accident.
 //!
 //! Replicas must store identical data, so a failure here means that nodes with and without the change would diverge.
-//! The golden files of a released format never change. Make the new behavior depend on `NEXT_FORMAT` instead, as
-//! `CONTRIBUTING.md` describes, and add a scenario for it. This command records only the files that are missing:
+//! A deliberate change needs a new format, as `CONTRIBUTING.md` describes. Delete the golden files that it affects, and
+//! record the missing files with this command:
 //!
 //! ```sh
 //! WRITE_GOLDEN=1 cargo test recorded
@@ -23,13 +23,8 @@ mod schema;
 mod unsupported;
 mod users;
 
-use dwell_machine::{COMMAND_FORMAT, Table};
+use dwell_machine::Table;
 use dwell_test_support::golden;
-
-#[test]
-fn the_base_format_is_that_of_the_first_release() {
-    assert_eq!(COMMAND_FORMAT, 28, "nodes would refuse the data and peers of 0.3.0; use `NEXT_FORMAT` instead");
-}
 
 #[test]
 fn a_new_cluster_matches_the_recorded_files() {

@@ -1,5 +1,6 @@
 //! Tests the job queue features: replacement by ID, delivery limits, on-demand delivery, revocation and history.
 
+mod bulk;
 mod debounce;
 mod demand;
 mod error_groups;
@@ -13,6 +14,7 @@ mod growth;
 mod held;
 mod history;
 mod isolation;
+mod outcomes;
 mod pause;
 mod push;
 mod queue_limits;

@@ -64,10 +64,10 @@ fn cursors(store: &MemoryStore) -> Vec<Bytes> {
             let page = machine.browse(store, &page(&queue.name, state, &Bytes::new(), 1)).unwrap().unwrap();
             cursors.extend(page.next);
         }
-        for phase in 1..=5 {
-            let run =
-                [&[phase][..], &START_MS.to_be_bytes(), &100_u64.to_be_bytes(), &queue.id.to_be_bytes(), &[0; 17]];
-            cursors.push(run.concat().into());
+        for phase in 0..=6 {
+            // The phase and a flag, the start of the scan, the number of moves, and the key at which it resumes.
+            let numbers = [START_MS, 100, 0, queue.id].map(u64::to_be_bytes).concat();
+            cursors.push([&[phase, 0][..], &numbers, &[0; 17]].concat().into());
         }
     }
     cursors
@@ -166,6 +166,7 @@ proptest! {
         mutation in select(vec![
             Mutation::Recall(Recall {}),
             Mutation::ExpireNow(ExpireNow {}),
+            Mutation::Retry(Retry {}),
             Mutation::Reschedule(Reschedule { delay_ms: 1000, due_at_ms: 0 }),
             Mutation::Reschedule(Reschedule { delay_ms: u64::MAX, due_at_ms: 0 }),
             Mutation::Reschedule(Reschedule { delay_ms: 0, due_at_ms: u64::MAX }),
@@ -175,7 +176,7 @@ proptest! {
         for queue in machine.queues("", None, 100) {
             let (queue, cursor, mutation) = (queue.name, cursor.clone(), Some(mutation));
             let command = MutateMatching { queue, cursor, mutation, revoke: true, ..MutateMatching::default() };
-            must(catch_panic(|| machine.count_matching(&store, &command, START_MS))?)?;
+            must(catch_panic(|| DryRun::default().count_mutation(&machine, &store, &command, START_MS))?)?;
             must(catch_panic(|| machine.apply(&mut store, START_MS, vec![Command::MutateMatching(command)]))?)?;
         }
         must(Machine::open(&store))?;

@@ -4,15 +4,19 @@
 //! `PROPTEST_CASES` sets the number of cases.
 
 mod amqp;
+mod bulk;
 mod compare;
 mod conflicts;
 mod consumers;
 mod dead_letters;
 mod determinism;
+mod failed;
 mod golden;
+mod held;
 mod history;
 mod job_invariants;
 mod lifecycle;
+mod moves;
 mod mutations;
 mod publish;
 mod queues;
@@ -30,7 +34,7 @@ mod workload;
 use compare::Pair;
 use dwell_machine::{
     Binding, Command, ConflictAction, Content, DeclareExchange, DeclareQueue, Mutate, Mutation, OnConflict,
-    ProducerSequence, Publish, PublishMessage, QueueSettings, Recall,
+    ProducerSequence, Publish, PublishMessage, QueueSettings, Recall, Reply, UpdateQueue, holding_queue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError};
@@ -139,6 +143,20 @@ fn a_queue_retains_only_recent_final_outcomes() -> Result<(), TestCaseError> {
         };
         pair.entry(vec![Command::Mutate(recall.clone()), Command::Mutate(recall)])?;
     }
+    pair.drain()
+}
+
+#[test]
+fn a_holding_queue_can_be_neither_declared_nor_paused() -> Result<(), TestCaseError> {
+    let mut pair = Pair::new()?;
+    let queue = holding_queue(EXCHANGES[0]);
+    let delayed = DeclareExchange { exchange: EXCHANGES[0].into(), routes_when_due: true, ..Default::default() };
+    let settings = QueueSettings { paused: true, ..QueueSettings::default() };
+    let pause = UpdateQueue { queue: queue.clone(), settings, fields: vec!["paused".into()] };
+    let commands =
+        vec![declare(&queue), Command::DeclareExchange(delayed), declare(&queue), Command::UpdateQueue(pause)];
+    let refused: Vec<bool> = pair.entry(commands)?.iter().map(|reply| matches!(reply, Reply::Refused(_))).collect();
+    assert_eq!(refused, [true, false, true, true]);
     pair.drain()
 }
 

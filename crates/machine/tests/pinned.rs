@@ -1,9 +1,9 @@
 //! Tests of commands that are pinned to a queue ID.
 
 use dwell_machine::{
-    Attach, Binding, Command, DeclareExchange, DeclareQueue, DeleteQueue, Machine, MemoryStore, Mutate, MutateById,
-    MutateMatching, Mutation, Pinned, ProducerSequence, Publish, PublishMessage, Recall, Receive, RedriveMatching,
-    Refusal, Reply, Unbind,
+    Attach, Binding, Command, DeclareExchange, DeclareQueue, DeleteQueue, Machine, MemoryStore, MoveMatching, Mutate,
+    MutateById, MutateMatching, Mutation, Pinned, ProducerSequence, Publish, PublishMessage, Recall, Receive, Refusal,
+    Reply, Unbind,
 };
 use prost::Message as _;
 
@@ -57,7 +57,7 @@ fn commands() -> Vec<Command> {
         Command::Mutate(Mutate { queue: "q".into(), sequences: vec![2], mutation: RECALL, ..Default::default() }),
         Command::MutateById(MutateById { queue: "q".into(), mutation: RECALL, ..Default::default() }),
         Command::MutateMatching(MutateMatching { queue: "q".into(), mutation: RECALL, ..Default::default() }),
-        Command::RedriveMatching(RedriveMatching { queue: "q".into(), ..Default::default() }),
+        Command::MoveMatching(MoveMatching { queue: "q".into(), to: "other".into(), ..Default::default() }),
     ]
 }
 

@@ -259,13 +259,13 @@ fn a_large_recall_runs_in_bounded_steps_between_other_commands() {
             recall_pattern: None,
             ..Default::default()
         };
-        let Reply::MutatedMatching { examined, mutated: now, next, .. } =
-            node.apply(START_MS, Command::MutateMatching(step))
-        else {
+        let Reply::MutatedMatching { counts, next, .. } = node.apply(START_MS, Command::MutateMatching(step)) else {
             panic!("a step was refused")
         };
+        let examined = counts.examined;
         assert!(examined <= 2 * limits::MUTATE_STEP_MAX as u64, "{examined} messages in one step");
-        (mutated, steps) = (mutated + now, steps + 1);
+        mutated += counts.mutated;
+        steps += 1;
         let publish = Publish { messages: vec![message("other", b"x")], producer: None };
         assert!(matches!(node.apply(START_MS, Command::Publish(publish)), Reply::Published { .. }));
         let Some(next) = next else { break };
@@ -331,13 +331,14 @@ fn a_header_scan_over_large_bodies_ends_early() {
     assert!(page.messages.is_empty() && page.next.is_some());
     let mutation = Some(Mutation::Recall(Recall {}));
     let command = MutateMatching { queue: "q".into(), filter, mutation, ..MutateMatching::default() };
-    let counted = node.machine.count_matching(&node.store, &command, START_MS).unwrap();
-    let is_early = matches!(counted, Reply::MutatedMatching { examined: 8, mutated: 0, leased: 0, next: Some(_), .. });
+    let counted = DryRun::default().count_mutation(&node.machine, &node.store, &command, START_MS).unwrap();
+    let expected = BulkCounts { examined: 8, ..BulkCounts::default() };
+    let is_early = matches!(&counted, Reply::MutatedMatching { counts, next: Some(_), .. } if **counts == expected);
     assert!(is_early, "{counted:?}");
 }
 
 #[test]
-fn a_redrive_moves_8_mib_per_step_and_preserves_order() {
+fn a_move_takes_8_mib_per_step_and_preserves_order() {
     static BODY: [u8; 1024 * 1024] = [7; 1024 * 1024];
     let mut node = Node::with_queues(&["q", "other"], &settings());
     node.fill(20, |number, message| {
@@ -346,14 +347,14 @@ fn a_redrive_moves_8_mib_per_step_and_preserves_order() {
     });
     let filter = Filter { ready: true, ..Filter::default() };
     let mut step =
-        RedriveMatching { queue: "q".into(), filter, cursor: Bytes::new(), to: "other".into(), ..Default::default() };
+        MoveMatching { queue: "q".into(), filter, cursor: Bytes::new(), to: "other".into(), ..Default::default() };
     let mut moved = Vec::new();
     loop {
-        let Reply::MutatedMatching { mutated, next, .. } = node.apply(START_MS, Command::RedriveMatching(step.clone()))
+        let Reply::MutatedMatching { counts, next, .. } = node.apply(START_MS, Command::MoveMatching(step.clone()))
         else {
             panic!("a step was refused")
         };
-        moved.push(mutated);
+        moved.push(counts.mutated);
         let Some(next) = next else { break };
         step.cursor = next;
     }
@@ -382,10 +383,11 @@ fn a_dry_run_counts_in_bounded_steps_and_changes_nothing() {
     let mut command = MutateMatching { queue: "q".into(), filter, mutation, ..MutateMatching::default() };
     let (mut sums, mut steps) = ((0, 0, 0), 0);
     loop {
-        let counted = node.machine.count_matching(&node.store, &command, START_MS).unwrap();
-        let Reply::MutatedMatching { examined, mutated, leased, next, .. } = counted else { panic!("{counted:?}") };
+        let counted = DryRun::default().count_mutation(&node.machine, &node.store, &command, START_MS).unwrap();
+        let Reply::MutatedMatching { counts, next, .. } = counted else { panic!("{counted:?}") };
+        let BulkCounts { examined, mutated, skipped, .. } = *counts;
         assert!(examined <= limits::MUTATE_STEP_MAX as u64, "{examined} messages in one step");
-        sums = (sums.0 + examined, sums.1 + mutated, sums.2 + leased);
+        sums = (sums.0 + examined, sums.1 + mutated, sums.2 + skipped.leased);
         steps += 1;
         let Some(next) = next else { break };
         command.cursor = next;

@@ -33,6 +33,7 @@ impl Refusal {
             | ErrorReason::QueueNotFound
             | ErrorReason::QueueFull
             | ErrorReason::QueueOwned
+            | ErrorReason::InDelayQueue
             | ErrorReason::ExchangeNotFound
             | ErrorReason::ExchangeInternal
             | ErrorReason::PermissionDenied => Some(Refusal::SomeRows),

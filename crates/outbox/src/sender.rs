@@ -154,12 +154,22 @@ impl<'a> Sender<'a> {
             self.results.failed.push((row.id, error.into()));
             return;
         }
+        // Unlike a missed row, this one leaves a message that will be delivered, so it stays until someone deletes it.
+        if let Some(queue) = mutation.holding_queue() {
+            let error = format!(
+                "a delayed exchange holds the message, and it was not changed; to change it for all its destinations, \
+                 insert the row again with the queue `{queue}`, where the relay needs the recall permission"
+            );
+            self.results.failed.push((row.id, error));
+            return;
+        }
         self.results.record_position(row, producer.sequence);
         let outcome = mutation.outcome();
         if outcome == MutationOutcome::Done {
             self.results.applied.push(row.id);
         } else {
-            // This includes `Revoked`, which can also be how an earlier message with the ID ended.
+            // This includes the recall of a job that a handler has received (`Revoked`, `RetryCancelled` or `Failed`).
+            // Those outcomes can also describe an earlier message with the ID.
             self.results.missed.push((row.id, outcome.public_name().unwrap_or("unknown").into()));
             self.missed.push(row);
         }

@@ -125,7 +125,15 @@ impl HttpClient {
     ///
     /// Calls `prepare` only once it is connected, so that an unreachable endpoint holds no memory. The time that this
     /// call takes does not count towards the timeout.
-    pub async fn send<F>(&self, kept: &mut Option<Connection>, prepare: impl Fn() -> F) -> Result<(), Failure>
+    ///
+    /// Sets `may_be_running` while a request may have reached the endpoint and has no response, so that the flag is also
+    /// correct if the future is dropped.
+    pub async fn send<F>(
+        &self,
+        kept: &mut Option<Connection>,
+        may_be_running: &mut bool,
+        prepare: impl Fn() -> F,
+    ) -> Result<(), Failure>
     where
         F: Future<Output = Result<Request<Body>, Failure>>,
     {
@@ -141,9 +149,13 @@ impl HttpClient {
             };
             let remaining = self.timeout.saturating_sub(started.elapsed());
             let (request, sent_at) = (prepare().await?, Instant::now());
+            let is_earlier_unanswered = std::mem::replace(may_be_running, true);
             let result = timeout(remaining, connection.sender.send_request(request)).await;
             match result.map_err(|_| Failure::Timeout(self.timeout))? {
-                Ok(response) => return connection.finish(response, kept).await,
+                Ok(response) => {
+                    *may_be_running = is_earlier_unanswered;
+                    return connection.finish(response, kept).await;
+                }
                 // A server may close an idle connection just as a request is sent. That must not use up an attempt.
                 Err(error) if is_reused && !error.is_parse() && sent_at.elapsed() < STALE_WITHIN => {}
                 Err(error) => return Err(error.into()),

@@ -37,7 +37,11 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const URL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of one attempt.
-type Outcome = Result<(), Failure>;
+struct Outcome {
+    result: Result<(), Failure>,
+    /// Whether a request may have reached the endpoint and got no response. A later recall must report that.
+    may_be_running: bool,
+}
 
 /// The state that all requests of a queue share.
 pub struct Worker {
@@ -69,7 +73,7 @@ impl Worker {
                 biased;
                 Some(finished) = requests.join_next() => {
                     let (delivery, slot, outcome) = finished.map_err(|_| Error::Closed)?;
-                    slots.release(slot, &outcome);
+                    slots.release(slot, &outcome.result);
                     unsettled = Some((delivery, Some(outcome)));
                 }
                 () = stop.cancelled(), if !is_stopping => {
@@ -130,20 +134,25 @@ impl Worker {
             group: take(&mut delivery.group),
         };
         let (omitted_bytes, started) = (delivery.omitted_bytes as usize, Instant::now());
-        let outcome = tokio::select! {
+        let prepare = || self.prepare(&attempt, omitted_bytes);
+        let mut may_be_running = false;
+        let result = tokio::select! {
             biased;
             () = delivery.cancelled() => Err(Failure::Revoked),
-            outcome = self.http.send(&mut slot.connection, || self.prepare(&attempt, omitted_bytes)) => outcome,
+            result = self.http.send(&mut slot.connection, &mut may_be_running, prepare) => result,
             () = self.replaced.cancelled() => Err(Failure::Replaced),
         };
-        self.metrics.record(&outcome, started.elapsed());
-        (delivery, slot, outcome)
+        self.metrics.record(&result, started.elapsed());
+        (delivery, slot, Outcome { result, may_be_running })
     }
 
     /// Records the outcome of an attempt, or requeues the message if no attempt was made.
     async fn settle(self: Arc<Self>, delivery: Delivery, outcome: Option<Outcome>) {
-        let report = |failure: &Failure| FailureReport::from_error(failure).worker(NAME);
-        let settled = match &outcome {
+        let may_be_running = outcome.as_ref().is_some_and(|outcome| outcome.may_be_running);
+        let report = |failure: &Failure| FailureReport::from_error(failure).worker(NAME).may_be_running(may_be_running);
+        let settled = match &outcome.map(|outcome| outcome.result) {
+            Some(Err(Failure::Replaced)) if may_be_running => delivery.requeue_running(None).await,
+            Some(Err(Failure::Unreadable)) if may_be_running => delivery.requeue_running(Some(RELOAD_DELAY)).await,
             None | Some(Err(Failure::Replaced)) => delivery.requeue().await,
             Some(Ok(())) => delivery.ack().await,
             Some(Err(Failure::Revoked)) => Ok(()),

@@ -22,8 +22,6 @@ pub struct Exported {
     pub unselected: u64,
     /// The messages that expire before they can be delivered.
     pub expiring: u64,
-    /// The messages of a holding queue that only some of their destinations still wait for.
-    pub partly_recalled: u64,
 }
 
 /// A message's sort keys, and its place in the file.
@@ -67,10 +65,6 @@ impl<'a> Spool<'a> {
         }
         if !self.states.contains(&message.state()) {
             self.counts.unselected += 1;
-            return Ok(());
-        }
-        if message.partly_recalled {
-            self.counts.partly_recalled += 1;
             return Ok(());
         }
         if message.held {
@@ -157,8 +151,7 @@ mod tests {
     #[test]
     fn omitted_messages_are_counted() {
         let failed = v1::ExportedMessage { state: v1::MessageState::Failed.into(), ..message(1, 10, "") };
-        let recalled = v1::ExportedMessage { partly_recalled: true, ..message(2, 10, "") };
-        let counts = Exported { written: 0, unselected: 1, expiring: 1, partly_recalled: 1 };
-        assert_eq!(written(vec![failed, recalled, message(3, 1000, "")]), (String::new(), counts));
+        let counts = Exported { written: 0, unselected: 1, expiring: 1 };
+        assert_eq!(written(vec![failed, message(3, 1000, "")]), (String::new(), counts));
     }
 }

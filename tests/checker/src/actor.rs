@@ -132,7 +132,8 @@ impl Actor {
             }
         };
         let call = Call::Mutate { queue: queue.into(), sequence, mutation, revoke };
-        self.perform(call, max_wait, mutation_call, |answer| Answer::Mutated(to_mutated(answer.outcome()))).await;
+        self.perform(call, max_wait, mutation_call, |answer| Answer::Mutated(to_mutated(mutation, answer.outcome())))
+            .await;
     }
 
     /// Acknowledges one delivery and publishes `messages` in a transaction. Returns true if the broker confirmed the
@@ -267,12 +268,16 @@ fn stored(outcome: &PublishOutcome) -> Stored {
     }
 }
 
-fn to_mutated(outcome: dwell_client::MutationOutcome) -> Mutated {
+fn to_mutated(mutation: Mutation, outcome: dwell_client::MutationOutcome) -> Mutated {
     match outcome {
         dwell_client::MutationOutcome::Done => Mutated::Done,
         dwell_client::MutationOutcome::Leased => Mutated::Leased,
         // The outcome does not say whether this call or an earlier recall changed the message.
         dwell_client::MutationOutcome::Revoked => Mutated::DoneOrGone,
+        dwell_client::MutationOutcome::RetryCancelled => Mutated::RetryCancelled,
+        // A failed message is removed, but the checker may already count it as dead.
+        dwell_client::MutationOutcome::Failed if mutation == Mutation::Recall => Mutated::DoneOrGone,
+        dwell_client::MutationOutcome::Failed | dwell_client::MutationOutcome::Held => Mutated::Skipped,
         dwell_client::MutationOutcome::Gone
         | dwell_client::MutationOutcome::Replaced
         | dwell_client::MutationOutcome::Routed

@@ -411,6 +411,12 @@ impl<'h> Facts<'h> {
         for position in &copy.mutations {
             self.mutation_ends(&self.calls[*position], &mut endings);
         }
+        // Later calls repeat this answer, so it counts once.
+        let mut mutations = copy.mutations.iter().map(|position| &self.calls[*position]);
+        if let Some(call) = mutations.find(|call| matches!(call.answer, Some(Answer::Mutated(Mutated::RetryCancelled))))
+        {
+            endings.certain.push((Ending::Recalled, Some(call.index)));
+        }
         if let Some(message) = self.publication(copy)
             && let Some(batch) = message.publication.batch
             && self.machine.recalled_batches.contains(&(name.0.to_owned(), batch))

@@ -1,5 +1,6 @@
-//! The CLI's options for jobs: replacing by ID, rate and concurrency limits, history, snoozing and revocation.
+//! The CLI's options for jobs: replacing by ID, rate and concurrency limits, history, retries and recall outcomes.
 
+use dwell_client::ExchangeSettings;
 use dwell_test_support::environment::TestCluster;
 use futures::StreamExt as _;
 use serde_json::json;
@@ -9,7 +10,7 @@ use crate::command_line::Shell;
 async fn start(settings: &str) -> (TestCluster, Shell) {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let shell = Shell { servers: cluster.client_addresses() };
-    shell.run_ok(&format!("queue declare jobs {settings}")).await;
+    shell.run_ok(format!("queue declare jobs {settings}").trim_end()).await;
     (cluster, shell)
 }
 
@@ -58,13 +59,109 @@ async fn a_failed_job_is_retried_by_id_or_in_bulk() {
     let (_cluster, shell) = start("--attempts-max 1").await;
     shell.run_ok("queue declare jobs --attempts-max 1 --failed keep --failed-retention 7d").await;
     shell.run_ok("publish jobs --body x --message-id a").await;
-    shell.run_failing("retry jobs --message-id a", "no failed message").await;
-    for line in ["retry jobs --message-id a", "retry jobs --all", "redrive jobs --state failed"] {
+    shell.run_failing("retry jobs --message-id a", "no failed job").await;
+    for line in ["retry jobs --message-id a", "retry jobs --all", "retry --all-queues --state failed"] {
         shell.run_ok("receive jobs --wait 30s --nack").await;
         assert_eq!(shell.query("browse jobs").await[0]["state"], "failed");
         shell.run_ok(line).await;
         assert_eq!(shell.query("browse jobs").await[0]["state"], "ready", "{line}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retry_returns_dead_letters_and_says_where_they_are() {
+    let (_cluster, shell) = start("").await;
+    shell.run_ok("queue declare mail --dead-letter-routing-key jobs").await;
+    shell.run_ok("publish mail --body x --id a").await;
+    for selector in ["--all", "--message-id a"] {
+        shell.run_ok("receive mail --wait 30s --reject").await;
+        shell.run_failing(&format!("retry mail {selector}"), &format!("`dwell retry jobs {selector}`")).await;
+        shell.run_ok(&format!("retry jobs {selector}")).await;
+        assert_eq!(shell.query("browse mail").await[0]["state"], "ready", "{selector}");
+    }
+    shell.run_failing("retry jobs --all", "no failed job in queue `jobs`").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn move_takes_failed_messages_only_on_request() {
+    let (_cluster, shell) = start("").await;
+    shell.run_ok("queue declare review").await;
+    for selector in ["--state failed", "--id a"] {
+        shell.run_ok("publish jobs --body x --id a").await;
+        shell.run_ok("receive jobs --wait 30s --reject").await;
+        shell.run_failing("move jobs --all --to-queue review", "--state failed").await;
+        shell.run_ok(&format!("move jobs {selector} --to-queue review")).await;
+    }
+    assert_eq!(shell.query("browse review --state ready").await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dry_run_predicts_the_retries_that_fit() {
+    let (_cluster, shell) = start("--messages-max 3").await;
+    for _ in 0..5 {
+        shell.run_ok("publish jobs --body x").await;
+        shell.run_ok("receive jobs --wait 30s --reject").await;
+    }
+    let predicted = shell.run_ok("retry jobs --all --dry-run").await;
+    assert!(predicted.contains("3 would be retried, 2 skipped (destination queue is full"), "{predicted}");
+    let (code, printed, _) = shell.run("retry jobs --all").await;
+    assert!(code == Some(1) && printed.contains("3 retried, 2 skipped") && !printed.contains("done"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recalling_a_job_that_ran_succeeds_only_if_such_jobs_were_requested() {
+    let (_cluster, shell) = start("").await;
+    for (settlement, line, status, text) in [
+        ("--reject", "recall jobs --id a", 3, "already failed"),
+        ("--nack=1h", "recall jobs --id a", 3, "retry cancelled"),
+        ("--nack=1h", "recall jobs --header order=42", 3, "1 awaiting a retry"),
+        ("--reject", "recall jobs --state failed", 0, "1 failed"),
+        ("--reject", "queue purge jobs", 0, "1 failed"),
+    ] {
+        shell.run_ok("publish jobs --body x --id a --header order=42").await;
+        shell.run_ok(&format!("receive jobs --wait 30s {settlement}")).await;
+        let (code, printed, error) = shell.run(line).await;
+        assert!(code == Some(status) && printed.contains(text), "{line}: {code:?} {printed}{error}");
+        assert!(shell.query("browse jobs").await.is_empty(), "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_job_is_not_revived_by_a_reschedule_and_does_not_answer_for_a_newer_one() {
+    let (_cluster, shell) = start("").await;
+    shell.run_ok("publish jobs --body x --id a").await;
+    shell.run_ok("receive jobs --wait 30s --reject").await;
+    shell.run_failing("reschedule jobs --id a --delay 1h", "dwell retry").await;
+    shell.run_ok("publish jobs --body x --id a").await;
+    shell.run_ok("receive jobs --wait 30s").await;
+    for line in ["recall jobs --id a", "reschedule jobs --id a --delay 1h"] {
+        shell.run_failing(line, "already acknowledged").await;
+    }
+    assert_eq!(shell.query("browse jobs").await[0]["state"], "failed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_message_with_several_destinations_is_skipped_with_the_command_that_reaches_it() {
+    let (cluster, shell) = start("").await;
+    cluster.client().declare_exchange("x", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
+    for line in ["queue declare audit", "queue declare new", "binding add x jobs", "binding add x audit"] {
+        shell.run_ok(line).await;
+    }
+    let published = shell.query("publish --exchange x --body x --id a --header order=42 --delay 1h").await;
+    let sequence = &published[0]["sequence"];
+    for (line, remedy) in [
+        ("recall jobs --id a", format!("recall x@delayed {sequence}")),
+        ("reschedule jobs --id a --delay 2h", format!("reschedule x@delayed {sequence} --delay 2h")),
+        ("recall jobs --header order=42", "recall x@delayed --header order=42".to_owned()),
+        ("move jobs --state scheduled --to-queue new", "move x@delayed --state scheduled --to-queue new".to_owned()),
+    ] {
+        let (code, printed, error) = shell.run(line).await;
+        assert!(printed.contains("x@delayed") && !printed.contains("done"), "{line}: {printed}");
+        assert!(code == Some(1) && error.contains(&format!("`dwell {remedy}`")), "{line}: {code:?} {error}");
+    }
+    shell.run_ok("binding remove x audit").await;
+    shell.run_ok("recall jobs --id a").await;
+    assert!(shell.query("browse x@delayed").await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

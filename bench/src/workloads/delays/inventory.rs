@@ -116,7 +116,7 @@ impl Inventory {
         let selection = Selection::matching(&self.queue, Filter::new().due_before_ms(end.due_ms));
         let progress = self.client.recall_matching(selection).await?.finish().await?;
         anyhow::ensure!(
-            progress.done && progress.leased == 0 && (1..=expected).contains(&progress.mutated),
+            progress.done && progress.skipped == 0 && (1..=expected).contains(&progress.mutated),
             "expected the filter to recall 1 to {expected} messages, got {progress:?}"
         );
         self.pending -= progress.mutated;

@@ -17,26 +17,35 @@ pub struct Tally {
     done: u64,
     leased: u64,
     revoked: u64,
+    retry_cancelled: u64,
+    failed: u64,
+    held: u64,
+    /// The first holding queue in which a message was left unchanged.
+    holding_queue: Option<String>,
 }
 
 impl Tally {
     /// Adds one page of a request by ID. The summary follows [`Mutation::outcome`].
     pub(super) fn add(&mut self, page: &Mutation) {
-        use MutationOutcome::{Done, Gone, Leased, Revoked, Unknown, Unspecified};
+        use MutationOutcome::{Done, Failed, Gone, Held, Leased, RetryCancelled, Revoked, Unknown, Unspecified};
         let count = |outcome: MutationOutcome| page.mutated.iter().filter(|it| it.outcome == outcome).count() as u64;
         self.done += count(Done);
         self.leased += count(Leased);
         self.revoked += count(Revoked);
+        self.retry_cancelled += count(RetryCancelled);
+        self.failed += count(Failed);
+        self.held += count(Held);
+        self.holding_queue = self.holding_queue.take().or_else(|| page.holding_queue().map(str::to_owned));
         self.summary = match (self.summary, page.outcome()) {
-            (Unspecified, first) => first,
-            (Leased, _) | (_, Done | Unknown | Gone) => self.summary,
+            (Unspecified, later) | (_, later @ Leased) => later,
+            (Leased | Held, _) | (_, Done | Unknown | Gone) => self.summary,
             (_, later) => later,
         };
     }
 
     /// Returns the outcome of a request that `error` ended at this point.
     pub(super) fn ended_by(self, error: Error) -> Outcome {
-        if error.is_outcome_unknown() || self.done + self.revoked > 0 {
+        if error.is_outcome_unknown() || self.done + self.revoked + self.retry_cancelled + self.failed > 0 {
             Outcome::Interrupted(error.into())
         } else {
             Outcome::Failed(error.into())
@@ -46,12 +55,24 @@ impl Tally {
 
 impl From<MutationProgress> for Tally {
     fn from(progress: MutationProgress) -> Tally {
-        use MutationOutcome::{Done, Leased, Replaced, Revoked, Unknown};
-        let MutationProgress { mutated, unchanged, leased, revoked, superseded, .. } = progress;
-        let done = mutated.saturating_sub(revoked) + unchanged;
-        let by_precedence = [(Leased, leased), (Revoked, revoked), (Replaced, superseded), (Done, done)];
+        use MutationOutcome::{Done, Failed, Held, Leased, Replaced, RetryCancelled, Revoked, Unknown};
+        let MutationProgress { leased, held, revoked, retries_cancelled: retry_cancelled, .. } = progress;
+        let received = revoked + retry_cancelled + progress.failed_removed;
+        let done = progress.mutated.saturating_sub(received) + progress.unchanged;
+        let failed = progress.failed_removed + progress.failed;
+        let by_precedence = [
+            (Leased, leased),
+            (Held, held),
+            (Revoked, revoked),
+            (RetryCancelled, retry_cancelled),
+            (Failed, failed),
+            (Replaced, progress.superseded),
+            (Unknown, progress.skipped),
+            (Done, done),
+        ];
         let summary = by_precedence.into_iter().find(|(_, count)| *count > 0).map_or(Unknown, |(outcome, _)| outcome);
-        Tally { summary, done, leased, revoked }
+        let holding_queue = progress.holding_queues.into_iter().next();
+        Tally { summary, done, leased, revoked, retry_cancelled, failed, held, holding_queue }
     }
 }
 
@@ -94,6 +115,12 @@ impl Outcome {
                 headers.integer("x-dwell-done", tally.done.cast_signed());
                 headers.integer("x-dwell-leased", tally.leased.cast_signed());
                 headers.integer("x-dwell-revoked", tally.revoked.cast_signed());
+                headers.integer("x-dwell-retry-cancelled", tally.retry_cancelled.cast_signed());
+                headers.integer("x-dwell-failed", tally.failed.cast_signed());
+                headers.integer("x-dwell-held", tally.held.cast_signed());
+                if let Some(queue) = &tally.holding_queue {
+                    headers.text("x-dwell-holding-queue", queue);
+                }
             }
             Outcome::Failed(failure) | Outcome::Interrupted(failure) => {
                 headers.text("x-dwell-error", &failure.reason.chars().take(ERROR_CHARS_MAX).collect::<String>());
@@ -119,6 +146,21 @@ mod tests {
         let counts = [[0, 0, 0, 0], [2, 0, 0, 0], [0, 1, 0, 0], [2, 0, 1, 0], [2, 0, 1, 1]];
         let names = counts.map(|counts| Outcome::Completed(tally(counts)).name());
         assert_eq!(names, ["unknown", "done", "done", "revoked", "leased"]);
+    }
+
+    #[test]
+    fn a_held_or_received_message_is_never_done() {
+        let two = || MutationProgress { mutated: 2, ..MutationProgress::default() };
+        for (progress, name, done) in [
+            (MutationProgress { held: 1, skipped: 1, revoked: 1, ..two() }, "held", 1),
+            (MutationProgress { retries_cancelled: 1, ..two() }, "retry_cancelled", 1),
+            (MutationProgress { failed_removed: 1, ..two() }, "failed", 1),
+            (MutationProgress { failed: 1, skipped: 1, ..two() }, "failed", 2),
+        ] {
+            let tally = Tally::from(progress);
+            assert_eq!(tally.done, done, "{name}");
+            assert_eq!(Outcome::Completed(tally).name(), name);
+        }
     }
 
     #[test]

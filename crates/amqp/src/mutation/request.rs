@@ -103,7 +103,11 @@ async fn run_matching(
         None => client.recall_matching(selection).await?,
     };
     while let Some(progress) = batches.next().await {
-        *tally = Tally::from(progress?);
+        let progress = progress?;
+        if progress.done && progress.may_be_incomplete {
+            return Err(Error::Unknown("matching messages may have been missed; repeat the request".into()));
+        }
+        *tally = Tally::from(progress);
     }
     // Only requests by ID are deduplicated. A retried scan could report that nothing matched, or hide a revocation.
     if batches.was_retried() {

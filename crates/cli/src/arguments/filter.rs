@@ -35,7 +35,7 @@ pub struct ConditionArguments {
     pub error_group: Option<String>,
     /// Select messages that wait for another attempt after a failed one
     #[arg(long)]
-    retrying: bool,
+    pub retrying: bool,
 }
 
 impl ConditionArguments {
@@ -49,6 +49,21 @@ impl ConditionArguments {
             || self.error_group.is_some()
             || self.retrying
             || self.message_id_prefix.is_some()
+    }
+
+    /// Returns the command-line words that express the conditions, with times in Unix milliseconds.
+    pub fn words(&self, zone: LocalZone<'_>) -> anyhow::Result<Vec<String>> {
+        let headers = self.headers.iter().map(|(key, value)| ("--header", Some(format!("{key}={value}"))));
+        let others = [
+            ("--message-id-prefix", self.message_id_prefix.clone()),
+            ("--due-from", zone.resolve_optional(self.due_from)?.map(|at_ms| at_ms.to_string())),
+            ("--due-before", zone.resolve_optional(self.due_before)?.map(|at_ms| at_ms.to_string())),
+            ("--priority-min", self.priority_min.map(|priority| priority.to_string())),
+            ("--priority-max", self.priority_max.map(|priority| priority.to_string())),
+            ("--error-group", self.error_group.clone()),
+        ];
+        let given = headers.chain(others).filter_map(|(option, value)| Some([option.to_owned(), value?]));
+        Ok(given.flatten().chain(self.retrying.then(|| "--retrying".to_owned())).collect())
     }
 
     /// Builds a filter from the conditions.

@@ -103,9 +103,7 @@ impl ClientAccess {
 
 /// Quotes a path as a single shell word.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
-    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+    output::shell_word(&path.display().to_string())
 }
 
 pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {

@@ -1,35 +1,57 @@
-//! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `retry`, `redrive` and `queue purge`.
+//! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `retry`, `move` and `queue purge`.
 
 mod due_time;
 mod change;
 mod progress;
+mod remedy;
 mod scope;
+mod verb;
 
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use dwell_client::{Client, Filter, MessageState, MutationOutcome, MutationResult, Selection, Target};
+use dwell_client::{
+    Client, Filter, MessageState, MutationOutcome, MutationProgress, MutationResult, Selection, Target,
+};
+use dwell_proto::enums::ApiEnum as _;
 
 use self::change::Change;
 use self::due_time::{DueTime, Requested};
-use self::progress::{REDRIVEN, check_complete, report};
+use self::progress::{check_complete, received, report};
+use self::remedy::Invocation;
 use self::scope::{FilterArguments, ScopeArguments};
-use crate::arguments::filter::ConditionArguments;
+use self::verb::Verb;
 use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, target};
-use crate::errors::revoked::Revoked;
+use crate::errors::received::Received;
 use crate::output::render::{handle_text, value_name};
 use crate::output::{self, OutputFormat, json_fields};
 use crate::time::parse_duration;
 
-/// The "Exit status" help text for `recall`, `reschedule`, `expire` and `queue purge`.
+/// The "Exit status" help text for `reschedule`, `expire` and `queue purge`.
 pub const EXIT_STATUS: &str = "\
 Exit status:
-  0  The command succeeded for every selected message, or a filter matched no messages
-  1  At least one message was skipped because it was leased or no longer in the queue
+  0  The command succeeded for every selected message, a filter matched no messages, or this was a dry run
+  1  At least one message was skipped, for example because it was leased, held or no longer in the queue
   3  Otherwise, a lease was revoked, so a consumer may have started to process the message";
 
-/// Options that select the messages to recall, reschedule or expire.
+/// The "Exit status" help text for `recall`.
+pub const RECALL_EXIT_STATUS: &str = "\
+Exit status:
+  0  Every selected message was removed, a filter matched no messages, or this was a dry run
+  1  At least one message was skipped because it was leased, held or no longer in the queue
+  3  Otherwise, a handler has or may have received a removed message: it was revoked, awaited a retry or had failed
+
+With --all, --retrying, --error-group, --state failed or --state retained, which ask for jobs that have run, only a
+revoked message results in 3.";
+
+/// The "Exit status" help text for `retry` and `move`.
+pub const RETRY_EXIT_STATUS: &str = "\
+Exit status:
+  0  The command succeeded for every selected message, or a dry run found a match
+  1  Nothing matched, or at least one message was skipped and stays where it is";
+
+/// Options that select the messages to recall, reschedule, expire or retry.
 #[derive(Debug, Default, Args)]
 pub struct SelectorArguments {
     #[command(flatten)]
@@ -80,23 +102,21 @@ pub struct RescheduleArguments {
 pub struct RetryArguments {
     #[command(flatten)]
     scope: ScopeArguments,
-    /// Select all failed messages
-    #[arg(long, conflicts_with = "conditions")]
-    all: bool,
     #[command(flatten)]
-    conditions: ConditionArguments,
-    /// Count the matching messages without retrying them
-    #[arg(long)]
+    filter: FilterArguments,
+    /// Count the matching jobs without retrying them
+    #[arg(long, conflicts_with = "sequences")]
     dry_run: bool,
 }
 
 #[derive(Debug, Args)]
-pub struct RedriveArguments {
+#[command(mut_arg("all_queues", |option| option.hide(true)))]
+pub struct MoveArguments {
     #[command(flatten)]
     scope: ScopeArguments,
-    /// Destination queue [default: the queue that each message was last dead-lettered from]
-    #[arg(long, value_name = "QUEUE", conflicts_with = "all_queues")]
-    to_queue: Option<String>,
+    /// Destination queue
+    #[arg(long, value_name = "QUEUE")]
+    to_queue: String,
     #[command(flatten)]
     filter: FilterArguments,
     /// Count the matching messages without moving them
@@ -150,6 +170,15 @@ impl SelectorArguments {
         Ok(Selector::Named(self.revoking(Target::sequences(queue, sequences), Target::revoke)))
     }
 
+    fn invocation(&self, global: &GlobalArguments, change: Change) -> anyhow::Result<Invocation> {
+        Ok(Invocation {
+            verb: change.verb(),
+            namespace: global.namespace().to_owned(),
+            selectors: self.filter.words(&self.scope, global.zone())?,
+            options: change.words(),
+        })
+    }
+
     fn revoking<T>(&self, selector: T, revoke: fn(T) -> T) -> T {
         if self.revoke { revoke(selector) } else { selector }
     }
@@ -168,62 +197,77 @@ pub async fn reschedule(global: &GlobalArguments, arguments: RescheduleArguments
 }
 
 pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyhow::Result<()> {
-    let RetryArguments { scope, all, conditions, dry_run } = arguments;
-    if let (Some(queue), Some(id), false) = (&scope.queue, &scope.message_id, dry_run) {
-        let target = Target::message_id(queue, id).only_failed();
-        let outcomes = mutate_named(global.output, &global.client()?, target, Change::Retry).await?;
-        ensure!(!outcomes.is_empty(), "no failed message has this ID; run `dwell get {queue} --message-id {id}`");
-        // An older failure that gives way to a newer one with the same ID is not an error.
-        let is_retried = outcomes.contains(&MutationOutcome::Done);
-        return if is_retried { Ok(()) } else { conclude(&outcomes, Change::Retry, true) };
+    let RetryArguments { scope, filter, dry_run } = arguments;
+    let arguments = SelectorArguments { scope, filter, dry_run, ..SelectorArguments::default() };
+    let selector = arguments.selector(global.namespace(), global.zone())?;
+    let invocation = arguments.invocation(global, Change::Retry)?;
+    let client = global.client()?;
+    let mut queue = arguments.scope.queue.clone();
+    match selector {
+        Selector::Named(target) => {
+            let results = mutate_named(global.output, &client, target, Change::Retry).await?;
+            if results.iter().any(|result| result.outcome != MutationOutcome::Unknown) {
+                return conclude_named(&results, &invocation, arguments.scope.message_id.is_some());
+            }
+            // The first argument can be a handle.
+            queue = results.into_iter().next().map(|result| result.handle.queue).or(queue);
+        }
+        Selector::Matching(selection) => {
+            let last = mutate_matching(global.output, &client, selection, Change::Retry, dry_run).await?;
+            if !dry_run {
+                check_complete(&last, &invocation)?;
+            }
+            if last.matched > 0 {
+                return Ok(());
+            }
+        }
     }
-    let failed = conditions.filter(global.zone())?.state(MessageState::Failed);
-    let selection = if all || conditions.are_given() || scope.message_id.is_some() {
-        scope.matching(failed)
-    } else {
-        scope.listed(global.namespace(), failed)?
-    };
-    let selection = if dry_run { selection.dry_run() } else { selection };
-    let matched = mutate_matching(global.output, &global.client()?, selection, Change::Retry, dry_run).await?;
-    ensure!(
-        matched > 0 || conditions.error_group.is_none() && scope.message_id.is_none(),
-        "no failed message in {} matches; use `dwell redrive` for dead letters, or `dwell reschedule` for messages \
-         that await a retry",
-        scope.place()
-    );
-    Ok(())
+    let Some(queue) = queue else { bail!("no failed job in any queue matches") };
+    let advice = invocation.for_dead_letters(&client, &queue).await;
+    let advice = advice.as_deref().unwrap_or("; for a job that awaits a retry, use `dwell reschedule`");
+    bail!("no failed job in queue `{queue}` matches{advice}")
 }
 
-pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
-    let RedriveArguments { scope, to_queue, filter, dry_run } = arguments;
+pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -> anyhow::Result<()> {
+    let MoveArguments { scope, to_queue, mut filter, dry_run } = arguments;
+    ensure!(!scope.all_queues, "--all-queues cannot be used with `dwell move`; name a queue");
+    let mut invocation = Invocation {
+        verb: Verb::Move,
+        namespace: global.namespace().to_owned(),
+        selectors: filter.words(&scope, global.zone())?,
+        options: vec!["--to-queue".to_owned(), to_queue.clone()],
+    };
+    if scope.message_id.is_some() {
+        // Like a handle, an ID names a message in any state.
+        filter.states = MessageState::VALUES.iter().map(|state| state.value).collect();
+    }
     let selection = match filter.selection(&scope, global.zone())? {
         Some(selection) => selection,
-        None => scope.listed(global.namespace(), Filter::new())?,
+        None => {
+            let handles = scope.listed(global.namespace())?;
+            invocation.selectors = handles.iter().map(|handle| handle.sequence.to_string()).collect();
+            Selection::handles(handles, Filter::new())
+        }
     };
     let selection = if dry_run { selection.dry_run() } else { selection };
-    let client = global.client()?;
-    let steps = client.redrive_matching(selection, to_queue.as_deref()).await?;
-    let last = report(global.output, steps, REDRIVEN, dry_run, None).await?;
-    let not_redriven = last.without_origin + last.queue_missing + last.queue_full;
-    if not_redriven > 0 && !dry_run {
-        // The reason for skipping each message has already been printed.
-        bail!("{} could not be redriven; see above", output::plural(not_redriven, "message"));
+    let steps = global.client()?.move_matching(selection, to_queue).await?;
+    let last = report(global.output, steps, Verb::Move, dry_run, None).await?;
+    if !dry_run {
+        check_complete(&last, &invocation)?;
     }
-    if dry_run {
-        return Ok(());
-    }
-    ensure!(last.leased == 0, "{} could not be redriven", output::plural(last.leased, "leased message"));
-    ensure!(last.matched > 0 || scope.message_id.is_none(), "no dead letter in {} has this ID", scope.place());
-    check_complete(&last)
+    let advice = if filter.states.is_empty() { "; to move failed messages, use --state failed" } else { "" };
+    ensure!(last.matched > 0, "no message in {} matches{advice}", scope.place());
+    Ok(())
 }
 
 async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
     let selector = arguments.selector(global.namespace(), global.zone())?;
+    let invocation = arguments.invocation(global, change)?;
     let client = global.client()?;
     match selector {
         Selector::Named(target) => {
-            let outcomes = mutate_named(global.output, &client, target, change).await?;
-            conclude(&outcomes, change, arguments.scope.message_id.is_some())
+            let results = mutate_named(global.output, &client, target, change).await?;
+            conclude_named(&results, &invocation, arguments.scope.message_id.is_some())
         }
         Selector::Matching(selection) => {
             if arguments.confirm.will_ask() && !arguments.dry_run {
@@ -231,19 +275,27 @@ async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Ch
                 let scope = if arguments.filter.all { ", including any that are not due yet" } else { "" };
                 arguments.confirm.ask(&format!("This {loss} in {}{scope}.", arguments.scope.place()))?;
             }
-            mutate_matching(global.output, &client, selection, change, arguments.dry_run).await.map(drop)
+            let last = mutate_matching(global.output, &client, selection, change, arguments.dry_run).await?;
+            if arguments.dry_run {
+                return Ok(());
+            }
+            check_complete(&last, &invocation)?;
+            if arguments.filter.asks_for_failures() {
+                return Received { revoked: last.revoked, ..Received::default() }.check();
+            }
+            received(&last).check()
         }
     }
 }
 
-/// Applies the change to each page of the target, and prints and returns the outcomes.
+/// Applies the change to each page of the target, and prints and returns the results.
 async fn mutate_named(
     format: OutputFormat,
     client: &Client,
     mut target: Target,
     change: Change,
-) -> anyhow::Result<Vec<MutationOutcome>> {
-    let mut outcomes = Vec::new();
+) -> anyhow::Result<Vec<MutationResult>> {
+    let mut results = Vec::new();
     loop {
         let mutation = change.named(client, target.clone()).await?;
         if mutation.mutated.iter().all(is_unknown_id) {
@@ -261,91 +313,79 @@ async fn mutate_named(
                 _ => None,
             };
             shared = shared.or(due);
-            print(format, mutated, change, due)?;
+            print(format, mutated, change.verb(), due)?;
         }
-        outcomes.extend(mutation.mutated.iter().map(|mutated| mutated.outcome));
+        results.extend_from_slice(&mutation.mutated);
         // A message ID can match many messages, so the results are paginated.
         match mutation.mutated.last() {
             Some(last) if mutation.has_more => target = target.after(last.handle.sequence),
             _ => break,
         }
     }
-    Ok(outcomes)
+    Ok(results)
 }
 
-/// Fails unless every message was changed without revoking a lease.
-fn conclude(outcomes: &[MutationOutcome], change: Change, is_by_id: bool) -> anyhow::Result<()> {
-    use MutationOutcome::{Done, Leased};
+/// Like [`conclude`], but also tells how to reach the messages that a delayed exchange holds.
+fn conclude_named(results: &[MutationResult], invocation: &Invocation, is_by_id: bool) -> anyhow::Result<()> {
+    let outcomes: Vec<_> = results.iter().map(|result| result.outcome).collect();
+    let advice = invocation.for_held_messages(results);
+    match conclude(&outcomes, invocation.verb, is_by_id) {
+        Err(error) if !advice.is_empty() && invocation.verb != Verb::Retry => bail!("{error}{advice}"),
+        concluded => concluded,
+    }
+}
+
+/// Fails unless every message was changed, and no handler has received a recalled or revoked one.
+fn conclude(outcomes: &[MutationOutcome], verb: Verb, is_by_id: bool) -> anyhow::Result<()> {
+    use MutationOutcome::{Done, Failed, RetryCancelled, Revoked};
     let Some(&newest) = outcomes.last() else {
         bail!("message not found in the queue; run `dwell get QUEUE --message-id ID` to see its history");
     };
-    let count = |wanted: MutationOutcome| outcomes.iter().filter(|outcome| **outcome == wanted).count();
     // If no message with the ID is stored, the outcomes are earlier endings, and only the newest counts.
-    if is_by_id && !matches!(newest, Done | Leased | MutationOutcome::Revoked) && count(Done) == 0 {
-        bail!("the message could not be {}: {}", change.done(), describe(newest, change));
+    let may_be_endings = is_by_id && !outcomes.iter().any(|&outcome| outcome == Done || verb.is_skipped(outcome));
+    if may_be_endings || outcomes.len() == 1 {
+        ensure!(verb.is_applied(newest), "the message could not be {}: {}", verb.done(), verb.describe(newest));
+    } else {
+        let skipped = outcomes.iter().filter(|&&outcome| !verb.is_applied(outcome)).count();
+        let messages = output::plural(outcomes.len(), "message");
+        ensure!(skipped == 0, "{skipped} of {messages} could not be {}", verb.done());
     }
-    let revoked = count(MutationOutcome::Revoked);
-    let is_revoked_id = is_by_id && newest == MutationOutcome::Revoked;
-    let skipped = if is_revoked_id { count(Leased) } else { outcomes.len() - count(Done) - revoked };
-    ensure!(skipped == 0, "{skipped} of {} could not be {}", output::plural(outcomes.len(), "message"), change.done());
-    Revoked::check(revoked as u64)
+    let count = |wanted: MutationOutcome| outcomes.iter().filter(|outcome| **outcome == wanted).count() as u64;
+    Received { revoked: count(Revoked), retries_cancelled: count(RetryCancelled), failed: count(Failed) }.check()
 }
 
-/// Applies the change to a selection, prints the progress, and returns the number of matches.
+/// Applies the change to a selection, prints the progress, and returns the final totals.
 async fn mutate_matching(
     format: OutputFormat,
     client: &Client,
     selection: Selection,
     change: Change,
     dry_run: bool,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<MutationProgress> {
     let due = match change {
         Change::Reschedule(time) => time.predict(client).await,
         _ => None,
     };
     let steps = change.matching(client, selection).await?;
-    let last = report(format, steps, change.done(), dry_run, due).await?;
-    if last.leased > 0 && !dry_run {
-        // Some messages were skipped because consumers are still processing them. Exit with an error, so that scripts
-        // do not assume that every message was changed.
-        bail!("{} could not be {}", output::plural(last.leased, "leased message"), change.done());
-    }
-    if !dry_run {
-        check_complete(&last)?;
-        Revoked::check(last.revoked)?;
-    }
-    Ok(last.matched)
+    report(format, steps, change.verb(), dry_run, due).await
 }
 
 fn is_unknown_id(mutated: &MutationResult) -> bool {
     matches!(mutated.outcome, MutationOutcome::Unknown | MutationOutcome::Gone) && mutated.handle.sequence == 0
 }
 
-/// Returns the description of an outcome.
-fn describe(outcome: MutationOutcome, change: Change) -> &'static str {
-    match outcome {
-        MutationOutcome::Done => change.done(),
-        MutationOutcome::Revoked => "revoked: a consumer may have started to process it",
-        MutationOutcome::Replaced => "already replaced by a newer message with the same ID",
-        MutationOutcome::Routed => "already routed (use --message-id in the queue that received it)",
-        MutationOutcome::Leased => "skipped: leased to a consumer (use --revoke to include it)",
-        MutationOutcome::Gone => "no longer in the queue (reason unknown)",
-        MutationOutcome::Unknown | MutationOutcome::Unspecified => "not found in the queue or its recent history",
-        MutationOutcome::Recalled => "already recalled",
-        MutationOutcome::Acknowledged => "already acknowledged by a consumer",
-        MutationOutcome::Expired => "already expired",
-        MutationOutcome::Discarded => "already discarded (rejected, out of attempts or overflow)",
-    }
-}
-
-fn print(format: OutputFormat, mutated: &MutationResult, change: Change, due: Option<DueTime>) -> anyhow::Result<()> {
-    let text = describe(mutated.outcome, change);
+fn print(format: OutputFormat, mutated: &MutationResult, verb: Verb, due: Option<DueTime>) -> anyhow::Result<()> {
+    let text = verb.describe(mutated.outcome);
     let handle = &mutated.handle;
     let mut value = json_fields! {
         handle => namespace, queue, sequence;
         "outcome": value_name(mutated.outcome),
     };
     let mut text = format!("{}  {text}", handle_text(handle));
+    if let Some(queue) = &mutated.holding_queue {
+        text.push_str(&format!(" in {queue}"));
+        value["holding_queue"] = queue.as_str().into();
+    }
     if let Some(due) = due {
         due.add_to(&mut text, &mut value);
     }
@@ -386,12 +426,27 @@ mod tests {
     #[test]
     fn a_reused_id_is_summarized_by_its_newest_message() {
         use MutationOutcome as Outcome;
-        let error = |outcomes: [Outcome; 2], is_by_id| conclude(&outcomes, Change::Recall, is_by_id).unwrap_err();
+        let error = |outcomes: [Outcome; 2], is_by_id| conclude(&outcomes, Verb::Recall, is_by_id).unwrap_err();
         assert!(error([Outcome::Revoked, Outcome::Acknowledged], true).to_string().contains("already acknowledged"));
-        assert!(error([Outcome::Replaced, Outcome::Revoked], true).is::<Revoked>());
-        assert!(error([Outcome::Revoked, Outcome::Done], true).is::<Revoked>());
-        assert!(!error([Outcome::Replaced, Outcome::Revoked], false).is::<Revoked>());
-        assert!(!error([Outcome::Leased, Outcome::Done], true).is::<Revoked>());
+        assert!(error([Outcome::Replaced, Outcome::Revoked], true).is::<Received>());
+        assert!(error([Outcome::Revoked, Outcome::Done], true).is::<Received>());
+        assert!(!error([Outcome::Replaced, Outcome::Revoked], false).is::<Received>());
+        assert!(!error([Outcome::Leased, Outcome::Done], true).is::<Received>());
+    }
+
+    #[test]
+    fn a_job_that_ran_is_removed_only_by_a_recall() {
+        use MutationOutcome::{Done, Failed, Held, Replaced, RetryCancelled};
+        for is_by_id in [true, false] {
+            let is_received = |outcomes: &[_], verb| conclude(outcomes, verb, is_by_id).unwrap_err().is::<Received>();
+            for outcome in [RetryCancelled, Failed] {
+                assert!(is_received(&[outcome], Verb::Recall));
+                assert!(is_received(&[outcome, Done], Verb::Recall));
+                assert!(!is_received(&[Held, outcome], Verb::Recall));
+                assert!(!is_received(&[outcome], Verb::Reschedule));
+            }
+            assert!(!is_received(&[Replaced, Done], Verb::Retry));
+        }
     }
 
     #[test]

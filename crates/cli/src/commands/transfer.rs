@@ -42,12 +42,11 @@ pub async fn import(_: &GlobalArguments, _: ImportArguments) -> anyhow::Result<(
 pub async fn export(global: &GlobalArguments, arguments: ExportArguments) -> anyhow::Result<()> {
     use dwell_transfer::{ExportError, Exported, export_messages};
 
-    use crate::errors::incomplete::Incomplete;
     use crate::output::{notice, plural};
 
     let ExportArguments { queue, states, conditions, read } = arguments;
     let (client, filter) = (read.client(global)?, conditions.filter(global.zone())?);
-    let Exported { written, unselected, expiring, partly_recalled } =
+    let Exported { written, unselected, expiring } =
         match export_messages(&client, &queue, &states, &filter, std::io::stdout()).await {
             Err(ExportError::Cluster(error)) => return Err(error.into()),
             Err(ExportError::Output(error)) => return Err(error.into()),
@@ -60,11 +59,6 @@ pub async fn export(global: &GlobalArguments, arguments: ExportArguments) -> any
         if count > 0 {
             notice(global.output, &format!("left out {} {reason}", plural(count, "message")));
         }
-    }
-    if partly_recalled > 0 {
-        let messages = plural(partly_recalled, "message");
-        let reason = format!("only some of the bound queues still wait for {messages}; export those queues instead");
-        return Err(Incomplete(reason).into());
     }
     Ok(())
 }

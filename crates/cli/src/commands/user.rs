@@ -86,7 +86,8 @@ pub struct PatternArguments {
     /// Allow consuming and browsing messages in matching queues [default: none]
     #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
     read: String,
-    /// Allow recalling, rescheduling, expiring and redriving any user's messages in matching queues [default: none]
+    /// Allow recalling, rescheduling, expiring, retrying and moving any user's messages in matching queues
+    /// [default: none]
     #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
     recall: String,
     /// Allow seeing the settings, counts and health of matching objects, but no messages [default: none]

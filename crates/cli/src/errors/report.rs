@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::flags;
 use super::hint;
 use super::incomplete::Incomplete;
-use super::revoked::Revoked;
+use super::received::Received;
 use super::suggestions;
 use super::unconfirmed::Unconfirmed;
 use crate::arguments::GlobalArguments;
@@ -100,7 +100,7 @@ fn kind(error: &anyhow::Error) -> &'static str {
         Some(Error::Timeout { .. }) => "timeout",
         Some(Error::Unknown(_)) => "outcome_unknown",
         Some(Error::Tls(_)) => "tls",
-        None if error.is::<Revoked>() => "revoked",
+        None if error.is::<Received>() => "received",
         None if error.is::<Unconfirmed>() => "unconfirmed",
         _ => "other",
     }

@@ -23,8 +23,9 @@ use crate::types::trace;
 /// # Dropping
 ///
 /// If an unsettled delivery from a [`Consumer`](crate::Consumer) is dropped, for example during a panic, the effect is
-/// the same as calling [`Delivery::nack`] with `None`. This counts as a delivery attempt. If the consumer has already
-/// terminated, no nack is sent, and the message is requeued along with the consumer's other leased messages.
+/// the same as calling [`Delivery::nack`] with `None`. This counts as a delivery attempt, and a later recall reports
+/// `revoked`, because a cancelled task can leave its work running. If the consumer has already terminated, no nack is
+/// sent, and the message is requeued along with the consumer's other leased messages.
 ///
 /// A dropped delivery from [`Client::receive`](crate::Client::receive) stays leased until the lease times out.
 #[derive(Debug)]
@@ -245,6 +246,16 @@ impl Delivery {
     /// Returns the same errors as [`Delivery::ack`].
     pub async fn snooze(&self, delay: Duration) -> Result<(), Error> {
         self.settle(Settlement::Requeue { delay_ms: Some(milliseconds(delay)) }).await
+    }
+
+    /// Like [`Delivery::requeue`], or [`Delivery::snooze`] if `delay` is given, but for work that may still be running.
+    /// A later recall of the message reports [`Revoked`](crate::MutationOutcome::Revoked).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Delivery::ack`].
+    pub async fn requeue_running(&self, delay: Option<Duration>) -> Result<(), Error> {
+        self.settle(Settlement::Interrupt { delay_ms: delay.map(milliseconds) }).await
     }
 
     /// Rejects the message. It is dead-lettered, or else handled as [`crate::QueueSettings::failed`] specifies.

@@ -296,7 +296,7 @@ impl Drop for ConsumerStream {
         // panic counts as a delivery attempt. If the consumer reattaches, the nack is sent again, which is harmless.
         let leases = self.state.dropped();
         if !leases.is_empty() {
-            self.send(Request::Nack(v1::SettleNack { leases, ..Default::default() }));
+            self.send(Request::Nack(v1::SettleNack { leases, may_be_running: true, ..Default::default() }));
         }
         self.send(Request::Detach(v1::DetachConsumer {}));
     }

@@ -22,8 +22,7 @@ pub(super) const REQUESTS_MAX: usize = 64;
 impl Settle {
     /// Creates a fire-and-forget nack for a dropped delivery.
     pub(super) fn dropped(lease: v1::Lease) -> Settle {
-        let settlement = Settlement::Nack { delay_ms: None, report: None };
-        Settle { lease, settlement, maybe_applied: false, answer: None }
+        Settle { lease, settlement: Settlement::Dropped, maybe_applied: false, answer: None }
     }
 
     /// Creates a fire-and-forget requeue for a delivery that the application never received.

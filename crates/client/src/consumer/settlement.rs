@@ -34,6 +34,12 @@ pub(crate) enum Settlement {
     Requeue {
         delay_ms: Option<i64>,
     },
+    /// Like `Requeue`, but the work may still be running.
+    Interrupt {
+        delay_ms: Option<i64>,
+    },
+    /// Like `Nack`, for a delivery that was dropped unsettled. A cancelled task can leave its work running.
+    Dropped,
     Reject {
         report: Option<Arc<FailureReport>>,
     },
@@ -51,11 +57,19 @@ impl Settlement {
             Settlement::Retry { delay_min_ms, .. } => (nack.default_backoff, nack.delay_min_ms) = (true, delay_min_ms),
             Settlement::Abandon { delay_ms, count } => (nack.delay_ms, nack.abandoned) = (delay_ms, count),
             Settlement::Requeue { delay_ms } => (nack.delay_ms, nack.skip_attempt_count) = (delay_ms, true),
+            Settlement::Interrupt { delay_ms } => {
+                nack.delay_ms = delay_ms;
+                nack.skip_attempt_count = true;
+                nack.may_be_running = true;
+            }
+            Settlement::Dropped => nack.may_be_running = true,
             Settlement::Reject { .. } => nack.reject = true,
             Settlement::Ack | Settlement::Extend { .. } => {}
         }
-        let Some(FailureReport { error, stack_trace, worker }) = self.report().cloned() else { return nack };
-        v1::SettleNack { error, stack_trace, worker, ..nack }
+        let Some(FailureReport { error, stack_trace, worker, may_be_running }) = self.report().cloned() else {
+            return nack;
+        };
+        v1::SettleNack { error, stack_trace, worker, may_be_running, ..nack }
     }
 
     /// Returns how many leases can share a request without the server truncating the stack trace.
@@ -80,6 +94,8 @@ impl Settlement {
             | Settlement::Retry { .. }
             | Settlement::Abandon { .. }
             | Settlement::Requeue { .. }
+            | Settlement::Interrupt { .. }
+            | Settlement::Dropped
             | Settlement::Reject { .. }
                 if repeated =>
             {
@@ -154,6 +170,7 @@ impl UnarySettler {
             error: nack.error,
             skip_attempt_count: nack.skip_attempt_count,
             abandoned: nack.abandoned,
+            may_be_running: nack.may_be_running,
             default_backoff: nack.default_backoff,
             delay_min_ms: nack.delay_min_ms,
             stack_trace: nack.stack_trace,

@@ -17,6 +17,7 @@ pub struct FailureReport {
     pub(crate) error: String,
     pub(crate) stack_trace: String,
     pub(crate) worker: String,
+    pub(crate) may_be_running: bool,
 }
 
 impl FailureReport {
@@ -38,12 +39,18 @@ impl FailureReport {
     pub fn worker(self, name: &str) -> FailureReport {
         FailureReport { worker: worker_name(Some(name)), ..self }
     }
+
+    /// Sets whether the work may still be running, as after a request that timed out. If so, a later recall of the
+    /// message reports [`Revoked`](crate::MutationOutcome::Revoked).
+    pub fn may_be_running(self, may_be_running: bool) -> FailureReport {
+        FailureReport { may_be_running, ..self }
+    }
 }
 
 impl From<&str> for FailureReport {
     fn from(error: &str) -> FailureReport {
-        let worker = worker_name(None);
-        FailureReport { error: truncated(error, ERROR_BYTES_MAX), stack_trace: String::new(), worker }
+        let error = truncated(error, ERROR_BYTES_MAX);
+        FailureReport { error, stack_trace: String::new(), worker: worker_name(None), may_be_running: false }
     }
 }
 

@@ -273,7 +273,7 @@ impl Work {
             // The command may fire the schedule, which routes one message.
             Command::ControlSchedule(_) => Work::Routing(1),
             Command::MutateById(_) => Work::ById,
-            Command::MutateMatching(_) | Command::RedriveMatching(_) | Command::FireSchedules(_) => Work::Step,
+            Command::MutateMatching(_) | Command::MoveMatching(_) | Command::FireSchedules(_) => Work::Step,
             _ => Work::Plain,
         }
     }

@@ -97,7 +97,7 @@ fn weight(command: &Command) -> usize {
         Command::Bind(binding) => (1 + binding.headers.len()) * ITEM_WEIGHT,
         Command::Mutate(Mutate { sequences, .. }) => sequences.len() * ITEM_WEIGHT,
         // The number of matching messages is known only at apply time, so assume the maximum.
-        Command::MutateMatching(_) | Command::RedriveMatching(_) => MUTATE_STEP_MAX * ITEM_WEIGHT,
+        Command::MutateMatching(_) | Command::MoveMatching(_) => MUTATE_STEP_MAX * ITEM_WEIGHT,
         Command::DeclareSchedule(declare) => weight_of_messages(std::slice::from_ref(&declare.definition.message)),
         _ => ITEM_WEIGHT,
     }

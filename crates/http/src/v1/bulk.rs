@@ -1,4 +1,4 @@
-//! Recalling, rescheduling and redriving all messages that match a filter.
+//! Recalling, rescheduling, retrying and moving all messages that match a filter.
 
 use axum::response::{IntoResponse as _, Response};
 use dwell_api::{MessageStream, Operation};
@@ -23,18 +23,19 @@ pub fn routes() -> OpenApiRouter<AppState> {
     OpenApiRouter::default()
         .routes(routes!(bulk_recall))
         .routes(routes!(bulk_reschedule))
-        .routes(routes!(redrive))
+        .routes(routes!(bulk_retry))
+        .routes(routes!(bulk_move))
         .routes(routes!(recall_across_queues))
         .routes(routes!(reschedule_across_queues))
-        .routes(routes!(redrive_across_queues))
+        .routes(routes!(retry_across_queues))
+        .routes(routes!(move_across_queues))
 }
 
 /// Conditions that a message must all meet.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Filter {
-    /// By default, a redrive selects ready messages, a reschedule all but retained and failed ones, and a recall all.
-    /// A redrive by `id`, or across queues, also selects retained and failed messages.
+    /// By default, all states match, except that a reschedule and a move skip retained and failed messages.
     #[serde(default)]
     pub states: Vec<MessageState>,
     /// The exact message ID.
@@ -130,6 +131,8 @@ impl Selection {
 ///
 /// With `all`, this purges the queue. Messages are processed in batches, which are not rolled back after an error or a
 /// disconnect. With `Accept: application/x-ndjson`, the response has one line of progress per batch.
+///
+/// Check `skipped` even if the request succeeds.
 #[utoipa::path(
     post, path = "/queues/{queue}/bulk/recall", tag = "Bulk operations", request_body = Selection,
     responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
@@ -179,37 +182,68 @@ async fn bulk_reschedule(
     run(&caller, &headers, v1::RescheduleMatchingRequest { selection, time }).await
 }
 
-/// The fields of a `Selection` except `revoke`, and an optional destination.
+/// The fields of a `Selection` except `revoke`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Redrive {
+struct BulkRetry {
     filter: Option<Filter>,
     handles: Option<Handles>,
     #[serde(default)]
     all: bool,
     #[serde(default)]
     dry_run: bool,
-    /// By default, each message returns to the queue that last dead-lettered it.
-    #[serde(default)]
-    to_queue: String,
 }
 
-/// Redrive dead letters
+/// Retry matching failed jobs
 ///
-/// Moves messages out of a dead-letter queue and resets their attempts. Batches and progress work as in a bulk recall.
+/// Runs failed messages and dead letters again, with all their attempts. Other messages do not match. Jobs that cannot
+/// be retried stay where they are, and are counted in `skipped`. Batches and progress work as in a bulk recall.
 #[utoipa::path(
-    post, path = "/queues/{queue}/bulk/redrive", tag = "Bulk operations", request_body = Redrive,
+    post, path = "/queues/{queue}/bulk/retry", tag = "Bulk operations", request_body = BulkRetry,
     responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
 )]
-async fn redrive(
+async fn bulk_retry(
     caller: Caller,
     Path(queue): Path<String>,
     headers: HeaderMap,
-    Json(body): Json<Redrive>,
+    Json(body): Json<BulkRetry>,
 ) -> Result<Response> {
-    let Redrive { filter, handles, all, dry_run, to_queue } = body;
+    let BulkRetry { filter, handles, all, dry_run } = body;
     let selection = Some(Selection { filter, handles, all, revoke: false, dry_run }.in_queue(queue)?);
-    run(&caller, &headers, v1::RedriveMatchingRequest { selection, to_queue }).await
+    run(&caller, &headers, v1::RetryMatchingRequest { selection }).await
+}
+
+/// The fields of a `Selection` except `revoke`, and a destination.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct BulkMove {
+    filter: Option<Filter>,
+    handles: Option<Handles>,
+    #[serde(default)]
+    all: bool,
+    #[serde(default)]
+    dry_run: bool,
+    /// The destination queue, which must differ from the source.
+    to_queue: String,
+}
+
+/// Move matching messages
+///
+/// Moves messages to another queue, where they keep their due time and get all their attempts. Messages that cannot be
+/// moved stay where they are, and are counted in `skipped`. Batches and progress work as in a bulk recall.
+#[utoipa::path(
+    post, path = "/queues/{queue}/bulk/move", tag = "Bulk operations", request_body = BulkMove,
+    responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
+)]
+async fn bulk_move(
+    caller: Caller,
+    Path(queue): Path<String>,
+    headers: HeaderMap,
+    Json(body): Json<BulkMove>,
+) -> Result<Response> {
+    let BulkMove { filter, handles, all, dry_run, to_queue } = body;
+    let selection = Some(Selection { filter, handles, all, revoke: false, dry_run }.in_queue(queue)?);
+    run(&caller, &headers, v1::MoveMatchingRequest { selection, to_queue }).await
 }
 
 /// Recall messages across queues
@@ -234,42 +268,71 @@ async fn reschedule_across_queues(caller: Caller, headers: HeaderMap, body: Json
     bulk_reschedule(caller, Path(String::new()), headers, body).await
 }
 
-/// Redrive messages across queues
+/// Retry failed jobs across queues
 ///
-/// Messages are selected as in a recall across queues. A failed or retained message is retried in its own queue.
+/// Jobs are selected as in a recall across queues.
 #[utoipa::path(
-    post, path = "/bulk/redrive", tag = "Bulk operations", request_body = Redrive,
+    post, path = "/bulk/retry", tag = "Bulk operations", request_body = BulkRetry,
     responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
 )]
-async fn redrive_across_queues(caller: Caller, headers: HeaderMap, body: Json<Redrive>) -> Result<Response> {
-    redrive(caller, Path(String::new()), headers, body).await
+async fn retry_across_queues(caller: Caller, headers: HeaderMap, body: Json<BulkRetry>) -> Result<Response> {
+    bulk_retry(caller, Path(String::new()), headers, body).await
 }
 
-/// The cumulative result of a bulk operation.
+/// Move messages from several queues
+///
+/// Moves the `handles`, which are required. Check `not_found`.
+#[utoipa::path(
+    post, path = "/bulk/move", tag = "Bulk operations", request_body = BulkMove,
+    responses((status = 200, content((Progress = "application/json"), (Progress = "application/x-ndjson"))))
+)]
+async fn move_across_queues(caller: Caller, headers: HeaderMap, body: Json<BulkMove>) -> Result<Response> {
+    if body.0.handles.is_none() {
+        return Err(Problem::invalid_field("handles", "is required unless the path names a queue"));
+    }
+    bulk_move(caller, Path(String::new()), headers, body).await
+}
+
+/// The cumulative result of a bulk operation. Only the last line of a stream has the final counts.
 #[derive(Default, Serialize, ToSchema)]
 struct Progress {
-    /// True once all messages have been examined.
+    /// True once all messages have been examined. The operation has reached every match only if `skipped` is also 0 and
+    /// `may_be_incomplete` is false.
     done: bool,
     examined: u64,
-    /// The messages that were changed, or would be in a dry run, plus `leased`.
+    /// The messages that were changed, or would be in a dry run, plus `skipped`.
     matched: u64,
     /// The messages that were changed. Always 0 in a dry run.
     mutated: u64,
     /// The changed messages that a consumer may have started to process.
     revoked: u64,
-    /// The messages that were skipped because they are leased.
-    leased: u64,
+    /// The recalled messages that a handler had received, and that waited for another attempt.
+    retries_cancelled: u64,
+    /// The recalled messages that were failed jobs.
+    failed_removed: u64,
     /// The messages that already had the new due time.
     unchanged: u64,
-    /// The messages that were not redriven because they are not dead letters.
-    without_origin: u64,
-    /// The messages that were not redriven because their original queue no longer exists.
+    /// The matching messages to which the operation was not applied. This is the sum of `leased`, `held`, `failed`,
+    /// `expired`, `queue_missing`, `queue_full` and `superseded`.
+    skipped: u64,
+    /// The messages that were skipped because they are leased.
+    leased: u64,
+    /// The messages that were skipped because a delayed exchange holds them.
+    held: u64,
+    /// Up to 20 holding queues of those messages. Repeat the request there to affect all their destinations.
+    holding_queues: Vec<String>,
+    /// The failed or retained messages that a reschedule skipped. Only a retry revives them.
+    failed: u64,
+    /// The messages that were not retried or moved because their deadline has passed.
+    expired: u64,
+    /// The dead letters that were not retried because their original queue no longer exists.
     queue_missing: u64,
-    /// The messages that were not redriven because the destination is full.
+    /// The messages that were not retried or moved because the destination is full.
     queue_full: u64,
-    /// The messages that are dropped in favor of a newer message with their ID.
+    /// The messages whose place a newer message with their ID takes. A retry or a move leaves them where they are, and a
+    /// reschedule ends them.
     superseded: u64,
-    /// The `handles` whose messages have left their queue, or do not match the filter.
+    /// The `handles` whose messages have left their queue or do not match the filter, or are not failed jobs in a retry.
     not_found: u64,
     /// The non-empty queues that were skipped because the user may not recall from them.
     queues_denied: u64,
@@ -293,9 +356,15 @@ impl Line<v1::MutationProgress> for Progress {
                 matched: update.matched,
                 mutated: update.mutated,
                 revoked: update.revoked,
-                leased: update.leased,
+                retries_cancelled: update.retries_cancelled,
+                failed_removed: update.failed_removed,
                 unchanged: update.unchanged,
-                without_origin: update.without_origin,
+                skipped: update.skipped,
+                leased: update.leased,
+                held: update.held,
+                holding_queues: update.holding_queues,
+                failed: update.failed,
+                expired: update.expired,
                 queue_missing: update.queue_missing,
                 queue_full: update.queue_full,
                 superseded: update.superseded,

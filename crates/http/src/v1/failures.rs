@@ -63,7 +63,7 @@ impl From<v1::GetJobHistoryResponse> for JobHistory {
 
 /// Get a job's attempts in all queues
 ///
-/// Follows the message through dead-letter queues and redrives, in both directions. An ID selects the newest message
+/// Follows the message through dead-letter queues, retries and moves, in both directions. An ID selects the newest message
 /// that has it.
 #[utoipa::path(
     get, path = "/queues/{queue}/job-history", tag = "Messages", params(HistoryQuery),

@@ -151,6 +151,9 @@ struct Nack {
     default_backoff: bool,
     /// The lower bound of the backoff. Requires `default_backoff`.
     delay_min: Option<Duration>,
+    /// If true, the attempt has failed but its handler may still be running. A later recall reports `revoked`.
+    #[serde(default)]
+    may_be_running: bool,
     /// The error and its causes, which appear in the history and in dead letters. At most 1,024 bytes.
     #[serde(default)]
     error: String,
@@ -168,20 +171,18 @@ struct Nack {
     responses((status = 200, body = Settled))
 )]
 async fn nack(caller: Caller, Path(queue): Path<String>, Json(body): Json<Nack>) -> Result<Json<Settled>> {
-    let Nack { leases, delay, delay_min, reject, skip_attempt_count, default_backoff, error, stack_trace, worker } =
-        body;
-    let (leases, delay_ms) = (convert_all(leases), delay.map(Duration::ms));
     let request = v1::NackRequest {
         queue,
-        leases,
-        delay_ms,
-        reject,
-        default_backoff,
-        delay_min_ms: delay_min.map_or(0, Duration::ms),
-        error,
-        stack_trace,
-        worker,
-        skip_attempt_count,
+        leases: convert_all(body.leases),
+        delay_ms: body.delay.map(Duration::ms),
+        reject: body.reject,
+        default_backoff: body.default_backoff,
+        delay_min_ms: body.delay_min.map_or(0, Duration::ms),
+        error: body.error,
+        stack_trace: body.stack_trace,
+        worker: body.worker,
+        skip_attempt_count: body.skip_attempt_count,
+        may_be_running: body.may_be_running,
         abandoned: 0,
     };
     Ok(settled(caller.write(request).await?.lost))

@@ -176,8 +176,8 @@ pub struct Death {
     count: u64,
     first_at: Timestamp,
     last_at: Timestamp,
-    /// Whether the message was redriven afterward.
-    redriven: bool,
+    /// Whether the message was retried or moved afterward.
+    moved: bool,
 }
 
 impl From<v1::Death> for Death {
@@ -193,7 +193,7 @@ impl From<v1::Death> for Death {
             count: death.count,
             first_at: Timestamp(death.first_at_ms),
             last_at: Timestamp(death.last_at_ms),
-            redriven: death.redriven,
+            moved: death.moved,
         }
     }
 }

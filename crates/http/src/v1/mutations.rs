@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 use super::idempotency::IdempotencyKey;
 use crate::caller::Caller;
 use crate::extract::{Json, Path};
-use crate::json::{Duration, ProtoEnum as _, Timestamp, proto_enum};
+use crate::json::{Duration, ProtoEnum as _, Timestamp, present, proto_enum};
 use crate::problem::{Problem, Result};
 use crate::state::AppState;
 
@@ -46,7 +46,7 @@ impl Target {
             (None, Some(sequences)) => By::Sequences(v1::Sequences { sequences }),
             _ => return Err(Problem::invalid("set either `id` or `sequences`")),
         };
-        Ok(v1::Target { queue, by: Some(by), revoke: self.revoke, after: self.after, only_failed: false })
+        Ok(v1::Target { queue, by: Some(by), revoke: self.revoke, after: self.after })
     }
 }
 
@@ -75,8 +75,10 @@ pub fn new_time(delay: Option<Duration>, due_at: Option<Timestamp>) -> Result<v1
 }
 
 proto_enum! {
-    /// The outcome for one message. `done` means success, and `revoked` means success although a consumer may have
-    /// started to process the message. The other values tell why the message was not changed.
+    /// The outcome for one message. `done` means success, and for a recall also that no handler ever received the job.
+    /// `revoked` means success although a consumer may have started to process the message. A recall has also removed
+    /// the message with `retry_cancelled` or `failed`, after a handler received it. Otherwise, the value tells why the
+    /// message was not changed.
     MutationOutcome
 }
 
@@ -94,12 +96,16 @@ struct Mutated {
 struct MutationResult {
     sequence: Option<u64>,
     outcome: Option<MutationOutcome>,
+    /// With the outcome `held`, the queue in which to repeat the request. There, it affects all destinations.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holding_queue: Option<String>,
 }
 
 fn mutated(response: v1::MutationResponse) -> Json<Mutated> {
     let results = response.mutated.into_iter().map(|result| MutationResult {
         sequence: result.handle.map(|handle| handle.sequence),
         outcome: MutationOutcome::from_proto(result.outcome),
+        holding_queue: present(result.holding_queue),
     });
     Json(Mutated { results: results.collect(), has_more: response.has_more, duplicate: response.duplicate })
 }
@@ -123,7 +129,8 @@ async fn recall(
 
 /// Reschedule messages
 ///
-/// Check each `outcome` even if the request succeeds.
+/// Changes the due time of scheduled or ready messages, but never revives a failed job. Check each `outcome` even if the
+/// request succeeds.
 #[utoipa::path(
     post, path = "/queues/{queue}/reschedule", tag = "Messages", params(IdempotencyKey), request_body = Reschedule,
     responses((status = 200, body = Mutated))
@@ -135,27 +142,30 @@ async fn reschedule(
     Json(body): Json<Reschedule>,
 ) -> Result<Json<Mutated>> {
     let Reschedule { id, sequences, revoke, after, delay, due_at } = body;
-    let (target, time) =
-        (Some(Target { id, sequences, revoke, after }.in_queue(queue)?), Some(new_time(delay, due_at)?));
+    let target = Some(Target { id, sequences, revoke, after }.in_queue(queue)?);
+    let time = Some(new_time(delay, due_at)?);
     let request = |producer| v1::RescheduleRequest { target, time, producer };
     key.write(&caller, request, |_| false).await.map(mutated)
 }
 
-/// The failed messages with one ID.
+/// Failed jobs, selected by either `id` or `sequences`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Retry {
     /// The message ID. One request affects at most 1,000 messages.
-    id: String,
+    id: Option<String>,
+    #[schema(min_items = 1, max_items = 1000)]
+    sequences: Option<Vec<u64>>,
     /// The last sequence number in the previous response, if it had `has_more`.
     #[serde(default)]
     after: u64,
 }
 
-/// Retry failed messages
+/// Retry failed jobs
 ///
-/// Makes them ready again, with all their attempts. The outcome `unknown` means that no failed message has the ID. To
-/// retry by sequence number or by filter, reschedule the messages.
+/// Runs failed messages and dead letters again, with all their attempts. Name the queue in which they are kept. Check
+/// each `outcome` even if the request succeeds: `unknown` means that no failed job matches, and a job with `expired` or
+/// `replaced` stays where it is.
 #[utoipa::path(
     post, path = "/queues/{queue}/retry", tag = "Messages", params(IdempotencyKey), request_body = Retry,
     responses((status = 200, body = Mutated))
@@ -166,10 +176,9 @@ async fn retry(
     key: IdempotencyKey,
     Json(body): Json<Retry>,
 ) -> Result<Json<Mutated>> {
-    let by = Some(By::MessageId(body.id));
-    let target = Some(v1::Target { queue, by, revoke: false, after: body.after, only_failed: true });
-    let time = Some(v1::NewTime { visible: Some(Visible::DelayMs(0)) });
-    key.write(&caller, |producer| v1::RescheduleRequest { target, time, producer }, |_| false).await.map(mutated)
+    let Retry { id, sequences, after } = body;
+    let target = Some(Target { id, sequences, revoke: false, after }.in_queue(queue)?);
+    key.write(&caller, |producer| v1::RetryRequest { target, producer }, |_| false).await.map(mutated)
 }
 
 /// Expire messages

@@ -147,8 +147,8 @@ struct QueueTotals {
     snoozed: u64,
     /// The number of leases ended by a recall, reschedule or expiry with `revoke`.
     revoked: u64,
-    /// The number of messages that a redrive moved to other queues.
-    redriven: u64,
+    /// The number of messages that were moved to other queues, including dead letters that were retried.
+    moved: u64,
     /// The number of messages whose AMQP `x-delay` header was ignored.
     delays_ignored: u64,
 }
@@ -176,7 +176,7 @@ impl From<v1::QueueTotals> for QueueTotals {
             requeued: totals.requeued,
             snoozed: totals.snoozed,
             revoked: totals.revoked,
-            redriven: totals.redriven,
+            moved: totals.moved,
             delays_ignored: totals.delays_ignored,
         }
     }

@@ -31,6 +31,10 @@ impl LeaseHandler<'_> {
     pub fn grant(&mut self, terms: Terms, position: Position, ticket: Ticket) -> Delivery {
         let Terms { consumer, timeout_ms, is_shared } = terms;
         let Position { due_at_ms, sequence } = position;
+        debug_assert!(self.queue.leases.get(sequence).is_none(), "message {sequence} is already leased");
+        debug_assert!(!self.queue.leases.is_successor(sequence), "message {sequence} must wait for an earlier version");
+        debug_assert!(!ticket.is_expired(self.clock.now_ms()), "message {sequence} has expired");
+        debug_assert!(!self.queue.settings().paused && self.queue.free_slots() > 0, "the queue may not deliver");
         let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
         let lease = LeaseRecord { ticket, due_at_ms, token, consumer, deadline_ms, successor: 0, is_shared, sequence };
         self.leases.insert(&mut self.queue.leases, lease);

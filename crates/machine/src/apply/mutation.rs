@@ -1,6 +1,5 @@
-//! Handlers that recall, reschedule, expire and redrive stored messages.
+//! Handlers that recall, reschedule, expire, retry and move stored messages.
 
 mod action;
-mod held_copy;
 pub(crate) mod targeted;
 pub(crate) mod bulk;

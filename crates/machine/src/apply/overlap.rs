@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::step::Step;
-use crate::command::HOLDING_QUEUE_SUFFIX;
 use crate::limits::CONFLICTS_MAX;
-use crate::record::{MessageRecord, RunMessageRecord, Ticket};
+use crate::record::{MessageRecord, QueueKind, RunMessageRecord, Ticket};
 use crate::reply::PublishResult;
 use crate::state::{Queue, message_records, messages};
 use crate::store::{Store, StoreRead, StoreResult, key};
@@ -40,9 +39,7 @@ pub fn is_unfinished(store: &impl StoreRead, queue: &Queue, sequence: u64) -> St
     Ok(match messages::locate(store, queue, sequence)? {
         Some(found) => !found.state.is_parked(),
         // A message that has left a holding queue has no state, but its record remains until it has been routed.
-        None => {
-            queue.name.ends_with(HOLDING_QUEUE_SUFFIX) && message_records::find(store, queue.id, sequence)?.is_some()
-        }
+        None => queue.kind() == QueueKind::Holding && message_records::find(store, queue.id, sequence)?.is_some(),
     })
 }
 
@@ -100,16 +97,6 @@ impl HeldRun {
         let first_sequence = step.meta.row().last_sequence + 1;
         let run = |schedule| HeldRun { schedule, message_id, first_sequence };
         schedules.into_iter().filter(is_in_run).take(CONFLICTS_MAX).map(run).collect()
-    }
-
-    /// Adds a copy that is routed before it is due to the run.
-    pub fn track_copy(self, step: &mut Step<'_, impl Store>, queue: u64, sequence: u64) {
-        step.schedules.modify(self.schedule).extend_run(vec![RunMessageRecord {
-            queue,
-            sequence,
-            message_id: self.message_id,
-        }]);
-        step.schedules[self.schedule].write(step.store);
     }
 
     /// Adds the copies that have just been routed to `queues` to the run.

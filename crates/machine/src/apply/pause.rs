@@ -7,11 +7,12 @@ use super::error::ApplyResult;
 use super::step::Step;
 use super::tick;
 use crate::reply::Reply;
+use crate::state::Users;
 use crate::store::Store;
 
 /// Resumes deliveries and timers.
 #[cold]
-pub fn resume(step: &mut Step<'_, impl Store>) -> ApplyResult {
+pub fn resume(step: &mut Step<'_, impl Store>, users: &Users) -> ApplyResult {
     if !step.meta.is_paused() {
         return Ok(Reply::Done);
     }
@@ -22,11 +23,11 @@ pub fn resume(step: &mut Step<'_, impl Store>) -> ApplyResult {
             step.queues.modify(queue_id).touch(step.store, step.timers, step.clock);
         }
         if step.queues[queue_id].counts().ready > 0 {
-            step.suspended.insert(queue_id);
+            step.scratch.suspended.insert(queue_id);
         }
     }
     // Release overdue messages before dispatching those that were published during the pause.
-    let reply = tick::run(step, 0);
-    step.unblocked.append(&mut step.suspended);
+    let reply = tick::run(step, users, 0);
+    step.scratch.unblocked.append(&mut step.scratch.suspended);
     reply
 }

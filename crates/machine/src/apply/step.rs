@@ -9,10 +9,11 @@ use super::lease_handler::LeaseHandler;
 use crate::effect::Effect;
 use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::Applied;
+use crate::state::mutation_rules::Context;
 use crate::state::{
-    ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, DueIndex, IdIndex, Leases, Meta,
-    OrderingGroups, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler, Schedules,
-    State, Timers, Topology, Upstream, UserQuotas, Users, WriteGrants,
+    ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex, Leases, Load,
+    Meta, OrderingGroups, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler,
+    Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -33,14 +34,24 @@ pub(crate) struct Step<'a, S> {
     pub policies: &'a mut Policies,
     pub tzdb: &'a mut ActiveTzdb,
     pub schedules: &'a mut Schedules,
-    pub catalog: &'a mut Catalog,
-    pub users: &'a mut Users,
-    pub console_sessions: &'a mut ConsoleSessions,
     pub write_grants: &'a mut WriteGrants,
     pub recall_patterns: &'a mut RecallPatterns,
     pub applied: Applied,
     pub actor: Actor,
     pub budget: Budget,
+    pub scratch: Scratch,
+}
+
+/// The components that only administrative commands may change. They are not part of [`Step`], so no other handler can.
+pub(crate) struct System<'a> {
+    pub catalog: &'a mut Catalog,
+    pub users: &'a mut Users,
+    pub console_sessions: &'a mut ConsoleSessions,
+}
+
+/// The caches and work lists of one log entry.
+#[derive(Default)]
+pub(crate) struct Scratch {
     pub outcomes: OutcomeCache,
     pub read_ahead: ReadAhead,
     /// The large messages that conflict resolution has read, without their content, by queue and sequence number.
@@ -65,8 +76,8 @@ pub(crate) struct Departure {
 }
 
 impl<'a, S> Step<'a, S> {
-    pub fn new(state: &'a mut State, store: &'a mut S) -> Self {
-        Step {
+    pub fn new(state: &'a mut State, store: &'a mut S) -> (Self, System<'a>) {
+        let step = Step {
             store,
             meta: &mut state.meta,
             clock: &mut state.clock,
@@ -82,26 +93,35 @@ impl<'a, S> Step<'a, S> {
             policies: &mut state.policies,
             tzdb: &mut state.tzdb,
             schedules: &mut state.schedules,
-            catalog: &mut state.catalog,
-            users: &mut state.users,
-            console_sessions: &mut state.console_sessions,
             write_grants: &mut state.write_grants,
             recall_patterns: &mut state.recall_patterns,
             applied: Applied::default(),
             actor: Actor::default(),
             budget: Budget::default(),
-            outcomes: OutcomeCache::default(),
-            read_ahead: ReadAhead::default(),
-            large_messages: BTreeMap::new(),
-            woken: BTreeSet::new(),
-            unblocked: BTreeSet::new(),
-            suspended: BTreeSet::new(),
-            departures: VecDeque::new(),
-        }
+            scratch: Scratch::default(),
+        };
+        let system = System {
+            catalog: &mut state.catalog,
+            users: &mut state.users,
+            console_sessions: &mut state.console_sessions,
+        };
+        (step, system)
     }
 
-    pub fn upstream(&self, queue_id: u64) -> Upstream<'_> {
-        Upstream { queue_id, queues: self.queues, topology: self.topology, meta: self.meta }
+    pub fn contents(&self, queue_id: u64) -> Contents<'_> {
+        Contents { queue_id, queues: self.queues, topology: self.topology, meta: self.meta }
+    }
+
+    /// Returns what is needed to decide on a change of the messages that a queue shows.
+    pub fn decision_context<'b>(
+        &'b mut self,
+        queue_id: u64,
+        reserved: &'b BTreeMap<u64, Load>,
+        bytes_read: &'b mut u64,
+    ) -> (Contents<'b>, Context<'b, S>) {
+        let Step { store, queues, topology, meta, clock, recall_patterns: patterns, .. } = self;
+        let context = Context { store: &**store, queues, patterns, now_ms: clock.now_ms(), reserved, bytes_read };
+        (Contents { queue_id, queues, topology, meta }, context)
     }
 
     pub fn emit(&mut self, effect: Effect) {
@@ -120,8 +140,8 @@ impl<'a, S> Step<'a, S> {
     }
 
     pub fn ordering_groups(&mut self, queue_id: u64) -> OrderingGroups<'_, S> {
-        let Step { store, clock, timers, queues, unblocked, .. } = self;
-        OrderingGroups { store, clock, timers, queue: queues.modify(queue_id), unblocked }
+        let Step { store, clock, timers, queues, scratch, .. } = self;
+        OrderingGroups { store, clock, timers, queue: queues.modify(queue_id), unblocked: &mut scratch.unblocked }
     }
 
     pub fn schedule_handler(&mut self) -> ScheduleHandler<'_, S> {

@@ -7,7 +7,8 @@
 use super::error::ApplyResult;
 use super::message::retention;
 use super::step::Step;
-use crate::command::{HOLDING_QUEUE_SUFFIX, StorageLimits};
+use crate::command::StorageLimits;
+use crate::record::QueueKind;
 use crate::reply::Reply;
 use crate::state::{Meta, Queue, Queues};
 use crate::store::Store;
@@ -18,7 +19,7 @@ pub fn set(step: &mut Step<'_, impl Store>, limits: StorageLimits) -> ApplyResul
     step.meta.set_storage_limits(limits);
     if was_paused {
         retention::request_scan(step.meta);
-        for queue in step.queues.unordered().filter(|queue| is_holding(queue)) {
+        for queue in step.queues.unordered().filter(|queue| queue.kind() == QueueKind::Holding) {
             step.due.resume_releases(step.store, queue)?;
         }
     }
@@ -37,9 +38,5 @@ pub fn allow_firing(meta: &Meta, queues: &Queues) -> bool {
 /// Returns whether a queue's due messages must stay scheduled, because releasing them would copy them.
 #[inline]
 pub fn blocks_release(meta: &Meta, queue: &Queue) -> bool {
-    meta.is_routing_paused() && is_holding(queue)
-}
-
-fn is_holding(queue: &Queue) -> bool {
-    queue.name.ends_with(HOLDING_QUEUE_SUFFIX)
+    meta.is_routing_paused() && queue.kind() == QueueKind::Holding
 }

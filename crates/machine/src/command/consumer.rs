@@ -206,6 +206,9 @@ pub struct Nack {
     /// The lower bound of the backoff. Applies only with `default_backoff`.
     #[prost(uint64, tag = "16")]
     pub delay_min_ms: u64,
+    /// Whether the handler may still be running, although the attempt has failed.
+    #[prost(bool, tag = "17")]
+    pub may_be_running: bool,
     /// The stack trace of the error. May be empty.
     #[prost(string, tag = "14")]
     pub stack_trace: String,

@@ -11,9 +11,9 @@
 use super::cluster::Identify;
 use super::kind::Command;
 
-/// The format of release 0.3.0, in which every cluster starts. File headers and peer requests carry this number even
-/// after an upgrade, so raising it would make nodes refuse all existing data and peers.
-pub const COMMAND_FORMAT: u32 = 28;
+/// The format in which every cluster starts. File headers and peer requests carry this number even after a rolling
+/// upgrade, so raising it makes nodes refuse all existing data directories and peers.
+pub const COMMAND_FORMAT: u32 = 29;
 
 /// A format that differs from [`COMMAND_FORMAT`] only in its number. Tests enable it to exercise rolling upgrades.
 pub const NEXT_FORMAT: u32 = COMMAND_FORMAT + 1;

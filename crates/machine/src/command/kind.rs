@@ -5,7 +5,7 @@ use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSes
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
 use super::exchange::{Binding, DeclareExchange, DeleteExchange, DestinationKind, Unbind};
 use super::message::{DeleteProducer, Publish, Transact};
-use super::mutation::{Mutate, MutateById, MutateMatching, RedriveMatching};
+use super::mutation::{MoveMatching, Mutate, MutateById, MutateMatching};
 use super::namespace::{
     CreateNamespace, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace, ResumeNamespace, SettleNamespace,
     UpdateNamespace,
@@ -85,7 +85,7 @@ pub enum Command {
     #[prost(message, tag = "39")]
     AdvanceIds(AdvanceIds),
     #[prost(message, tag = "40")]
-    RedriveMatching(RedriveMatching),
+    MoveMatching(MoveMatching),
     #[prost(message, tag = "41")]
     FireSchedules(FireSchedules),
     #[prost(message, tag = "42")]
@@ -169,7 +169,7 @@ impl Command {
             | Command::Mutate(Mutate { queue, .. })
             | Command::MutateById(MutateById { queue, .. })
             | Command::MutateMatching(MutateMatching { queue, .. })
-            | Command::RedriveMatching(RedriveMatching { queue, .. }) => Some(queue),
+            | Command::MoveMatching(MoveMatching { queue, .. }) => Some(queue),
             Command::Bind(binding) | Command::Unbind(Unbind { binding, .. }) => {
                 (binding.destination_kind() == DestinationKind::Queue).then_some(binding.destination.as_str())
             }

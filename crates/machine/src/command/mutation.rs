@@ -1,4 +1,4 @@
-//! Commands that recall, reschedule, expire or redrive stored messages.
+//! Commands that recall, reschedule, expire, retry or move stored messages.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::message::{Content, ProducerSequence};
 
-/// An operation that recalls, reschedules or expires a stored message.
+/// An operation that recalls, reschedules, expires or retries a stored message.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub enum Mutation {
     /// Removes the message so that it is not delivered.
@@ -18,6 +18,9 @@ pub enum Mutation {
     /// Expires the message immediately.
     #[prost(message, tag = "12")]
     ExpireNow(ExpireNow),
+    /// Runs a failed job again.
+    #[prost(message, tag = "13")]
+    Retry(Retry),
 }
 
 /// The [`Mutation`] that removes a message so that it is not delivered.
@@ -39,7 +42,12 @@ pub struct Reschedule {
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ExpireNow {}
 
-/// A command that recalls, reschedules or expires the messages with the given sequence numbers.
+/// The [`Mutation`] that makes a failed or retained message ready again, or returns a dead letter to the queue that last
+/// dead-lettered it.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Retry {}
+
+/// A command that recalls, reschedules, expires or retries the messages with the given sequence numbers.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Mutate {
     /// The queue's name.
@@ -55,18 +63,17 @@ pub struct Mutate {
     #[prost(bool, tag = "3")]
     pub revoke: bool,
     /// The mutation to apply.
-    #[prost(oneof = "Mutation", tags = "10, 11, 12")]
+    #[prost(oneof = "Mutation", tags = "10, 11, 12, 13")]
     pub mutation: Option<Mutation>,
     /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "20")]
     pub producer: Option<ProducerSequence>,
-    /// The holding queues from which a message may be removed once no queue waits for it, as a
-    /// [recall pattern](crate::PublishMessage::recall_pattern).
+    /// The other queues in which the user may recall, as a [recall pattern](crate::PublishMessage::recall_pattern).
     #[prost(string, optional, tag = "21")]
     pub recall_pattern: Option<String>,
 }
 
-/// A command that recalls, reschedules or expires all messages in a queue that have a given message ID.
+/// A command that recalls, reschedules, expires or retries all messages in a queue that have a given message ID.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MutateById {
     /// The queue's name.
@@ -84,22 +91,18 @@ pub struct MutateById {
     /// The sequence number to start after. Used to continue when the previous reply had `has_more` set.
     #[prost(uint64, tag = "4")]
     pub after: u64,
-    /// Whether to select only failed messages. Otherwise, a reschedule selects them only if the ID has no others.
-    #[prost(bool, tag = "5")]
-    pub only_failed: bool,
     /// The mutation to apply.
-    #[prost(oneof = "Mutation", tags = "10, 11, 12")]
+    #[prost(oneof = "Mutation", tags = "10, 11, 12, 13")]
     pub mutation: Option<Mutation>,
     /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "20")]
     pub producer: Option<ProducerSequence>,
-    /// The holding queues from which a message may be removed once no queue waits for it, as a
-    /// [recall pattern](crate::PublishMessage::recall_pattern).
+    /// The other queues in which the user may recall, as a [recall pattern](crate::PublishMessage::recall_pattern).
     #[prost(string, optional, tag = "21")]
     pub recall_pattern: Option<String>,
 }
 
-/// A command that recalls, reschedules or expires one batch of messages that match a filter. The reply contains the
+/// A command that recalls, reschedules, expires or retries one batch of messages that match a filter. The reply contains the
 /// cursor for the next batch.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MutateMatching {
@@ -119,20 +122,19 @@ pub struct MutateMatching {
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: Bytes,
     /// The mutation to apply.
-    #[prost(oneof = "Mutation", tags = "10, 11, 12")]
+    #[prost(oneof = "Mutation", tags = "10, 11, 12, 13")]
     pub mutation: Option<Mutation>,
-    /// The holding queues from which a message may be removed once no queue waits for it, as a
-    /// [recall pattern](crate::PublishMessage::recall_pattern).
+    /// The other queues in which the user may recall, as a [recall pattern](crate::PublishMessage::recall_pattern).
     #[prost(string, optional, tag = "21")]
     pub recall_pattern: Option<String>,
 }
 
-/// A command that moves one batch of matching messages to other queues. The reply contains the cursor for the next
+/// A command that moves one batch of matching messages to another queue. The reply contains the cursor for the next
 /// batch.
 ///
 /// The messages keep their dead-letter history, and their delivery counts are reset. Leased messages are not moved.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct RedriveMatching {
+pub struct MoveMatching {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
@@ -145,7 +147,7 @@ pub struct RedriveMatching {
     /// The cursor returned for the previous batch, or empty to start from the beginning.
     #[prost(bytes = "bytes", tag = "3")]
     pub cursor: Bytes,
-    /// The target queue, or empty to return each message to the queue that last dead-lettered it.
+    /// The name of the target queue.
     #[prost(string, tag = "4")]
     pub to: String,
 }
@@ -162,10 +164,10 @@ pub struct Filter {
     /// Whether to match leased messages.
     #[prost(bool, tag = "3")]
     pub leased: bool,
-    /// Whether to match retained dead letters. A recall also matches them if no state is selected.
+    /// Whether to match retained dead letters. A recall or retry also matches them if no state is selected.
     #[prost(bool, tag = "9")]
     pub retained: bool,
-    /// Whether to match failed messages. A recall also matches them if no state is selected.
+    /// Whether to match failed messages. A recall or retry also matches them if no state is selected.
     #[prost(bool, tag = "11")]
     pub failed: bool,
     /// The text that the message ID must start with.
@@ -208,7 +210,7 @@ pub struct Filter {
 
 impl Reschedule {
     /// Returns the new due time of a message that is rescheduled at `now_ms`.
-    pub(crate) fn due_ms(&self, now_ms: u64) -> u64 {
+    pub fn due_ms(&self, now_ms: u64) -> u64 {
         if self.due_at_ms == 0 { now_ms.saturating_add(self.delay_ms) } else { self.due_at_ms }
     }
 }
@@ -245,7 +247,7 @@ impl Filter {
     }
 
     /// Returns whether `due_at_ms` is within the filter's range of due times.
-    pub(crate) fn matches_due_time(&self, due_at_ms: u64) -> bool {
+    pub fn matches_due_time(&self, due_at_ms: u64) -> bool {
         due_at_ms >= self.due_from_ms && (self.due_before_ms == 0 || due_at_ms < self.due_before_ms)
     }
 }

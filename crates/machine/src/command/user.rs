@@ -70,7 +70,7 @@ pub struct Permission {
     /// The resources that the user may consume from and browse.
     #[prost(string, tag = "3")]
     pub read: String,
-    /// The queues in which the user may recall, reschedule, expire and redrive messages, including messages published
+    /// The queues in which the user may recall, reschedule, expire, retry and move messages, including messages published
     /// by other users. Defaults to the `write` pattern.
     #[prost(string, optional, tag = "4")]
     pub recall: Option<String>,

@@ -33,7 +33,7 @@ impl Command {
             Command::Mutate(command) => Some(&mut command.user),
             Command::MutateById(command) => Some(&mut command.user),
             Command::MutateMatching(command) => Some(&mut command.user),
-            Command::RedriveMatching(command) => Some(&mut command.user),
+            Command::MoveMatching(command) => Some(&mut command.user),
             Command::Pinned(pinned) => pinned.command.as_mut()?.actor_mut(),
             _ => None,
         }

@@ -7,7 +7,7 @@ use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
 use crate::command::Filter;
 use crate::limits::{BROWSE_PAGE_MAX, BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::refusal::Refusal;
-use crate::state::{Located, MessageState, Queue, held, matches_filter, messages, scan_due, scan_index};
+use crate::state::{Contents, Entry, IndexRow, MessageState, messages, scan_index};
 use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key, malformed};
 
 /// The number of index rows to read per batch when a filter is set.
@@ -40,16 +40,13 @@ pub struct Page {
     pub next: Option<Bytes>,
 }
 
-/// A pagination cursor (table tag and index key), paired with the message at that position.
-type Row = (Bytes, Entry);
+/// A pagination cursor (a tag and an index key), paired with the message at that position.
+type Row = (Bytes, Candidate);
 
-enum Entry {
-    /// A message of the queue, or `None` if it no longer exists.
-    Own(Option<Located>),
+enum Candidate {
+    Indexed(IndexRow),
     /// The sequence number of a message that is being retried, which may be in any state.
     Retry(u64),
-    /// An index row of a holding queue. Its message may be meant for other queues.
-    Held((RowKey, Value)),
 }
 
 /// A budget that limits the size of a result page and the work spent building it.
@@ -72,24 +69,22 @@ impl Machine {
             return Ok(Err(Refusal::BadCursor));
         }
         let limit = browse.limit.clamp(1, BROWSE_PAGE_MAX);
-        let mut sources = vec![queue];
-        if browse.state == MessageState::Scheduled {
-            sources.extend(self.state.queues.select(&self.state.upstream(queue.id).holding_queues()));
-        }
-        let batch = if browse.is_unfiltered() && sources.len() == 1 { limit } else { ROWS };
+        let contents = self.state.contents(queue.id);
+        let shows_every_row = browse.state != MessageState::Scheduled || contents.holding_queues().is_empty();
+        let batch = if browse.is_unfiltered() && shows_every_row { limit } else { ROWS };
         let mut page = Page { messages: Vec::new(), next: None };
         let mut spent = PageBudget::default();
         loop {
             // Read one extra row to find out whether more rows follow.
-            let mut rows = rows(store, queue, &sources, browse, &from, batch + 1)?;
+            let mut rows = rows(store, contents, browse, &from, batch + 1)?;
             let next = if rows.len() > batch { rows.pop().map(|(cursor, _)| cursor) } else { None };
-            for (cursor, entry) in rows {
+            for (cursor, candidate) in rows {
                 if page.messages.len() == limit || spent.is_exhausted() {
                     page.next = Some(cursor);
                     return Ok(Ok(page));
                 }
                 spent.examined += 1;
-                let view = self.matching_view(store, queue, browse, entry, &mut spent.bytes_read)?;
+                let view = self.matching_view(store, contents, browse, candidate, &mut spent.bytes_read)?;
                 spent.bytes += view.as_ref().map_or(0, |view| view.record.size());
                 page.messages.extend(view);
             }
@@ -106,29 +101,26 @@ impl Machine {
     fn matching_view(
         &self,
         store: &impl StoreRead,
-        queue: &Queue,
+        contents: Contents<'_>,
         browse: &Browse,
-        entry: Entry,
+        candidate: Candidate,
         bytes_read: &mut u64,
     ) -> StoreResult<Option<MessageView>> {
-        match entry {
-            Entry::Own(Some(found)) if matches_filter(store, queue, &browse.filter, &found, bytes_read)? => {
-                *bytes_read = bytes_read.saturating_add(found.ticket.read_bytes());
-                self.message_view(store, queue, found, browse.with_bodies)
-            }
-            Entry::Own(_) => Ok(None),
-            Entry::Retry(sequence) => {
+        let queue = contents.queue();
+        let entry = match candidate {
+            Candidate::Indexed(row) => contents.read(store, row, bytes_read)?,
+            Candidate::Retry(sequence) => {
                 let found = messages::locate(store, queue, sequence)?;
                 *bytes_read = bytes_read.saturating_add(found.as_ref().map_or(0, |it| it.ticket.read_bytes()));
-                let entry = Entry::Own(found.filter(|it| it.state == browse.state));
-                self.matching_view(store, queue, browse, entry, bytes_read)
+                found.filter(|it| it.state == browse.state).map(Entry::Own)
             }
-            Entry::Held(row) => match self.state.upstream(queue.id).at_row(store, row, bytes_read)? {
-                Some(held) if held.matches(queue, &browse.filter) => {
-                    self.held_view(store, queue, held, browse.with_bodies)
-                }
-                _ => Ok(None),
-            },
+        };
+        match entry {
+            Some(entry) if entry.matches(store, queue, &browse.filter, bytes_read)? => {
+                *bytes_read = bytes_read.saturating_add(entry.stored(queue.id).1.ticket.read_bytes());
+                self.entry_view(store, queue, entry, browse.with_bodies)
+            }
+            _ => Ok(None),
         }
     }
 }
@@ -152,47 +144,24 @@ impl PageBudget {
 /// Reads up to `limit` index entries for messages in the requested state, starting at the cursor `from`.
 fn rows(
     store: &impl StoreRead,
-    queue: &Queue,
-    sources: &[&Queue],
+    contents: Contents<'_>,
     browse: &Browse,
     from: &[u8],
     limit: usize,
 ) -> StoreResult<Vec<Row>> {
-    let cursor = |table: Table, row_key: &[u8]| Bytes::from([&[table as u8], row_key].concat());
-    let table = match browse.state {
-        MessageState::Scheduled | MessageState::Ready if browse.filter.retrying => {
-            let (table, from) = (Table::LastFailures, from.get(1..).unwrap_or_default());
-            let row = |(row_key, _): (RowKey, Value)| {
-                let (_, sequence) = key::parse_message(&row_key).ok_or_else(|| malformed(table, &row_key))?;
-                Ok((cursor(table, &row_key), Entry::Retry(sequence)))
-            };
-            return scan_index(store, queue, table, &browse.filter, from, limit)?.into_iter().map(row).collect();
-        }
-        MessageState::Scheduled => Table::Due,
-        MessageState::Ready => Table::Ready,
-        MessageState::Retained => Table::Retained,
-        MessageState::Failed => Table::Failed,
-        MessageState::Leased => {
-            let first = from.get(1..).and_then(key::parse_message).map_or(0, |(_, sequence)| sequence);
-            let row = |it| {
-                (cursor(Table::Leases, &key::message(queue.id, it)), Entry::Own(messages::locate_leased(queue, it)))
-            };
-            return Ok(queue.leases.sequences_from(first).take(limit).map(row).collect());
-        }
-    };
-    let mut rows = Vec::new();
-    let from = from.strip_prefix(&[table as u8]).unwrap_or_default();
-    let scanned = match sources {
-        [_] => scan_index(store, queue, table, &browse.filter, from, limit)?,
-        _ => scan_due(store, sources.iter().copied(), &browse.filter, from, limit)?,
-    };
-    for (row_key, value) in scanned {
-        let cursor = cursor(table, &held::with_queue(queue.id, &row_key));
-        let entry = match row_key.starts_with(&key::id(queue.id)) {
-            true => Entry::Own(messages::locate_by_index(store, queue, table, &row_key, value)?),
-            false => Entry::Held((row_key, value)),
+    let is_retrying = browse.filter.retrying && matches!(browse.state, MessageState::Scheduled | MessageState::Ready);
+    // The tag keeps a cursor from being used in another index.
+    let tag = if is_retrying { u8::MAX } else { browse.state as u8 };
+    let cursor = |row_key: &[u8]| Bytes::from([&[tag], row_key].concat());
+    let from = from.strip_prefix(&[tag]).unwrap_or_default();
+    if is_retrying {
+        let table = Table::LastFailures;
+        let row = |(row_key, _): (RowKey, Value)| {
+            let (_, sequence) = key::parse_message(&row_key).ok_or_else(|| malformed(table, &row_key))?;
+            Ok((cursor(&row_key), Candidate::Retry(sequence)))
         };
-        rows.push((cursor, entry));
+        return scan_index(store, contents.queue(), table, &browse.filter, from, limit)?.into_iter().map(row).collect();
     }
-    Ok(rows)
+    let rows = contents.scan(store, browse.state, &browse.filter, from, limit)?;
+    Ok(rows.into_iter().map(|row| (cursor(&row.key), Candidate::Indexed(row))).collect())
 }

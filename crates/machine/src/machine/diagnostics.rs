@@ -36,7 +36,7 @@ pub enum Problem {
     /// A queue holds dead letters or delayed messages that could not be routed. Contains their number.
     #[error(
         "retained messages: {0}; they match no queue, would form a cycle or too many copies, or target a queue \
-         that this queue's declarer may not write to; fix the route or the permission, or redrive or recall them \
+         that this queue's declarer may not write to; fix the route or the permission, or retry, move or recall them \
          with `--state retained`"
     )]
     Retained(u64),

@@ -1,61 +1,83 @@
-//! Dry runs of bulk mutations and redrives, which count the affected messages without changing them.
+//! Dry runs of bulk mutations and moves, which count the affected messages without changing them.
+
+use std::collections::BTreeMap;
 
 use super::core::Machine;
-use crate::command::{MutateMatching, Mutation, RedriveMatching};
+use crate::command::{MoveMatching, MutateMatching};
 use crate::limits::{MUTATE_STEP_MAX, QUERY_READ_BYTES_MAX};
+use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::state::versions::Arrival;
-use crate::state::{FilterScan, Phase, Plan, RecallPatterns, State};
+use crate::state::mutation_rules::Context;
+use crate::state::{FilterScan, Load, RecallPatterns, Visit};
 use crate::store::{StoreRead, StoreResult};
 
-impl Machine {
-    /// Counts the messages that one batch of a bulk mutation would affect at cluster time `now_ms`, without changing
-    /// them.
+/// The state that the batches of one dry run share. It has at most one entry for each queue.
+#[derive(Debug, Default)]
+pub struct DryRun {
+    /// By queue ID, the load that the earlier batches would have added.
+    reserved: BTreeMap<u64, Load>,
+}
+
+impl DryRun {
+    /// Counts the messages that one batch of a bulk mutation would affect at cluster time `now_ms`.
     ///
     /// The dry run examines no more messages than the real command, and returns the same kind of reply, including the
     /// cursor for the next batch. Messages published after the first batch are not counted.
-    pub fn count_matching(&self, store: &impl StoreRead, command: &MutateMatching, now_ms: u64) -> StoreResult<Reply> {
-        let scan = FilterScan::mutation(&self.state.queues, &self.state.meta, now_ms, command);
-        scan.map_or_else(|refusal| Ok(Reply::Refused(refusal)), |scan| count(store, &self.state, scan, now_ms))
+    pub fn count_mutation(
+        &mut self,
+        machine: &Machine,
+        store: &impl StoreRead,
+        command: &MutateMatching,
+        now_ms: u64,
+    ) -> StoreResult<Reply> {
+        let scan = FilterScan::mutation(&machine.state.queues, &machine.state.meta, now_ms, command);
+        self.count(machine, store, scan, now_ms)
     }
 
-    /// Counts the messages that one batch of a redrive would move. Does not check the limits of the target queues.
-    pub fn count_redrive(&self, store: &impl StoreRead, command: &RedriveMatching, now_ms: u64) -> StoreResult<Reply> {
-        let scan = FilterScan::redrive(&self.state.queues, &self.state.meta, now_ms, command);
-        scan.map_or_else(|refusal| Ok(Reply::Refused(refusal)), |scan| count(store, &self.state, scan, now_ms))
+    /// Like [`Self::count_mutation`], for a move.
+    pub fn count_move(
+        &mut self,
+        machine: &Machine,
+        store: &impl StoreRead,
+        command: &MoveMatching,
+        now_ms: u64,
+    ) -> StoreResult<Reply> {
+        let scan = FilterScan::moving(&machine.state.queues, &machine.state.meta, now_ms, command);
+        self.count(machine, store, scan, now_ms)
     }
-}
 
-fn count(store: &impl StoreRead, state: &State, mut scan: FilterScan<'_>, now_ms: u64) -> StoreResult<Reply> {
-    let mut patterns = RecallPatterns::default();
-    let (queues, upstream) = (&state.queues, state.upstream(scan.queue_id));
-    while let Some(page) = scan.next_page(store, upstream)? {
-        for row in page {
-            let found = match scan.phase() {
-                phase if phase.is_upstream() => scan.visit_held(store, upstream, now_ms, row)?.map(|held| held.found),
-                _ => scan.visit(store, queues, now_ms, row)?,
-            };
-            let destination = match (scan.plan, scan.phase()) {
-                (Plan::Redrive(to), _) => Some(to),
-                // A retry meets the same newer messages as a redrive to the message's own queue.
-                (Plan::Mutate(Mutation::Reschedule(_)), Phase::Failed) => Some(None),
-                _ => None,
-            };
-            let is_affected = match (found, destination) {
-                (Some(found), Some(to)) => match scan.redrive_target(store, queues, &found, to)? {
-                    Some((target, row)) => {
-                        let arrival = Arrival { queue: &queues[target], row: &row, version: row.version, now_ms };
-                        !scan.is_superseded(store, &mut patterns, &arrival)?
+    fn count(
+        &mut self,
+        machine: &Machine,
+        store: &impl StoreRead,
+        scan: Result<FilterScan<'_>, Refusal>,
+        now_ms: u64,
+    ) -> StoreResult<Reply> {
+        let mut scan = match scan {
+            Ok(scan) => scan.dry_run(),
+            Err(refusal) => return Ok(Reply::Refused(refusal)),
+        };
+        let contents = machine.state.contents(scan.request.queue_id);
+        let patterns = &mut RecallPatterns::default();
+        let bytes_read = &mut 0;
+        scan.begin(contents);
+        while let Some(page) = scan.next_page(store, contents)? {
+            for candidate in page {
+                let reserved = &self.reserved;
+                let mut context = Context { store, queues: contents.queues, patterns, now_ms, reserved, bytes_read };
+                match scan.visit(&mut context, contents, candidate)? {
+                    Visit::Passed => {}
+                    Visit::Refused(refusal) => return Ok(Reply::Refused(refusal)),
+                    Visit::Change(change) => {
+                        scan.count(change.outcome());
+                        change.reserve(&mut self.reserved);
                     }
-                    None => false,
-                },
-                (found, _) => found.is_some(),
-            };
-            scan.progress.mutated += u64::from(is_affected);
-            if scan.progress.examined >= MUTATE_STEP_MAX as u64 || scan.progress.bytes_read >= QUERY_READ_BYTES_MAX {
-                return Ok(scan.reply(true));
+                }
+                if scan.counts.examined >= MUTATE_STEP_MAX as u64 || *bytes_read >= QUERY_READ_BYTES_MAX {
+                    return Ok(scan.reply(contents, true));
+                }
             }
         }
+        Ok(scan.reply(contents, false))
     }
-    Ok(scan.reply(false))
 }

@@ -137,7 +137,7 @@ impl ErrorScan {
         let totals = &queue.totals;
         // A removal must not hide that another message has become ready.
         let ready = queue.counts().ready + totals.expired + totals.overflowed + totals.recalled;
-        Some([totals.delivered, totals.returned, totals.rejected, totals.redriven, queue.reschedules, ready])
+        Some([totals.delivered, totals.returned, totals.rejected, totals.moved, queue.reschedules, ready])
     }
 
     /// Returns the groups, largest first.

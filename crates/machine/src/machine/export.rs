@@ -11,7 +11,7 @@ use crate::command::{Filter, OnConflict};
 use crate::limits::{BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::record::{DedupeKind, GroupRecord};
 use crate::refusal::Refusal;
-use crate::state::{Located, Queue, exclusions, held, matches_filter, message_records, messages};
+use crate::state::{Located, Queue, held, message_records, messages};
 use crate::store::{ReadExt, RecordKey, StoreRead, StoreResult, Table, Value, key};
 
 /// The number of records to read at a time if they are keyed by due time, and therefore small.
@@ -32,8 +32,6 @@ pub struct Exported {
     pub blocks_group: bool,
     /// Whether a delayed exchange holds the message for the exported queue.
     pub is_held: bool,
-    /// Whether this message of a holding queue was withdrawn from some of its destinations.
-    pub is_partly_recalled: bool,
     /// A number that routing preserves, or 0 if the message was in the queue itself when the scan started.
     pub origin: u64,
 }
@@ -85,7 +83,7 @@ impl Machine {
         let Some(queue) = self.state.queues.find(queue) else {
             return Ok(Err(Refusal::QueueNotFound { queue: queue.to_owned() }));
         };
-        let (upstream, last) = (self.state.upstream(queue.id), self.state.meta.row().last_sequence);
+        let (upstream, last) = (self.state.contents(queue.id), self.state.meta.row().last_sequence);
         let start_of = |queue| RecordKey { queue, due_ms: 0, sequence: 0 };
         let mut cursor = match Cursor::decode(cursor) {
             Some(cursor) if cursor.queue_id == queue.id => cursor,
@@ -185,8 +183,6 @@ impl Scan<'_> {
             on_conflict: record.on_conflict_in(at.queue).filter(|_| awaits_routing),
             blocks_group: group.is_some_and(|group| group.current == at.sequence),
             is_held,
-            is_partly_recalled: awaits_routing
-                && !exclusions::read(store, &machine.state.meta, at.queue, at.sequence)?.is_empty(),
             origin: if is_held || at.sequence > self.cursor.started { origin } else { 0 },
             view,
         }))
@@ -199,14 +195,12 @@ impl Scan<'_> {
         found: Located,
     ) -> StoreResult<Option<MessageView>> {
         let (machine, queue, filter) = (self.machine, self.queue, self.filter);
-        if source != queue.id {
-            let held = machine.state.upstream(queue.id).route(store, source, found, &mut self.bytes_read)?;
-            let held = held.filter(|held| held.matches(queue, filter));
-            held.map_or(Ok(None), |held| machine.held_view(store, queue, held, true))
-        } else if matches_filter(store, queue, filter, &found, &mut self.bytes_read)? {
-            machine.message_view(store, queue, found, true)
-        } else {
-            Ok(None)
+        let contents = machine.state.contents(queue.id);
+        match contents.show(store, &machine.state.queues[source], found, &mut self.bytes_read)? {
+            Some(entry) if entry.matches(store, queue, filter, &mut self.bytes_read)? => {
+                machine.entry_view(store, queue, entry, true)
+            }
+            _ => Ok(None),
         }
     }
 }

@@ -58,7 +58,7 @@ impl Machine {
         let (schedules, is_complete) = schedules_reaching(&self.state, queue);
         let mut due = Vec::with_capacity(horizons_ms.len());
         let last_ms = now_ms.saturating_add(horizons_ms.iter().copied().max().unwrap_or(0));
-        let held = HeldCount::new(store, self.state.upstream(queue.id), 0..last_ms.saturating_add(1))?;
+        let held = HeldCount::new(store, self.state.contents(queue.id), 0..last_ms.saturating_add(1))?;
         for &horizon_ms in horizons_ms {
             let count = DueCount { horizon_ms, messages: 0, firings: 0, exact: true };
             let (messages, exact) = due_before(store, queue, count.until_ms(now_ms))?;

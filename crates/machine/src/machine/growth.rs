@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::core::Machine;
 use crate::apply::message::targets::Routes;
 use crate::apply::publish::route::Resolver;
-use crate::command::{Ack, ConflictAction, Due, HOLDING_QUEUE_SUFFIX, OnConflict, PublishMessage};
+use crate::command::{Ack, ConflictAction, Due, OnConflict, PublishMessage};
 use crate::limits::{CONFLICTS_MAX, COPIES_MAX, QUERY_READ_BYTES_MAX, ROUTING_COST_MAX};
-use crate::state::{Load, Located, Queue, RecallPatterns, State, id_index, message_records, messages};
+use crate::state::{Load, Located, Queue, RecallPatterns, State, held, id_index, message_records, messages};
 use crate::store::{StoreRead, StoreResult, key};
 
 /// The minimum charge for reading one message, in bytes. It bounds the number of lookups for small messages.
@@ -105,7 +105,7 @@ impl<'a> Estimator<'a> {
     /// Returns the number of messages that a copy becomes. Otherwise, one ack could pay for any number of copies by way
     /// of a delayed exchange.
     fn fan_out(&mut self, queue: &Queue, new: &PublishMessage) -> Option<u64> {
-        let Some(exchange) = queue.name.strip_suffix(HOLDING_QUEUE_SUFFIX) else { return Some(1) };
+        let Some(exchange) = held::exchange_of(queue) else { return Some(1) };
         let keys: Vec<&str> = std::iter::once(&new.routing_key).chain(new.stored_keys()).map(String::as_str).collect();
         let found =
             self.state.topology.route(exchange, &keys, (&new.content).into(), &mut self.routing_budget, |_| None);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::command::Filter;
 use crate::limits::{HELD_SCAN_MAX, HOLDING_QUEUES_MAX, QUERY_READ_BYTES_MAX};
-use crate::state::{Held, Queue, Queues, Upstream, due_before, scan_due};
+use crate::state::{Contents, Entry, Held, IndexRow, MessageState, Queue, Queues, due_before, scan_due};
 use crate::store::{StoreRead, StoreResult, key};
 
 /// The held messages of one queue in a range of due times. The earliest ones are routed one by one, and serve as a
@@ -26,38 +26,39 @@ pub(super) struct HeldCount {
 }
 
 impl HeldCount {
-    pub fn new(store: &impl StoreRead, upstream: Upstream<'_>, range_ms: Range<u64>) -> StoreResult<HeldCount> {
-        HeldCount::visiting(store, upstream, range_ms, |_| false, |_, _| Ok(()))
+    pub fn new(store: &impl StoreRead, contents: Contents<'_>, range_ms: Range<u64>) -> StoreResult<HeldCount> {
+        HeldCount::visiting(store, contents, range_ms, |_| false, |_, _| Ok(()))
     }
 
     /// Like [`Self::new`], but always samples the holding queues that pass `needs_sample`. Calls `visit` with each match
     /// and the number of bytes read so far.
     pub fn visiting(
         store: &impl StoreRead,
-        upstream: Upstream<'_>,
+        contents: Contents<'_>,
         range_ms: Range<u64>,
         needs_sample: impl Fn(&Queue) -> bool,
         mut visit: impl FnMut(Held, &mut u64) -> StoreResult<()>,
     ) -> StoreResult<HeldCount> {
-        let holdings = upstream.holding_queues();
+        let holdings = contents.holding_queues();
         let is_truncated = holdings.len() > HOLDING_QUEUES_MAX;
         let mut count = HeldCount { is_truncated, complete_before_ms: u64::MAX, ..HeldCount::default() };
         for id in holdings.into_iter().take(HOLDING_QUEUES_MAX) {
-            let is_whole = !needs_sample(&upstream.queues[id]) && upstream.takes_all(store, id)?;
+            let is_whole = !needs_sample(&contents.queues[id]) && contents.takes_all(id);
             if is_whole { &mut count.whole } else { &mut count.sampled }.push(id);
         }
         let filter = Filter { due_from_ms: range_ms.start, due_before_ms: range_ms.end, ..Filter::default() };
         let mut bytes_read = 0;
-        for row in scan_due(store, upstream.queues.select(&count.sampled), &filter, &[], HELD_SCAN_MAX + 1)? {
+        for row in scan_due(store, contents.queues.select(&count.sampled), &filter, &[], HELD_SCAN_MAX + 1)? {
             let due_ms = key::parse_position(&row.0).map_or(0, |position| position.due_at_ms);
             if count.examined.len() == HELD_SCAN_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
                 count.complete_before_ms = due_ms;
                 break;
             }
             count.examined.push(due_ms);
-            if let Some(held) = upstream.at_row(store, row, &mut bytes_read)? {
+            let row = IndexRow::new(contents.queue_id, MessageState::Scheduled, row)?;
+            if let Some(Entry::Held(held)) = contents.read(store, row, &mut bytes_read)? {
                 count.matched.push(due_ms);
-                visit(held, &mut bytes_read)?;
+                visit(*held, &mut bytes_read)?;
             }
         }
         Ok(count)

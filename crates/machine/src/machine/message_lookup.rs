@@ -6,10 +6,9 @@ use bytes::Bytes;
 
 use super::core::Machine;
 use crate::record::MessageRecord;
-use crate::state::held::IdPage;
 use crate::state::last_failures::{self, LastFailure};
-use crate::state::{Held, Located, MessageState, Queue, message_records, messages};
-use crate::store::{StoreRead, StoreResult};
+use crate::state::{Entry, IdPage, Located, MessageState, Queue, message_records, messages};
+use crate::store::{StoreRead, StoreResult, key};
 
 /// The size limit for a page of results, counting message bodies and headers. Many clients reject responses larger than
 /// 4 MiB.
@@ -54,12 +53,9 @@ impl Machine {
     /// Returns a message, including its body. Returns `None` if the message or the queue does not exist.
     pub fn message(&self, store: &impl StoreRead, queue: &str, sequence: u64) -> StoreResult<Option<MessageView>> {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
-        if let Some(found) = messages::locate(store, queue, sequence)? {
-            return self.message_view(store, queue, found, true);
-        }
-        let upstream = self.state.upstream(queue.id);
-        let held = upstream.find(store, &upstream.holding_queues(), sequence, &mut 0)?;
-        held.map_or(Ok(None), |held| self.held_view(store, queue, held, true))
+        let contents = self.state.contents(queue.id);
+        let entry = contents.get(store, &contents.holding_queues(), sequence, &mut 0)?;
+        entry.map_or(Ok(None), |entry| self.entry_view(store, queue, entry, true))
     }
 
     /// Returns the messages that have the given message ID, including their bodies, oldest first. Returns `None` if the
@@ -75,15 +71,17 @@ impl Machine {
         after: u64,
     ) -> StoreResult<Option<Found>> {
         let Ok(queue_id) = self.state.queues.resolve(queue) else { return Ok(None) };
-        let IdPage { sequences, mut held, has_more, .. } =
-            self.state.upstream(queue_id).find_by_id(store, message_id, after)?;
+        let contents = self.state.contents(queue_id);
+        let mut page = contents.with_id(store, message_id, after)?;
+        page.merge(contents.parked_with_id(store, MessageState::Failed, key::hash(message_id), after)?);
+        let IdPage { sequences, mut entries, has_more, .. } = page;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for sequence in sequences {
             if bytes > PAGE_BYTES_MAX {
                 return Ok(Some(Found { messages, has_more: true }));
             }
-            let view = match held.remove(&sequence) {
-                Some(held) => self.held_view(store, &self.state.queues[queue_id], held, true)?,
+            let view = match entries.remove(&sequence) {
+                Some(entry) => self.entry_view(store, contents.queue(), entry, true)?,
                 None => self.message(store, queue, sequence)?,
             };
             let Some(view) = view.filter(|view| view.record.content.message_id == message_id) else { continue };
@@ -93,14 +91,18 @@ impl Machine {
         Ok(Some(Found { messages, has_more }))
     }
 
-    /// Returns the view of a held message as the scheduled copy that `queue` will receive.
-    pub(super) fn held_view(
+    /// Returns the view of a message as `queue` shows it.
+    pub(super) fn entry_view(
         &self,
         store: &impl StoreRead,
         queue: &Queue,
-        held: Held,
+        entry: Entry,
         with_body: bool,
     ) -> StoreResult<Option<MessageView>> {
+        let held = match entry {
+            Entry::Own(found) => return self.message_view(store, queue, found, with_body),
+            Entry::Held(held) => held,
+        };
         let found = held.seen_from(queue);
         let priority = found.ticket.priority;
         let mut view = self.message_view(store, &self.state.queues[held.holding], found, with_body)?;
@@ -124,6 +126,7 @@ impl Machine {
         let Some(mut record) = record.map(Arc::unwrap_or_clone) else {
             return Ok(None);
         };
+        record.rank_offset = ticket.rank_offset;
         if !with_body {
             (record.content.body, record.shared_body) = (Bytes::new(), 0);
         }

@@ -23,7 +23,8 @@ use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
 use crate::command::Filter;
 use crate::record::PlaceRecord;
 use crate::refusal::Refusal;
-use crate::state::{Located, MessageState, Queue, exclusions, held, matches_filter, message_records, messages};
+use crate::reply::ScanStart;
+use crate::state::{Entry, Held, Located, MessageState, Queue, message_records, messages};
 use crate::store::{RecordKey, RowKey, StoreRead, StoreResult, Table, Value, decode, key};
 
 /// The length to which the bodies in search results are cut.
@@ -42,8 +43,8 @@ pub enum SearchPurpose {
     List(usize),
     /// Changes them. A match that the change moves to another queue is not found again.
     Mutate,
-    /// Like `Mutate`, but the change stores each held match in its destination.
-    Reschedule,
+    /// Like `Mutate`, but only failed jobs match.
+    Retry,
     /// Removes them. A match that moves to another queue before it is removed is found again.
     Remove,
 }
@@ -93,8 +94,8 @@ pub struct Search {
     /// All other conditions.
     filter: Filter,
     purpose: SearchPurpose,
-    /// The IDs of the queues whose messages can match, with their [`Queue::early_copies`] at the start.
-    scope: BTreeMap<u64, u64>,
+    /// The IDs of the queues whose messages can match.
+    scope: BTreeSet<u64>,
     spans_queues: bool,
     /// The highest queue ID at the start of this pass.
     last_queue: u64,
@@ -114,8 +115,8 @@ pub struct Search {
     skipped: u64,
     candidates: VecDeque<Candidate>,
     counted: Counted,
-    /// The number of held matches that the caller reschedules.
-    own_early_copies: u64,
+    /// The start of the bulk operation that the search completes, if any.
+    limit: Option<ScanStart>,
     catch_up_waits: u32,
     catch_up_passes: u32,
     is_done: bool,
@@ -142,19 +143,18 @@ impl Search {
             Some(name) => vec![queues.resolve(name)?],
             None => queues.names().values().copied().collect(),
         };
-        ids.retain(|id| allows(&queues[*id].name, may_match(&filter, &queues[*id])));
-        let scope: BTreeMap<u64, u64> = queues.select(&ids).map(|it| (it.id, it.early_copies)).collect();
+        ids.retain(|id| allows(&queues[*id].name, may_match(&filter, purpose, &queues[*id])));
+        let scope = BTreeSet::from_iter(ids.iter().copied());
         if ids.len() < queues.names().len() {
-            let upstream = ids.iter().flat_map(|id| machine.state.upstream(*id).all_holding_queues());
-            let others: BTreeSet<u64> = upstream.filter(|id| !scope.contains_key(id)).collect();
+            let upstream = ids.iter().flat_map(|id| machine.state.contents(*id).all_holding_queues());
+            let others: BTreeSet<u64> = upstream.filter(|id| !scope.contains(id)).collect();
             ids.extend(others);
         }
         let published = queues.select(&ids).map(|it| (it.id, it.totals.published)).collect();
-        ids.retain(|id| {
-            may_match(&filter, &queues[*id]) && (scope.contains_key(id) || queues[*id].counts().scheduled > 0)
+        ids.retain(|id| match scope.contains(id) {
+            true => may_match(&filter, purpose, &queues[*id]),
+            false => includes(&filter, MessageState::Scheduled) && may_match(&Filter::default(), purpose, &queues[*id]),
         });
-        // Holding queues come last, because rescheduling a held message stores it in its destination.
-        ids.sort_by_key(|id| !held::exchange_of(&queues[*id]).is_empty());
         let ranges_of = |&queue: &u64| {
             let by_due_time = RecordKey { queue, due_ms: 1, sequence: 0 }.encode();
             [sequence_range(queue, 0, last_sequence), key_range(&by_due_time, &key::id(queue + 1))]
@@ -182,7 +182,7 @@ impl Search {
             skipped: 0,
             candidates: VecDeque::new(),
             counted: Counted::default(),
-            own_early_copies: 0,
+            limit: None,
             catch_up_waits: 0,
             catch_up_passes: 0,
             is_done: false,
@@ -193,6 +193,12 @@ impl Search {
             examined: 0,
             total: queues.select(&ids).flat_map(by_state).map(|(_, count)| count).sum(),
         })
+    }
+
+    /// Ignores the messages that have arrived since the start of a bulk operation, so that the search finds those which
+    /// its scan has missed. Call this before the first step.
+    pub fn limit_to(&mut self, start: ScanStart) {
+        self.limit = Some(start);
     }
 
     /// Returns the number of queues whose messages can match.
@@ -300,7 +306,10 @@ impl Search {
     fn examine(&mut self, at: RecordKey, value: Value) -> StoreResult<()> {
         self.examined += 1;
         let record = message_records::decode_shared(value)?;
-        if self.content.matches_content(&record.content) && (!self.is_catching_up() || self.was_missed(at, &record)) {
+        if self.content.matches_content(&record.content)
+            && self.limit.is_none_or(|start| start.includes(at.sequence, &record))
+            && (!self.is_catching_up() || self.was_missed(at, &record))
+        {
             self.candidates.push_back(Candidate { at, version: record.version, parent: parent_of(&record) });
         }
         Ok(())
@@ -322,7 +331,7 @@ impl Search {
         Ok(matches)
     }
 
-    /// Returns a message if it matches. For a held message, returns the matching copies that its queues will receive.
+    /// Returns a message once for each queue in which it matches.
     fn matching_copies(
         &mut self,
         machine: &Machine,
@@ -331,42 +340,59 @@ impl Search {
         found: Located,
         bytes_read: &mut u64,
     ) -> StoreResult<Vec<SearchMatch>> {
-        let queue = &machine.state.queues[candidate.at.queue];
-        let (sequence, state, bytes) = (found.position.sequence, found.state, found.ticket.size());
-        let found_in = |queue: &Queue, view| SearchMatch { queue: queue.name.clone(), sequence, state, bytes, view };
-        let (mut copies, is_in_scope) = (Vec::new(), self.scope.contains_key(&queue.id));
-        if !includes(&self.filter, state) {
-            return Ok(copies);
-        }
-        let is_only_copy = candidate.version == 0
-            && (!found.ticket.routes_due
-                || exclusions::read(store, &machine.state.meta, queue.id, sequence)?.is_empty());
+        let source = &machine.state.queues[candidate.at.queue];
+        let sequence = found.position.sequence;
+        let bytes = found.ticket.size();
         let version = if candidate.version == 0 { sequence } else { candidate.version };
-        let mark = |copy: Mark| if is_only_copy { Mark::All } else { copy };
-        if found.ticket.routes_due
-            && state == MessageState::Scheduled
-            && let Some((held, targets)) =
-                machine.state.upstream(queue.id).targets(store, queue.id, found.clone(), bytes_read)?
-            && !targets.is_empty()
-            && (!is_in_scope || targets.iter().all(|id| *id != queue.id && self.scope.contains_key(id)))
-        {
-            for target in targets.into_iter().filter_map(|id| machine.state.queues.live(id)) {
-                if self.scope.contains_key(&target.id) && held.matches(target, &self.filter) {
-                    self.counted.insert(version, mark(Mark::Routed { queue: target.id, parent: candidate.parent }));
-                    if !is_only_copy {
-                        // A mutation stores the copy under the held message's sequence number.
-                        self.counted.insert(version, Mark::Stored { queue: target.id, sequence });
-                    }
-                    self.own_early_copies += u64::from(self.purpose == SearchPurpose::Reschedule);
-                    copies
-                        .push(found_in(target, self.preview(|| machine.held_view(store, target, held.clone(), true))?));
-                }
+        let mut copies = Vec::new();
+        for (queue, entry) in self.shown_in(machine, store, source, found, bytes_read)? {
+            let state = entry.state();
+            if !includes(&self.filter, state) || !entry.matches(store, queue, &self.filter, bytes_read)? {
+                continue;
             }
-        } else if is_in_scope && matches_filter(store, queue, &self.filter, &found, bytes_read)? {
-            self.counted.insert(version, mark(Mark::Stored { queue: queue.id, sequence }));
-            copies.push(found_in(queue, self.preview(|| machine.message_view(store, queue, found, true))?));
+            let mark = match entry {
+                _ if candidate.version == 0 => Mark::All,
+                Entry::Own(_) => Mark::Stored { queue: queue.id, sequence },
+                Entry::Held(_) => Mark::Routed { queue: queue.id, parent: candidate.parent },
+            };
+            self.counted.insert(version, mark);
+            let view = self.preview(|| machine.entry_view(store, queue, entry, true))?;
+            copies.push(SearchMatch { queue: queue.name.clone(), sequence, state, bytes, view });
         }
         Ok(copies)
+    }
+
+    /// Returns the searched queues in which a message of `source` is counted.
+    ///
+    /// A held message is listed in its destinations if all of them are searched. It is changed in its holding queue
+    /// wherever possible, because that affects all destinations.
+    fn shown_in<'a>(
+        &self,
+        machine: &'a Machine,
+        store: &impl StoreRead,
+        source: &'a Queue,
+        found: Located,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Vec<(&'a Queue, Entry)>> {
+        let is_in_scope = self.scope.contains(&source.id);
+        if self.purpose == SearchPurpose::Retry {
+            // The job may have been retried by the operation that this search completes.
+            let has_failed_again = |start: ScanStart| found.state.is_parked() && found.position.due_at_ms > start.at_ms;
+            let matches = is_in_scope && found.can_retry() && !self.limit.is_some_and(has_failed_again);
+            return Ok(Vec::from_iter(matches.then_some((source, Entry::Own(found)))));
+        }
+        let lists_destinations =
+            matches!(self.purpose, SearchPurpose::List(_)) && found.state == MessageState::Scheduled;
+        if (lists_destinations || !is_in_scope)
+            && let Some(held) = Held::read(store, &machine.state.topology, source, &found, bytes_read)?
+        {
+            let searched = held.destinations.iter().filter(|id| **id != source.id && self.scope.contains(id));
+            let queues: Vec<&Queue> = searched.filter_map(|id| machine.state.queues.live(*id)).collect();
+            if !is_in_scope || !queues.is_empty() && queues.len() == held.destinations.len() {
+                return Ok(queues.into_iter().map(|queue| (queue, Entry::Held(Box::new(held.clone())))).collect());
+            }
+        }
+        Ok(Vec::from_iter(is_in_scope.then_some((source, Entry::Own(found)))))
     }
 
     /// Reads and shortens a message, unless enough have been listed.
@@ -406,9 +432,10 @@ fn by_state(queue: &Queue) -> [(MessageState, u64); 5] {
     ]
 }
 
-/// Returns whether a queue holds any message in the filter's states.
-fn may_match(filter: &Filter, queue: &Queue) -> bool {
-    by_state(queue).into_iter().any(|(state, count)| count > 0 && includes(filter, state))
+/// Returns whether a queue holds any message in the filter's states that serves the purpose.
+fn may_match(filter: &Filter, purpose: SearchPurpose, queue: &Queue) -> bool {
+    (purpose != SearchPurpose::Retry || queue.has_failed_jobs())
+        && by_state(queue).into_iter().any(|(state, count)| count > 0 && includes(filter, state))
 }
 
 fn includes(filter: &Filter, state: MessageState) -> bool {

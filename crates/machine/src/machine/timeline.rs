@@ -161,7 +161,7 @@ impl TimelineScan {
     /// Adds what delayed exchanges hold for the only selected queue.
     fn add_held(&mut self, machine: &Machine, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
         let (queues, range_ms) = (&machine.state.queues, self.periods.range_ms());
-        let held = HeldCount::new(store, machine.state.upstream(queue.id), range_ms.clone())?;
+        let held = HeldCount::new(store, machine.state.contents(queue.id), range_ms.clone())?;
         (self.timeline.messages_estimated, self.timeline.truncated) = (!held.covers(range_ms.end), held.is_truncated);
         let mut reads = PeriodCounts::new(&self.periods);
         held.whole.iter().for_each(|id| self.reads.push(&queues[*id], &self.periods));

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::core::Machine;
 use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition};
-use crate::record::{AppliedPolicies, Counts, FiringRecord, Totals};
-use crate::state::{Clock, Exchange, HOLDING_QUEUE_MARKER, Queue, Schedule, State};
+use crate::record::{AppliedPolicies, Counts, FiringRecord, QueueKind, Totals};
+use crate::state::{Clock, Exchange, Queue, Schedule, State};
 use crate::store::{Store, StoreRead, StoreResult};
 
 /// A read-only view of a queue.
@@ -51,15 +51,10 @@ pub struct QueueView {
     pub owner: String,
     /// Protocol-specific declaration arguments. See [`crate::DeclareQueue::declared_with`].
     pub declared_with: String,
+    /// The queue's purpose.
+    pub kind: QueueKind,
     /// The connection state of the queue's exclusive owner, if it has one. See [`crate::Attach::exclusive_owner`].
     pub exclusive_owner: Option<ExclusiveOwner>,
-}
-
-impl QueueView {
-    /// Returns whether this is the queue that holds an exchange's delayed messages.
-    pub fn is_holding_queue(&self) -> bool {
-        self.declared_with == HOLDING_QUEUE_MARKER
-    }
 }
 
 /// The connection state of a queue's exclusive owner.
@@ -250,6 +245,7 @@ impl Machine {
             created_at_ms: queue.created_at_ms,
             owner: queue.owner.name().to_owned(),
             declared_with: queue.declared_with.clone(),
+            kind: queue.kind(),
             exclusive_owner: exclusive_owner.map(|exclusive_owner| {
                 if exclusive_owner.is_attached() { ExclusiveOwner::Attached } else { ExclusiveOwner::Detached }
             }),

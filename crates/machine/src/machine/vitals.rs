@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::core::Machine;
 use super::views::ids_by_prefix;
 use crate::command::{Filter, RateLimit};
-use crate::record::{Counts, GroupRecord, MessageRecord, Ticket, Totals};
-use crate::state::{HOLDING_QUEUE_MARKER, Queue, Suspects, message_records, scan_due};
+use crate::record::{Counts, GroupRecord, MessageRecord, QueueKind, Ticket, Totals};
+use crate::state::{Queue, Suspects, message_records, scan_due};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, key};
 
 /// The time after which a ready message is late.
@@ -231,7 +231,7 @@ impl<S: StoreRead> Probe<'_, S> {
 
     /// Returns the due time of the oldest message that a delayed exchange holds back for lack of disk space.
     fn unrouted_since_ms(&mut self, queue: &Queue) -> StoreResult<Option<u64>> {
-        if !self.machine.is_routing_paused() || queue.declared_with != HOLDING_QUEUE_MARKER {
+        if !self.machine.is_routing_paused() || queue.kind() != QueueKind::Holding {
             return Ok(None);
         }
         self.reads += 1;

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-/// The message from which another one was dead-lettered or redriven.
+/// The message from which another one was dead-lettered or moved.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MovedFrom {
     /// The ID of its queue.
@@ -14,9 +14,15 @@ pub struct MovedFrom {
     /// The number of failed attempts in that queue and all earlier ones.
     #[prost(uint32, tag = "3")]
     pub attempts: u32,
-    /// Whether the message has only expired from delay queues since it was published or redriven.
+    /// Whether the message has only expired from delay queues since it was published or moved.
     #[prost(bool, tag = "4")]
     pub was_only_delayed: bool,
+    /// The TTL that its publisher had requested, or 0 for none.
+    #[prost(uint64, tag = "5")]
+    pub ttl_ms: u64,
+    /// The expiry time that its publisher had requested, or 0 for none.
+    #[prost(uint64, tag = "6")]
+    pub expires_at_ms: u64,
 }
 
 /// A row of [`crate::Table::LastFailures`].

@@ -127,7 +127,7 @@ pub enum HistoryEventKind {
     /// The message was removed from a full queue.
     Evicted = 15,
     /// The message was moved to another queue by a redrive.
-    Redriven = 16,
+    Moved = 16,
     /// The message became due in a delayed exchange and was routed.
     Routed = 17,
     /// The message became due in a delayed exchange and matched no queue.

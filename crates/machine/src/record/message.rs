@@ -82,7 +82,7 @@ pub struct MessageRecord {
     /// another queue.
     #[prost(uint64, tag = "28")]
     pub version: u64,
-    /// The ID of the only queue in which `conflict_action` applies, or 0 until the message is dead-lettered or redriven.
+    /// The ID of the only queue in which `conflict_action` applies, or 0 until the message is dead-lettered or moved.
     #[prost(uint64, tag = "29")]
     pub conflict_queue: u64,
     /// The [recall pattern](crate::PublishMessage::recall_pattern) that the publisher had when it published the message.
@@ -93,13 +93,13 @@ pub struct MessageRecord {
     #[prost(uint64, tag = "31")]
     pub rank_offset: u64,
     /// Whether the message has an ID and may yet arrive in a queue that has finished a newer version: it is held by a
-    /// delayed exchange, or has been dead-lettered or redriven.
+    /// delayed exchange, or has been dead-lettered or moved.
     #[prost(bool, tag = "32")]
     pub is_tracked: bool,
     /// The TTL that the publisher requested, or 0 for none. A dead letter has none.
     #[prost(uint64, tag = "33")]
     pub published_ttl_ms: u64,
-    /// The message from which this one was dead-lettered or redriven.
+    /// The message from which this one was dead-lettered or moved.
     #[prost(message, optional, boxed, tag = "34")]
     pub moved_from: Option<Box<MovedFrom>>,
     /// The user who published the message, if it has a conflict action. The history of the messages that it displaces
@@ -141,10 +141,10 @@ pub struct Death {
     /// The name of the worker that reported the failure. May be empty.
     #[prost(string, tag = "14")]
     pub worker: String,
-    /// Whether the message was redriven after this dead-letter event, but before any later one. A redrive resets
+    /// Whether the message was retried or moved after this dead-letter event, but before any later one. That resets
     /// dead-letter cycle detection.
     #[prost(bool, tag = "11")]
-    pub redriven: bool,
+    pub moved: bool,
     /// Whether an AMQP message reached the queue with additional routing keys.
     #[prost(bool, tag = "12")]
     pub had_additional_keys: bool,
@@ -215,16 +215,19 @@ pub(crate) struct Ticket {
     /// Whether the message has a [TTL of 0](crate::PublishMessage::zero_ttl).
     #[prost(bool, tag = "26")]
     pub zero_ttl: bool,
-    /// See [`MessageRecord::rank_offset`].
+    /// See [`MessageRecord::rank_offset`]. A bulk reschedule can change it.
     #[prost(uint64, tag = "29")]
     pub rank_offset: u64,
     /// The time of the first publish that has changed the due time since the last delivery, or 0 if there is none.
     #[prost(uint64, tag = "30")]
     pub debounced_since_ms: u64,
-    /// Whether the message has an ID and left its delayed exchange ahead of time. Its conflicts are resolved when it is
-    /// due, as if it had stayed there.
-    #[prost(bool, tag = "32")]
-    pub is_early_copy: bool,
+    /// Whether a handler received the job before its current series of attempts: in another queue, before a retry, or
+    /// as a message that this one replaced.
+    #[prost(bool, tag = "34")]
+    pub received_earlier: bool,
+    /// See [`MessageRecord::is_dead_letter_in`].
+    #[prost(bool, tag = "35")]
+    pub is_dead_letter: bool,
     /// See [`MessageRecord::is_tracked`].
     #[prost(bool, tag = "31")]
     pub is_tracked: bool,
@@ -256,7 +259,8 @@ impl Ticket {
 
     /// Returns the ticket of a message that starts again with its first attempt.
     pub fn with_all_attempts(self) -> Ticket {
-        Ticket { delivery_count: 0, requeued: 0, alone: false, debounced_since_ms: 0, ..self }
+        let received_earlier = self.was_received();
+        Ticket { delivery_count: 0, requeued: 0, alone: false, debounced_since_ms: 0, received_earlier, ..self }
     }
 
     /// Returns whether a message that is due at `due_ms` may be unable to start then, because of its group or expiry.
@@ -268,6 +272,11 @@ impl Ticket {
     /// Returns whether the message has been leased before.
     pub fn was_delivered(&self) -> bool {
         self.delivery_count > 0 || self.requeued > 0
+    }
+
+    /// Returns whether any handler may ever have received the job.
+    pub fn was_received(&self) -> bool {
+        self.was_delivered() || self.received_earlier || self.lease_lost
     }
 
     /// Returns whether the message has expired at `now_ms`.
@@ -328,6 +337,8 @@ pub(crate) enum EndingKind {
     Revoked = 4,
     Replaced = 5,
     Routed = 6,
+    /// The message was recalled while it waited for another attempt.
+    RetryCancelled = 7,
 }
 
 /// A record of why a message was removed from its queue.
@@ -366,6 +377,9 @@ pub(crate) struct PlaceRecord {
     pub key_due_ms: u64,
     #[prost(uint32, tag = "4")]
     pub priority: u32,
+    /// See [`Ticket::rank_offset`].
+    #[prost(uint64, tag = "5")]
+    pub rank_offset: u64,
 }
 
 /// The value stored for an expiry timer in [`crate::Table::Timers`]. It holds the message's summary and queue position.
@@ -450,16 +464,9 @@ pub(crate) struct VersionsRecord {
     /// For each queue ID, the version below which a message must not arrive there.
     #[prost(btree_map = "uint64, uint64", tag = "2")]
     pub finished: BTreeMap<u64, u64>,
-    /// For each queue ID in `finished`, the user who published that version or recalled the ID, if known.
+    /// For each queue ID in `finished`, the user who published that version, if known.
     #[prost(btree_map = "uint64, string", tag = "3")]
     pub users: BTreeMap<u64, String>,
-}
-
-/// A row of [`crate::Table::Exclusions`].
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct ExclusionsRecord {
-    #[prost(uint64, repeated, tag = "1")]
-    pub queues: Vec<u64>,
 }
 
 /// A message body that is shared by several queues, stored in [`crate::Table::Bodies`].
@@ -510,16 +517,27 @@ impl MessageRecord {
         self.moved_from.as_ref().map_or(0, |from| from.attempts)
     }
 
-    /// Records the queue and sequence number that a dead-lettered or redriven message leaves.
+    /// Records the queue and sequence number that a dead-lettered or moved message leaves.
     pub(crate) fn leave(&mut self, queue: u64, sequence: u64, ticket: &Ticket, was_only_delayed: bool) {
         let attempts = self.earlier_attempts().saturating_add(ticket.delivery_count);
-        self.moved_from = Some(Box::new(MovedFrom { queue, sequence, attempts, was_only_delayed }));
+        let ttl_ms = if ticket.zero_ttl { 0 } else { self.published_ttl_ms };
+        let expires_at_ms = self.published_expiry_ms;
+        let from = MovedFrom { queue, sequence, attempts, was_only_delayed, ttl_ms, expires_at_ms };
+        self.moved_from = Some(Box::new(from));
     }
 
-    /// Returns whether the message is a dead letter in `queue`, which holds it. It is work instead if it was redriven,
+    /// Gives a dead letter the TTL and expiry time back that it had when it failed.
+    pub(crate) fn restore_deadline(&mut self) {
+        if let Some(from) = &self.moved_from {
+            self.published_ttl_ms = from.ttl_ms;
+            self.published_expiry_ms = from.expires_at_ms;
+        }
+    }
+
+    /// Returns whether the message is a dead letter in `queue`, which holds it. It is work instead if it was moved,
     /// has only passed through delay queues, or has come back for a retry.
     pub(crate) fn is_dead_letter_in(&self, queue: &str) -> bool {
-        let mut recent = self.deaths.iter().take_while(|death| !death.redriven);
+        let mut recent = self.deaths.iter().take_while(|death| !death.moved);
         let Some(latest) = recent.next() else { return false };
         let has_returned = latest.queue == queue
             || latest.reason() == DeathReason::Expired && recent.any(|death| death.queue == queue);

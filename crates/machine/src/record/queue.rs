@@ -11,7 +11,7 @@ use super::policy::{AppliedPolicies, PolicyCursor};
 use super::push::PushRecord;
 use super::time::TimeRecord;
 use super::token_bucket::TokenBucket;
-use crate::command::{COMMAND_FORMAT, QueueSettings, QueueType, StorageLimits};
+use crate::command::{COMMAND_FORMAT, FailedSettings, QueueSettings, QueueType, StorageLimits};
 
 /// Namespace-wide metadata, stored as the only row of [`crate::Table::Meta`].
 #[derive(Clone, PartialEq, Message)]
@@ -88,9 +88,6 @@ pub(crate) struct MetaRecord {
     /// The number of rows in [`crate::Table::Versions`].
     #[prost(uint64, tag = "42")]
     pub tracked_ids: u64,
-    /// The number of rows in [`crate::Table::Exclusions`].
-    #[prost(uint64, tag = "43")]
-    pub exclusions: u64,
     /// The number of entries in all pages of [`crate::Table::Garbage`].
     #[prost(uint64, tag = "44")]
     pub garbage: u64,
@@ -264,6 +261,24 @@ pub(crate) struct QueueRecord {
     /// The credentials for pushing. They are set exactly if `settings.push` is.
     #[prost(message, optional, boxed, tag = "66")]
     pub push: Option<Box<PushRecord>>,
+    #[prost(enumeration = "QueueKind", tag = "67")]
+    pub kind: i32,
+    /// The number of times that a stored message was given a new due time.
+    #[prost(uint64, tag = "68")]
+    pub reschedules: u64,
+    /// The number of messages, in any state, that are dead letters of other queues.
+    #[prost(uint64, tag = "69")]
+    pub dead_letters: u64,
+}
+
+/// The purpose of a queue, which never changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum QueueKind {
+    /// A queue that a client has declared.
+    Ordinary = 0,
+    /// The queue in which a delayed exchange holds messages until they are due.
+    Holding = 1,
 }
 
 /// The extent of a queue's scheduled messages in [`crate::Table::Due`] and [`crate::Table::Overdue`].
@@ -299,6 +314,13 @@ pub(crate) struct FailedRecord {
     /// The deadline of the retention timer on the monotonic clock, or 0 if it is not set.
     #[prost(uint64, tag = "5")]
     pub timer_ms: u64,
+    /// The limits that applied before the settings last changed. They take the place of lower defaults for the
+    /// messages that failed until `changed_at_ms`.
+    #[prost(message, optional, tag = "6")]
+    pub former_limits: Option<FailedSettings>,
+    /// The time of that change, on the monotonic clock.
+    #[prost(uint64, tag = "7")]
+    pub changed_at_ms: u64,
 }
 
 /// The state of what holds back a queue's deliveries.
@@ -416,9 +438,9 @@ pub struct Totals {
     /// `returned`.
     #[prost(uint64, tag = "21")]
     pub requeued: u64,
-    /// Messages that were redriven to other queues.
+    /// Messages that were moved to other queues, including dead letters that were retried.
     #[prost(uint64, tag = "22")]
-    pub redriven: u64,
+    pub moved: u64,
     /// The number of delayed messages that were routed to at least one queue when they became due. Applies only to the
     /// queue that holds an exchange's delayed messages.
     #[prost(uint64, tag = "23")]

@@ -145,6 +145,19 @@ pub(crate) struct MutatedRecord {
     pub messages: Vec<MutatedMessageRecord>,
     #[prost(bool, tag = "2")]
     pub has_more: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub held: Vec<HeldMessages>,
+}
+
+/// The messages with the outcome [`MutationOutcome::Held`] that are in one holding queue.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HeldMessages {
+    /// The name of the holding queue.
+    #[prost(string, tag = "1")]
+    pub holding_queue: String,
+    /// The messages' sequence numbers.
+    #[prost(uint64, repeated, tag = "2")]
+    pub sequences: Vec<u64>,
 }
 
 /// The stored outcome of recalling, rescheduling or expiring one message.
@@ -241,9 +254,10 @@ pub(crate) enum RefusalKind {
     TooMuchCopying = 8,
     ExchangeIsInternal = 9,
     RecallDenied = 10,
-    TooMuchHeld = 11,
+    HandlesTooLarge = 11,
     TooManyHeldWithId = 12,
     NoRoomToRetry = 13,
+    InDelayQueue = 14,
 }
 
 /// A row of [`crate::Table::Dedupe`].
@@ -272,7 +286,7 @@ pub(crate) struct ForgetRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum MutationOutcome {
-    /// The message was recalled, rescheduled or expired as requested.
+    /// The message was changed as requested. After a recall, no handler has ever received the job.
     Done = 0,
     /// The message is leased to a consumer and was not changed.
     Leased = 1,
@@ -296,4 +310,10 @@ pub enum MutationOutcome {
     Replaced = 9,
     /// The message has left its delayed exchange. Its copies can be found by message ID in their queues.
     Routed = 10,
+    /// The message was recalled, now or earlier, while it waited for another attempt.
+    RetryCancelled = 11,
+    /// The job has failed. A recall has removed it, and any other mutation has left it unchanged.
+    Failed = 12,
+    /// A delayed exchange holds the message, which was not changed.
+    Held = 13,
 }

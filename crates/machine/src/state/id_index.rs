@@ -55,14 +55,10 @@ impl IdIndex {
         }
     }
 
-    /// Updates the index for a message that enters or leaves the retained or failed state. Such messages are indexed
-    /// under the inverted hash, so that no number of them can hide the other messages with their ID.
-    pub fn set_parked(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64, is_parked: bool) {
-        if hash != 0 {
-            let old = if is_parked { hash } else { !hash };
-            self.remove(store, queue_id, old, sequence);
-            self.insert(store, queue_id, !old, sequence, Bytes::new());
-        }
+    /// Updates the index for a message that enters or leaves the retained or failed state.
+    pub fn reindex(&mut self, store: &mut impl Store, queue_id: u64, sequence: u64, old_hash: u64, new_hash: u64) {
+        self.remove(store, queue_id, old_hash, sequence);
+        self.insert(store, queue_id, new_hash, sequence, Bytes::new());
     }
 
     /// Returns the sequence numbers and rows of the oldest [`CONFLICTS_MAX`] messages with a hash, except parked ones.
@@ -85,6 +81,17 @@ impl IdIndex {
             }
         }
     }
+}
+
+/// Returns the hash under which failed messages are indexed, so that no number of them can hide the other messages with
+/// their ID.
+pub fn failed_hash(hash: u64) -> u64 {
+    if hash == 0 { 0 } else { !hash }
+}
+
+/// Like [`failed_hash`], for retained messages.
+pub fn retained_hash(hash: u64) -> u64 {
+    if hash == 0 { 0 } else { !hash ^ 1 }
 }
 
 /// Returns up to `limit` sequence numbers greater than `after` that are indexed under `hash`, in ascending order.

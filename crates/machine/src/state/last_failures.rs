@@ -51,7 +51,7 @@ pub fn erase(store: &mut impl Store, queue: u64, sequence: u64) -> StoreResult<(
     store.delete_if_present(Table::LastFailures, &key::message(queue, sequence)).map(drop)
 }
 
-/// Returns the last failure of a message, or `None` if it has had none since it was published or redriven.
+/// Returns the last failure of a message, or `None` if it has had none since it was published or moved.
 pub fn read(
     store: &impl StoreRead,
     queue: &Queue,
@@ -75,7 +75,7 @@ pub fn read(
         return Ok(Some(failure(&queue.name, Some(row.reason()), summary)));
     }
     // Neither expiring in a dead-letter queue nor being fetched and returned there explains why a message failed.
-    let mut deaths = message.deaths.iter().take_while(|death| !death.redriven);
+    let mut deaths = message.deaths.iter().take_while(|death| !death.moved);
     let verdict = deaths.clone().find(|death| death.reason().is_verdict());
     let row_key = key::message(queue.id, position.sequence);
     let retry: Option<LastFailureRecord> =

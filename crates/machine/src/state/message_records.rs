@@ -40,6 +40,7 @@ pub fn insert(store: &mut impl Store, queue: u64, sequence: u64, ticket: &Ticket
             expires_at_ms: None,
             key_due_ms: ticket.key_due_ms,
             priority: ticket.priority,
+            rank_offset: ticket.rank_offset,
         };
         store.put(Table::Places, &key::message(queue, sequence), place);
     }
@@ -124,8 +125,14 @@ pub fn relocate(store: &mut impl Store, queue: u64, position: Position, ticket: 
         store.delete(Table::Places, &place_key);
     }
     ticket.moved = true;
-    let Ticket { expires_at_ms, key_due_ms, priority, .. } = *ticket;
-    let place = PlaceRecord { due_at_ms: position.due_at_ms, expires_at_ms: Some(expires_at_ms), key_due_ms, priority };
+    let Ticket { expires_at_ms, key_due_ms, priority, rank_offset, .. } = *ticket;
+    let place = PlaceRecord {
+        due_at_ms: position.due_at_ms,
+        expires_at_ms: Some(expires_at_ms),
+        key_due_ms,
+        priority,
+        rank_offset,
+    };
     store.put(Table::Places, &place_key, place);
 }
 

@@ -1,8 +1,7 @@
 //! Finds the current state and position of stored messages.
 
+use super::message_records;
 use super::queue::Queue;
-use super::{id_index, message_records};
-use crate::limits::MUTATE_HANDLES_MAX;
 use crate::record::{DeathRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, Value, decode, key, malformed};
 
@@ -36,17 +35,11 @@ pub(crate) struct Located {
     pub ticket: Ticket,
 }
 
-/// Looks up messages by the hash of their message ID. Returns one page of sequence numbers greater than `after`, and a
-/// flag that indicates whether there are more pages. Hash collisions can cause false matches.
-pub fn find_by_id(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64) -> StoreResult<(Vec<u64>, bool)> {
-    let mut sequences = id_index::scan(store, queue, hash, after, MUTATE_HANDLES_MAX + 1)?;
-    if queue.counts().retained > 0 || queue.counts().failed > 0 {
-        sequences.extend(id_index::scan(store, queue, !hash, after, MUTATE_HANDLES_MAX + 1)?);
-        sequences.sort_unstable();
+impl Located {
+    /// Returns whether a retry applies to the message.
+    pub fn can_retry(&self) -> bool {
+        self.state.is_parked() || self.ticket.is_dead_letter
     }
-    let has_more = sequences.len() > MUTATE_HANDLES_MAX;
-    sequences.truncate(MUTATE_HANDLES_MAX);
-    Ok((sequences, has_more))
 }
 
 /// Locates a leased message. Returns `None` if the message is not leased.
@@ -81,16 +74,18 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
     if let Some(leased) = locate_leased(queue, sequence) {
         return Ok(Some(leased));
     }
-    let place = message_records::place(store, queue.id, sequence)?;
-    // Most delayed messages have a place, and are found without reading their record.
-    if let Some(PlaceRecord { due_at_ms, priority, .. }) = place
-        && let Some(found) = locate_at(store, queue, priority, Position { due_at_ms, sequence }, 0)?
-    {
-        return Ok(Some(found));
-    }
-    let Some(message) = message_records::read_at(store, queue.id, sequence, place)? else { return Ok(None) };
-    let position = Position { due_at_ms: message.current_times(place).0, sequence };
-    match locate_at(store, queue, message.priority, position, message.rank_offset)? {
+    let found = match message_records::place(store, queue.id, sequence)? {
+        // Most delayed messages have a place, and are found without reading their record.
+        Some(PlaceRecord { due_at_ms, priority, rank_offset, .. }) => {
+            locate_at(store, queue, priority, Position { due_at_ms, sequence }, rank_offset)?
+        }
+        None => {
+            let Some(message) = message_records::read_at(store, queue.id, sequence, None)? else { return Ok(None) };
+            let position = Position { due_at_ms: message.due_at_ms, sequence };
+            locate_at(store, queue, message.priority, position, message.rank_offset)?
+        }
+    };
+    match found {
         None => locate_parked(store, queue, sequence),
         found => Ok(found),
     }
@@ -103,13 +98,15 @@ pub fn locate_unleased(
     sequence: u64,
     message: &MessageRecord,
 ) -> StoreResult<Option<Located>> {
-    let at =
-        |due_at_ms| locate_at(store, queue, message.priority, Position { due_at_ms, sequence }, message.rank_offset);
+    let at = |due_at_ms, rank_offset| {
+        locate_at(store, queue, message.priority, Position { due_at_ms, sequence }, rank_offset)
+    };
     // Most messages still have their original due time, which saves the lookup in `Places`.
-    if let Some(found) = at(message.due_at_ms)? {
+    if let Some(found) = at(message.due_at_ms, message.rank_offset)? {
         return Ok(Some(found));
     }
-    match message_records::place(store, queue.id, sequence)?.map_or(Ok(None), |place| at(place.due_at_ms))? {
+    let place = message_records::place(store, queue.id, sequence)?;
+    match place.map_or(Ok(None), |place| at(place.due_at_ms, place.rank_offset))? {
         None => locate_parked(store, queue, sequence),
         found => Ok(found),
     }
@@ -132,7 +129,7 @@ fn locate_at(
     Ok(found.filter(|it| it.1.rank_offset == rank_offset).map(|(state, ticket)| Located { state, position, ticket }))
 }
 
-/// Locates a message from a row that [`super::scan_index`] returned for `table`. The row is read again, because the caller
+/// Locates a message from a row that [`super::Contents::scan`] returned for `table`. The row is read again, because the caller
 /// may have changed the message since its scan.
 pub fn locate_by_index(
     store: &impl StoreRead,

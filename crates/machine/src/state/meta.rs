@@ -69,10 +69,6 @@ impl Meta {
         self.0.tracked_ids = self.0.tracked_ids.saturating_add_signed(by);
     }
 
-    pub(super) fn adjust_exclusions(&mut self, by: i64) {
-        self.0.exclusions = self.0.exclusions.saturating_add_signed(by);
-    }
-
     pub(super) fn adjust_garbage(&mut self, by: i64) {
         self.0.garbage = self.0.garbage.saturating_add_signed(by);
     }

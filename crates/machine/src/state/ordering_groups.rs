@@ -96,6 +96,7 @@ impl<S: Store> OrderingGroups<'_, S> {
         if group.current == sequence {
             return Ok(());
         }
+        debug_assert!(group.leased > 0, "a lease of group {id} must occupy a slot");
         self.update(id, GroupRecord { leased: group.leased - 1, ..group })
     }
 
@@ -167,6 +168,7 @@ impl<S: Store> OrderingGroups<'_, S> {
 
     fn charge(&mut self, id: u64, mut group: GroupRecord, sequence: u64) -> StoreResult<()> {
         let settings = self.queue.settings();
+        debug_assert!(group.current == sequence || self.free_slots(id, &group) > 0, "group {id} has no free slot");
         if let Some(limit) = settings.group_rate_limit.filter(|_| id != 0) {
             group.bucket.get_or_insert_default().take(limit, self.clock.elapsed_ms());
         }

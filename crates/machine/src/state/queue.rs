@@ -19,8 +19,8 @@ use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
 use crate::record::{
-    AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueRecord, ThrottleRecord, Ticket,
-    Totals,
+    AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind, QueueRecord,
+    ThrottleRecord, Ticket, Totals,
 };
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
 use dedupe::DedupeIndex;
@@ -39,6 +39,7 @@ use roster::Roster;
 pub(crate) struct Queue {
     pub id: u64,
     pub name: String,
+    kind: QueueKind,
     pub owner: Account,
     pub created_at_ms: u64,
     pub declared_with: String,
@@ -48,10 +49,8 @@ pub(crate) struct Queue {
     policies: Option<Box<AppliedPolicies>>,
     pub(super) push: Option<Box<PushRecord>>,
     pub totals: Totals,
-    /// The number of reschedules since the queue was loaded. It is not persisted, so only reads may depend on it.
     pub reschedules: u64,
-    /// Like `reschedules`, but counts the held messages that a reschedule has stored in this queue.
-    pub early_copies: u64,
+    dead_letters: u64,
     /// The number of scheduled messages.
     scheduled: u64,
     conditional: u64,
@@ -150,6 +149,7 @@ impl Queue {
         let due = DueRows::restore(id, &row);
         Queue {
             id,
+            kind: row.kind(),
             owner,
             ready: ReadyIndex::restore(id, &row, due.watermark()),
             due,
@@ -169,8 +169,8 @@ impl Queue {
             policies: row.policies,
             push: row.push,
             totals: row.totals,
-            reschedules: 0,
-            early_copies: 0,
+            reschedules: row.reschedules,
+            dead_letters: row.dead_letters,
             scheduled: row.counts.scheduled,
             conditional: row.conditional,
             bytes: row.counts.bytes,
@@ -194,7 +194,7 @@ impl Queue {
 
     /// Returns the number of messages that have moved from this queue to others.
     pub fn departures(&self) -> u64 {
-        self.totals.dead_lettered + self.totals.redriven + self.totals.routed
+        self.totals.dead_lettered + self.totals.moved + self.totals.routed
     }
 
     pub(super) fn record(&self) -> QueueRecord {
@@ -235,6 +235,40 @@ impl Queue {
             newest_version: self.newest_version,
             throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
             history: *self.history.row(),
+            kind: self.kind.into(),
+            reschedules: self.reschedules,
+            dead_letters: self.dead_letters,
+        }
+    }
+
+    #[inline]
+    pub fn kind(&self) -> QueueKind {
+        self.kind
+    }
+
+    /// Returns whether any message is failed or retained, or is a dead letter of another queue.
+    pub fn has_failed_jobs(&self) -> bool {
+        self.has_dead_letters() || self.retained > 0 || self.failed.row().count > 0
+    }
+
+    /// Returns whether any message is a dead letter of another queue.
+    pub fn has_dead_letters(&self) -> bool {
+        self.dead_letters > 0
+    }
+
+    /// Checks that the counts agree with each other. They may disagree while a log entry is being applied.
+    pub(super) fn debug_assert_consistent(&self) {
+        if cfg!(debug_assertions) && !self.deleted {
+            let name = &self.name;
+            let failed = self.failed.row();
+            debug_assert_eq!(self.scheduled, self.due.count_rows(), "scheduled messages and due rows of `{name}`");
+            debug_assert_eq!(self.ready.count(), self.ready.count_rows(), "ready messages and lanes of `{name}`");
+            debug_assert!(self.conditional <= self.scheduled, "conditional messages of `{name}`");
+            debug_assert!(self.dead_letters <= self.message_count(), "dead letters of `{name}`");
+            debug_assert!(self.retained_bytes + failed.bytes <= self.bytes, "parked bytes of `{name}`");
+            debug_assert!(self.retained > 0 || self.retained_bytes == 0, "retained bytes of `{name}`");
+            debug_assert!(self.message_count() > 0 || self.bytes == 0, "bytes of the empty queue `{name}`");
+            debug_assert!(failed.count == 0 || failed.timer_ms != 0, "retention timer of `{name}`");
         }
     }
 
@@ -336,17 +370,20 @@ impl Queue {
     #[inline]
     pub fn charge(&mut self, ticket: &Ticket) {
         self.bytes += ticket.size();
+        self.dead_letters += u64::from(ticket.is_dead_letter);
     }
 
     /// Subtracts a message from the queue's size.
     #[inline]
     pub fn refund(&mut self, ticket: &Ticket) {
         self.bytes -= ticket.size();
+        self.dead_letters -= u64::from(ticket.is_dead_letter);
     }
 
     /// Stores a message as retained or failed, and adds it and its failure details to the queue's size.
     pub fn park(&mut self, store: &mut impl Store, clock: &Clock, sequence: u64, row: &DeathRecord) {
-        self.bytes += row.size();
+        self.charge(&row.ticket);
+        self.bytes += row.failure_bytes();
         if row.failed_at_ms.is_some() {
             self.failed.insert(store, clock, sequence, row);
         } else {

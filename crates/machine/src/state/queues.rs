@@ -99,7 +99,7 @@ impl Queues {
 
     /// Returns the ID of the queue that holds an exchange's delayed messages, or `None` if there is no such queue.
     pub fn holding_queue(&self, exchange: &str) -> Option<u64> {
-        self.find(&holding_queue(exchange)).filter(|queue| queue.declared_with == HOLDING_QUEUE_MARKER).map(|it| it.id)
+        self.find(&holding_queue(exchange)).map(|queue| queue.id)
     }
 
     /// Returns a mutable reference to a queue and marks the queue dirty, so that it is written at the next flush.
@@ -283,6 +283,7 @@ impl Queues {
     ) -> StoreResult<()> {
         for id in self.dirty.drain(..) {
             if let Some(queue) = self.by_id.get_mut(&id) {
+                queue.debug_assert_consistent();
                 queue.is_dirty = false;
                 queue.count_into(&mut self.counted);
                 queue.leases.flush(store)?;
@@ -295,10 +296,6 @@ impl Queues {
         Ok(())
     }
 }
-
-/// The `declared_with` value that marks the internal queue for an exchange's delayed messages. The marker distinguishes
-/// that queue from a user's queue with the same name.
-pub(crate) const HOLDING_QUEUE_MARKER: &str = "holding queue";
 
 /// The maximum number of store reads per call to [`Queues::ready_since`]. Each read fetches about 64 index entries.
 const READY_READS_MAX: usize = 100;

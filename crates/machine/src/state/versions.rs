@@ -107,6 +107,34 @@ impl Arrival<'_> {
         Ok(None)
     }
 
+    /// Returns whether the message's own conflict action would discard it in favor of one that waits in the queue.
+    pub fn is_kept_out(&self, store: &impl StoreRead, bytes_read: &mut u64) -> StoreResult<bool> {
+        if !self.has_action() || self.row.replaces_in(self.queue.id) {
+            return Ok(false);
+        }
+        let message_id = &self.row.content.message_id;
+        for sequence in id_index::scan(store, self.queue, key::hash(message_id), 0, CONFLICTS_MAX)? {
+            let Some(other) = message_records::find(store, self.queue.id, sequence)? else { continue };
+            *bytes_read += LOOKUP_BYTES.max(other.size() as u64);
+            let is_waiting = other.content.message_id == *message_id && self.queue.leases.get(sequence).is_none();
+            if is_waiting && self.can_run_instead(store, sequence, &other)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the message `sequence`, if it has not been delivered, would have kept this one instead of being
+    /// stored, had this one been in the queue.
+    pub fn is_kept_by(&self, sequence: u64, other: &MessageRecord) -> bool {
+        self.is_versioned()
+            && !self.has_action()
+            && other.content.message_id == self.row.content.message_id
+            && other.version_or(sequence) > self.version
+            && other.on_conflict_in(self.queue.id).is_some()
+            && !other.replaces_in(self.queue.id)
+    }
+
     /// Returns whether the queue has finished a newer version of the message.
     pub fn has_finished_newer(&self, store: &impl StoreRead) -> StoreResult<bool> {
         Ok(self.is_versioned()

@@ -86,8 +86,7 @@ pub enum Table {
     FailedOrder = 36,
     /// The versions that queues have finished, keyed by the hash of a message ID that may still arrive there.
     Versions = 37,
-    /// The queues that a held message must not be routed to, keyed by holding queue and sequence number.
-    Exclusions = 38,
+    // Tag 38 is retired.
     /// The scheduled messages whose position is behind their queue's watermark, stored like those in `Due`.
     Overdue = 39,
     /// Lists of rows that await a sweep, keyed by queue and page number.
@@ -102,7 +101,7 @@ pub enum Table {
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 43] = [
+    pub const ALL: [Table; 42] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -140,7 +139,6 @@ impl Table {
         Table::Failed,
         Table::FailedOrder,
         Table::Versions,
-        Table::Exclusions,
         Table::Overdue,
         Table::Garbage,
         Table::ConsoleSessions,

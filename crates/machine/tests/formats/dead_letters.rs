@@ -6,8 +6,8 @@ use dwell_test_support::golden;
 
 use crate::formats::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders};
 
-/// Returns a log that rejects two messages with a reason and then redrives one of them.
-fn redrive_log() -> Vec<(u64, Vec<Command>)> {
+/// Returns a log that rejects two messages with a reason and then moves one of them.
+fn move_log() -> Vec<(u64, Vec<Command>)> {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
     let settings = QueueSettings { idle_ttl_ms: 60_000, dead_letter, ..QueueSettings::default() };
     let declare = |queue: &str, settings| {
@@ -18,26 +18,26 @@ fn redrive_log() -> Vec<(u64, Vec<Command>)> {
     let leases = vec![Lease { sequence: 2, token: 1 }, Lease { sequence: 1, token: 2 }];
     let reject = Nack { queue: orders(), leases, reject: true, error: "no order in it".into(), ..Nack::default() };
     let filter = Filter { ready: true, priority_min: 1, ..Filter::default() };
-    let redrive =
-        RedriveMatching { queue: "dead".into(), filter, cursor: Bytes::new(), to: orders(), ..Default::default() };
+    let moving =
+        MoveMatching { queue: "dead".into(), filter, cursor: Bytes::new(), to: orders(), ..Default::default() };
     vec![
         (START_MS, vec![declare("orders", settings), declare("dead", QueueSettings::default())]),
         (START_MS + 1, vec![Command::Publish(Publish { messages, producer: None })]),
         (START_MS + 2, vec![Command::Receive(receive), Command::Nack(reject)]),
-        (START_MS + 3, vec![Command::RedriveMatching(redrive)]),
+        (START_MS + 3, vec![Command::MoveMatching(moving)]),
     ]
 }
 
 #[test]
 fn dead_letters_match_the_recorded_files() {
-    check_log("dead_letters", redrive_log());
+    check_log("dead_letters", move_log());
     let mut store = golden::rows("dead_letters");
     let mut machine = Machine::open(&store).unwrap();
     let letter = machine.message(&store, "dead", 4).unwrap().unwrap().record;
     assert_eq!(letter.deaths[0].error, "no order in it");
     let_two_minutes_pass(&mut machine, &mut store);
-    let redriven = machine.message(&store, "orders", 5).unwrap().unwrap().record;
-    assert!(redriven.deaths[0].redriven, "the message must be marked as redriven");
+    let moved = machine.message(&store, "orders", 5).unwrap().unwrap().record;
+    assert!(moved.deaths[0].moved, "the message must be marked as moved");
 }
 
 #[test]

@@ -121,21 +121,3 @@ fn suspects_and_failed_messages_match_the_recorded_files() {
     let queue = Machine::open(&golden::rows("failed")).unwrap().queue("orders").unwrap();
     assert_eq!((queue.counts.failed, queue.has_suspect), (1, true));
 }
-
-#[test]
-fn a_recalled_copy_matches_the_recorded_files() {
-    let exchange = || "later".to_owned();
-    let delayed = DeclareExchange { exchange: exchange(), routes_when_due: true, ..Default::default() };
-    let binding = Binding { exchange: exchange(), destination: orders(), routing_key: orders(), ..Default::default() };
-    let held = publish(vec![PublishMessage { exchange: exchange(), delay_ms: 1000, ..message("a") }]);
-    let (mutation, recall_pattern) = (Some(Mutation::Recall(Recall {})), Some(orders()));
-    let recall = Mutate { queue: orders(), sequences: vec![1], mutation, recall_pattern, ..Default::default() };
-    let commands = vec![
-        declare(QueueSettings::default()),
-        Command::DeclareExchange(delayed),
-        Command::Bind(binding),
-        held,
-        Command::Mutate(recall),
-    ];
-    check_log("exclusions", vec![(START_MS, commands)]);
-}

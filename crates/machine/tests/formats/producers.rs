@@ -32,7 +32,6 @@ fn outcomes_log() -> Vec<(u64, Vec<Command>)> {
         ..Default::default()
     };
     let expire = MutateById {
-        only_failed: false,
         queue: orders(),
         message_id: "expired".into(),
         revoke: false,
@@ -91,6 +90,7 @@ fn outcomes_match_the_recorded_files() {
     let replies = machine.apply(&mut store, START_MS + 6, commands.collect()).unwrap().replies;
     use MutationOutcome::{Acknowledged, Discarded, Done, Expired, Recalled, Unknown};
     let mutated = |outcomes: &[(u64, MutationOutcome)], duplicate| Reply::Mutated {
+        held: Vec::new(),
         outcomes: outcomes.to_vec(),
         has_more: false,
         duplicate,

@@ -176,7 +176,6 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
                     ..Default::default()
                 }),
                 Command::MutateById(MutateById {
-                    only_failed: false,
                     queue: orders(),
                     message_id: "recalled".into(),
                     revoke: false,

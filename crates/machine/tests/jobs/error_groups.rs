@@ -75,7 +75,7 @@ fn a_message_awaits_a_retry_only_between_a_failed_attempt_and_the_next() {
 }
 
 #[test]
-fn a_dead_letter_keeps_its_error_when_it_is_fetched_and_loses_it_when_it_is_redriven() {
+fn a_dead_letter_keeps_its_error_when_it_is_fetched_and_loses_it_when_it_is_retried() {
     let mut node = dead_lettering_to(Some("dead"));
     fail_one(&mut node, "boom", true);
     node.apply(Command::Receive(Receive {
@@ -86,7 +86,7 @@ fn a_dead_letter_keeps_its_error_when_it_is_fetched_and_loses_it_when_it_is_redr
     }));
     node.run_until(HOUR_MS);
     assert_eq!(sizes(&scan(&node, false).into_groups()), [("boom", 1)]);
-    node.apply(Command::RedriveMatching(RedriveMatching { queue: "dead".into(), ..Default::default() }));
+    node.apply(retry_all("dead"));
     assert_eq!(scan(&node, false).into_groups(), []);
 }
 
@@ -110,15 +110,12 @@ fn declare_wait(node: &mut Node, amqp: Option<AmqpSettings>) {
     node.apply(Command::DeclareQueue(DeclareQueue { queue: "wait".into(), settings, ..Default::default() }));
 }
 
-/// Returns whether the error groups, the vitals and a redrive take the main queue's message for a dead letter.
+/// Returns whether the error groups, the vitals and a retry take the main queue's message for a dead letter.
 fn dead_letter_verdicts(node: &mut Node) -> [bool; 3] {
     assert_eq!(node.view().counts.ready, 1);
     let is_grouped = scan(node, false).into_groups().iter().any(|group| group.latest.reason.is_some());
     let obstacle = node.machine.vitals(&node.store, QUEUE).unwrap().unwrap().obstacle;
-    let filter = Filter { sequences: vec![1, 2, 3], ..Filter::default() };
-    let reply =
-        node.apply(Command::RedriveMatching(RedriveMatching { queue: QUEUE.into(), filter, ..Default::default() }));
-    [is_grouped, obstacle == Some(Obstacle::DeadLetter), matches!(reply, Reply::MutatedMatching { mutated: 1, .. })]
+    [is_grouped, obstacle == Some(Obstacle::DeadLetter), node.bulk(retry_all(QUEUE)).mutated == 1]
 }
 
 #[test]

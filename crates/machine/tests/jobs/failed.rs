@@ -1,5 +1,6 @@
 //! Messages that are rejected or run out of attempts.
 
+use dwell_machine::MutationOutcome::{Acknowledged, Done, Expired, Failed, Replaced, Unknown};
 use dwell_machine::*;
 
 use super::fixture::*;
@@ -16,16 +17,17 @@ fn publish_and_fail(node: &mut Node, message: PublishMessage) {
 }
 
 fn retry(node: &mut Node, id: &str) -> MutationOutcome {
-    let (queue, message_id, mutation) = (QUEUE.into(), id.into(), Some(postpone(0)));
-    let reply = node.apply(Command::MutateById(MutateById {
-        queue,
-        message_id,
-        mutation,
-        only_failed: true,
-        ..Default::default()
-    }));
-    let Reply::Mutated { outcomes, .. } = reply else { panic!("{reply:?}") };
-    outcomes[0].1
+    node.mutate(id, RETRY, false)[0]
+}
+
+/// Returns a node for each place in which a failed job can be kept, with the name of the queue that keeps it.
+fn in_each_place(settings: QueueSettings) -> [(Node, &'static str); 3] {
+    [(None, QUEUE), (Some("missing"), QUEUE), (Some("dead"), "dead")].map(|(target, kept_in)| {
+        let dead_letter = target.and_then(|target| dead_letters_to(target).dead_letter);
+        let mut node = with_one_attempt(QueueSettings { dead_letter, ..settings.clone() });
+        node.apply(declare("dead", QueueSettings::default()));
+        (node, kept_in)
+    })
 }
 
 fn last_event(node: &Node, id: &str) -> HistoryEvent {
@@ -41,7 +43,7 @@ fn a_failed_message_is_kept_without_blocking_its_group_or_filling_its_queue() {
     node.run_until(HOUR_MS);
     let view = node.machine.message(&node.store, QUEUE, 1).unwrap().unwrap();
     assert_eq!((view.state, view.delivery_count, &*view.record.deaths[0].error), (MessageState::Failed, 1, "boom"));
-    assert_eq!((retry(&mut node, "a1"), node.recall("a2")[0]), (MutationOutcome::Done, MutationOutcome::Done));
+    assert_eq!((retry(&mut node, "a1"), node.recall("a2")[0]), (Done, Failed));
     assert_eq!((&*node.runs[3].body, node.runs[3].attempt, node.view().counts.failed), ("a1", 1, 1));
     node.assert_deletes_cleanly();
 }
@@ -84,13 +86,10 @@ fn a_failed_message_and_a_newer_one_with_its_id_do_not_revive_each_other() {
     let mut node = with_one_attempt(QueueSettings::default());
     publish_and_fail(&mut node, replacing("v1", 0));
     node.upsert(replacing("v2", 500));
-    assert_eq!(node.mutate("key", postpone(0), false), [MutationOutcome::Done]);
+    assert_eq!(node.mutate("key", postpone(0), false), [Done]);
     node.ack(1);
     node.publish([PublishMessage { delay_ms: 500, ..named("key") }]);
-    assert_eq!(
-        [retry(&mut node, "key"), retry(&mut node, "key")],
-        [MutationOutcome::Replaced, MutationOutcome::Unknown]
-    );
+    assert_eq!([retry(&mut node, "key"), retry(&mut node, "key")], [Replaced, Replaced]);
     assert_eq!(node.bodies(), ["v1", "v2"]);
 }
 
@@ -99,25 +98,7 @@ fn a_retry_finds_a_failed_message_behind_a_page_of_waiting_ones() {
     let mut node = with_one_attempt(QueueSettings::default());
     node.publish(vec![PublishMessage { delay_ms: HOUR_MS, ..named("a") }; limits::MUTATE_HANDLES_MAX]);
     publish_and_fail(&mut node, named("a"));
-    assert_eq!(retry(&mut node, "a"), MutationOutcome::Done);
-}
-
-#[test]
-fn retries_stay_within_the_length_limit() {
-    let mut node = with_one_attempt(QueueSettings { messages_max: 2, ..Default::default() });
-    ["a", "b", "c"].into_iter().for_each(|id| publish_and_fail(&mut node, named(id)));
-    let (filter, mutation) = (Filter { failed: true, ..Filter::default() }, Some(postpone(0)));
-    let all = MutateMatching { queue: QUEUE.into(), filter, mutation, ..Default::default() };
-    let Reply::MutatedMatching { mutated: 2, next: Some(cursor), .. } =
-        node.apply(Command::MutateMatching(all.clone()))
-    else {
-        panic!("two messages should fit")
-    };
-    let by_id = MutateById { queue: QUEUE.into(), message_id: "c".into(), mutation, ..Default::default() };
-    let commands = vec![Command::MutateMatching(MutateMatching { cursor, ..all }), Command::MutateById(by_id)];
-    for reply in node.machine.apply(&mut node.store, 0, commands).unwrap().replies {
-        assert_eq!(reply, Reply::Refused(Refusal::NoRoomToRetry { queue: QUEUE.into() }));
-    }
+    assert_eq!(retry(&mut node, "a"), Done);
 }
 
 #[test]
@@ -129,57 +110,176 @@ fn postponing_a_job_revives_none_of_a_full_page_of_failures() {
     assert_eq!(node.view().counts.scheduled, 1);
 }
 
-#[test]
-fn a_retry_ignores_a_deadline_that_has_passed() {
-    let mut node = with_one_attempt(QueueSettings::default());
-    publish_and_fail(&mut node, PublishMessage { expires_at_ms: 100, ..named("a") });
-    node.run_until(200);
-    retry(&mut node, "a");
-    assert_eq!(node.times(), [0, 200]);
-}
-
-/// Returns the bulk commands that revive all failed messages.
-fn bulk_retries() -> [Command; 2] {
-    let (queue, filter) = (|| QUEUE.into(), || Filter { failed: true, ..Filter::default() });
-    let mutation = Some(postpone(0));
-    [
-        Command::MutateMatching(MutateMatching { queue: queue(), filter: filter(), mutation, ..Default::default() }),
-        Command::RedriveMatching(RedriveMatching { queue: queue(), filter: filter(), ..Default::default() }),
-    ]
-}
-
 fn unique(id: &str) -> PublishMessage {
     PublishMessage { dedupe_id: "only".into(), unique: true, ..named(id) }
 }
 
 #[test]
-fn a_retried_message_is_unique_again() {
-    for command in bulk_retries() {
-        let mut node = with_one_attempt(QueueSettings::default());
-        publish_and_fail(&mut node, unique("a"));
-        publish_and_fail(&mut node, unique("b"));
-        node.apply(command);
-        node.run_until(1);
-        node.publish([unique("duplicate")]);
-        node.ack(2);
-        node.publish([unique("c")]);
-        assert_eq!(node.bodies(), ["a", "b", "a", "b", "c"]);
+fn a_retry_works_wherever_a_failed_job_is_kept_and_only_on_failed_jobs() {
+    for by_id in [false, true] {
+        for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
+            publish_and_fail(&mut node, named("a"));
+            node.publish([PublishMessage { routing_key: kept_in.into(), delay_ms: HOUR_MS, ..named("a") }]);
+            node.reopen();
+            if by_id {
+                assert_eq!(node.mutate_in(kept_in, "a", RETRY, false), [Done]);
+            } else {
+                assert_eq!(node.bulk(retry_all(kept_in)), BulkCounts { mutated: 1, ..Default::default() });
+            }
+            assert_eq!((node.bodies(), node.runs[1].attempt), (vec!["a", "a"], 1));
+            assert_eq!(node.mutate_in(kept_in, "a", RETRY, false), [Unknown]);
+        }
     }
 }
 
 #[test]
-fn a_retry_yields_to_a_newer_message_as_its_dry_run_predicts() {
-    for command in bulk_retries() {
-        let mut node = with_one_attempt(QueueSettings::default());
+fn only_a_retry_revives_a_failed_job() {
+    for (mut node, kept_in) in in_each_place(QueueSettings::default()).into_iter().filter(|it| it.1 == QUEUE) {
+        publish_and_fail(&mut node, named("a"));
+        for mutation in [postpone(0), EXPIRE] {
+            assert_eq!(node.mutate("a", mutation, false), [Failed]);
+            let filter = Filter { failed: true, retained: true, ..Filter::default() };
+            let counts = node.bulk(Command::MutateMatching(MutateMatching { filter, ..all_of(kept_in, mutation) }));
+            assert_eq!((counts.mutated, counts.skipped.failed), (0, 1));
+        }
+        assert_eq!((node.runs.len(), node.rows(Table::Messages)), (1, 1));
+    }
+}
+
+#[test]
+fn earlier_failures_do_not_answer_for_an_id_that_was_used_again() {
+    let mut node = with_one_attempt(QueueSettings::default());
+    (0..5).for_each(|_| publish_and_fail(&mut node, named("nightly")));
+    node.publish([named("nightly")]);
+    node.ack(5);
+    for mutation in [RECALL, postpone(HOUR_MS), EXPIRE] {
+        assert_eq!(node.mutate("nightly", mutation, false).last(), Some(&Acknowledged));
+    }
+    assert_eq!((node.view().counts.failed, node.view().counts.scheduled), (5, 0));
+}
+
+#[test]
+fn a_recall_by_id_deletes_no_earlier_failure_and_does_not_block_its_retry() {
+    for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
+        (0..3).for_each(|_| publish_and_fail(&mut node, named("nightly")));
+        node.publish([PublishMessage { delay_ms: HOUR_MS, ..named("nightly") }]);
+        // Retained dead letters would still be routed, so the recall includes them, and says so.
+        let retained = node.view().counts.retained as usize;
+        assert_eq!(node.recall("nightly"), [vec![Failed; retained], vec![Done]].concat());
+        assert_eq!(node.bulk(retry_all(kept_in)).mutated as usize, 3 - retained);
+    }
+}
+
+#[test]
+fn retries_stay_within_the_length_limit() {
+    for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
+        ["a", "b", "c"].into_iter().for_each(|id| publish_and_fail(&mut node, named(id)));
+        if node.view().counts.retained > 0 {
+            // They never stopped counting toward the limit.
+            continue;
+        }
+        node.update("messages_max", QueueSettings { messages_max: 2, ..Default::default() });
+        let counts = node.bulk(retry_all(kept_in));
+        assert_eq!((counts.mutated, counts.skipped.queue_full), (2, 1));
+        let by_id =
+            MutateById { queue: kept_in.into(), message_id: "c".into(), mutation: Some(RETRY), ..Default::default() };
+        assert_eq!(node.refusal(Command::MutateById(by_id)), Refusal::NoRoomToRetry { queue: QUEUE.into() });
+    }
+}
+
+#[test]
+fn a_retried_or_moved_job_keeps_its_deadline_and_stays_once_that_has_passed() {
+    for is_move in [false, true] {
+        for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
+            node.apply(declare("other", QueueSettings::default()));
+            publish_and_fail(&mut node, PublishMessage { expires_at_ms: 100, ..named("late") });
+            publish_and_fail(&mut node, PublishMessage { expires_at_ms: 900, ..named("deadline") });
+            publish_and_fail(&mut node, PublishMessage { ttl_ms: 50, ..named("ttl") });
+            node.run_until(200);
+            let filter = Filter { ready: true, failed: true, retained: true, ..Filter::default() };
+            let moving = MoveMatching { queue: kept_in.into(), filter, to: "other".into(), ..Default::default() };
+            let counts = node.bulk(if is_move { Command::MoveMatching(moving) } else { retry_all(kept_in) });
+            assert_eq!((counts.mutated, counts.skipped.expired), (2, 1));
+            let expiry = |id| {
+                let found = node.machine.messages_by_id(&node.store, if is_move { "other" } else { QUEUE }, id, 0);
+                found.unwrap().unwrap().messages[0].expires_at_ms
+            };
+            assert_eq!(["deadline", "ttl"].map(expiry), [900, 250]);
+            assert_eq!(node.mutate_in(kept_in, "late", RETRY, false), [Expired]);
+        }
+    }
+}
+
+#[test]
+fn a_retried_message_is_unique_again() {
+    let mut node = with_one_attempt(QueueSettings::default());
+    publish_and_fail(&mut node, unique("a"));
+    publish_and_fail(&mut node, unique("b"));
+    node.apply(retry_all(QUEUE));
+    node.run_until(1);
+    node.publish([unique("duplicate")]);
+    node.ack(2);
+    node.publish([unique("c")]);
+    assert_eq!(node.bodies(), ["a", "b", "a", "b", "c"]);
+}
+
+#[test]
+fn a_superseded_job_is_neither_retried_nor_deleted() {
+    for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
         publish_and_fail(&mut node, replacing("old", 0));
         node.publish([replacing("new", 0)]);
-        let predicted = match &command {
-            Command::MutateMatching(it) => node.machine.count_matching(&node.store, it, 0),
-            Command::RedriveMatching(it) => node.machine.count_redrive(&node.store, it, 0),
-            _ => unreachable!(),
-        };
-        assert_eq!(node.apply(command.clone()), predicted.unwrap());
+        let counts = node.bulk(retry_all(kept_in));
+        assert_eq!((counts.mutated, counts.skipped.superseded), (0, 1));
         node.run_until(1);
-        assert_eq!((node.bodies(), node.view().counts.failed), (vec!["old", "new"], 0));
+        assert_eq!((node.bodies(), node.rows(Table::Messages)), (vec!["old", "new"], 2));
     }
+}
+
+#[test]
+fn a_change_of_settings_drops_no_failed_job_unless_it_sets_a_limit() {
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    let keeping = |retention_ms| Some(FailedSettings { retention_ms, ..Default::default() });
+    let discard = Some(FailedSettings { discard: true, ..Default::default() });
+    for (settings, dropped_on_day) in [
+        (dead_letters_to("dead"), 90),
+        (QueueSettings { failed: discard, ..Default::default() }, 90),
+        (QueueSettings::default(), 90),
+        (QueueSettings { failed: keeping(10 * DAY_MS), ..Default::default() }, 30),
+    ] {
+        let history = Some(HistorySettings { retention_ms: 365 * DAY_MS, ..Default::default() });
+        let mut node = with_one_attempt(QueueSettings { failed: keeping(90 * DAY_MS), history, ..Default::default() });
+        publish_and_fail(&mut node, named("a"));
+        node.run_until(30 * DAY_MS);
+        let settings = QueueSettings { history, ..settings };
+        node.apply(Command::DeclareQueue(DeclareQueue {
+            queue: QUEUE.into(),
+            settings,
+            version: 1,
+            ..Default::default()
+        }));
+        node.reopen();
+        node.run_until(100 * DAY_MS);
+        assert_eq!(last_event(&node, "a").at_ms, dropped_on_day * DAY_MS);
+    }
+}
+
+#[test]
+fn a_change_of_strategy_drops_no_retained_dead_letter() {
+    let mut node = with_one_attempt(dead_letters_to("missing"));
+    node.run_until(1);
+    publish_and_fail(&mut node, named("a"));
+    let dead_letter_strategy = DeadLetterStrategy::AtMostOnce.into();
+    node.update("dead_letter_strategy", QueueSettings { dead_letter_strategy, ..Default::default() });
+    node.run_until(HOUR_MS);
+    assert_eq!(node.view().counts.retained, 1);
+}
+
+#[test]
+fn a_job_that_alone_exceeds_the_size_limit_is_the_only_one_dropped() {
+    let failed = Some(FailedSettings { bytes_max: 100_000, ..Default::default() });
+    let mut node = with_one_attempt(QueueSettings { failed, ..Default::default() });
+    (0..5).for_each(|_| publish_and_fail(&mut node, job("small")));
+    publish_and_fail(&mut node, job(&"x".repeat(200_000)));
+    node.run_until(HOUR_MS);
+    assert_eq!((node.view().counts.failed, node.view().totals.failed_dropped), (5, 1));
 }

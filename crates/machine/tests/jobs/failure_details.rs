@@ -102,7 +102,7 @@ fn stack_traces_count_toward_the_work_of_a_log_entry() {
 
     node.run_until(HOUR_MS);
     assert_eq!(letters(&node), 900);
-    node.apply(Command::RedriveMatching(RedriveMatching { queue: "dead".into(), ..Default::default() }));
+    node.apply(retry_all("dead"));
     assert!((1..=limits::MUTATE_BYTES_MAX).contains(&(node.view().counts.ready * failure_bytes)));
 }
 

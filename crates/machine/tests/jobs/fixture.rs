@@ -4,6 +4,9 @@ use dwell_machine::*;
 
 pub const QUEUE: &str = "jobs";
 pub const HOUR_MS: u64 = 3_600_000;
+pub const RECALL: Mutation = Mutation::Recall(Recall {});
+pub const EXPIRE: Mutation = Mutation::ExpireNow(ExpireNow {});
+pub const RETRY: Mutation = Mutation::Retry(Retry {});
 
 /// A delivery, as a worker sees it.
 #[derive(Debug, Clone)]
@@ -43,6 +46,31 @@ impl Node {
 
     pub fn apply(&mut self, command: Command) -> Reply {
         self.apply_at(self.machine.now_ms(), command)
+    }
+
+    /// Applies a command that must be refused.
+    pub fn refusal(&mut self, command: Command) -> Refusal {
+        let now_ms = self.machine.now_ms();
+        match self.machine.apply(&mut self.store, now_ms, vec![command]).unwrap().replies.remove(0) {
+            Reply::Refused(refusal) => refusal,
+            reply => panic!("{reply:?}"),
+        }
+    }
+
+    /// Applies a bulk command that needs only one batch, and checks that its dry run predicts the counts.
+    pub fn bulk(&mut self, command: Command) -> BulkCounts {
+        let now_ms = self.machine.now_ms();
+        let predicted = match &command {
+            Command::MutateMatching(it) => DryRun::default().count_mutation(&self.machine, &self.store, it, now_ms),
+            Command::MoveMatching(it) => DryRun::default().count_move(&self.machine, &self.store, it, now_ms),
+            _ => panic!("not a bulk command"),
+        };
+        let [predicted, counts] = [predicted.unwrap(), self.apply(command)].map(|reply| match reply {
+            Reply::MutatedMatching { counts, next: None, rescan: None } => BulkCounts { examined: 0, ..*counts },
+            reply => panic!("{reply:?}"),
+        });
+        assert_eq!(predicted, counts);
+        counts
     }
 
     fn apply_at(&mut self, at_ms: u64, command: Command) -> Reply {
@@ -173,12 +201,20 @@ impl Node {
         self.nack(run, Nack { delay_ms, ..Nack::default() });
     }
 
+    pub fn reject(&mut self, run: usize) {
+        self.nack(run, Nack { reject: true, ..Nack::default() });
+    }
+
     pub fn snooze(&mut self, run: usize, delay_ms: u64) {
         self.nack(run, Nack { delay_ms, skip_attempt_count: true, ..Nack::default() });
     }
 
     pub fn mutate(&mut self, id: &str, mutation: Mutation, revoke: bool) -> Vec<MutationOutcome> {
-        let (queue, message_id, mutation) = (QUEUE.into(), id.into(), Some(mutation));
+        self.mutate_in(QUEUE, id, mutation, revoke)
+    }
+
+    pub fn mutate_in(&mut self, queue: &str, id: &str, mutation: Mutation, revoke: bool) -> Vec<MutationOutcome> {
+        let (queue, message_id, mutation) = (queue.into(), id.into(), Some(mutation));
         let reply =
             self.apply(Command::MutateById(MutateById { queue, message_id, mutation, revoke, ..Default::default() }));
         let Reply::Mutated { outcomes, .. } = reply else { panic!("{reply:?}") };
@@ -186,7 +222,7 @@ impl Node {
     }
 
     pub fn recall(&mut self, id: &str) -> Vec<MutationOutcome> {
-        self.mutate(id, Mutation::Recall(Recall {}), false)
+        self.mutate(id, RECALL, false)
     }
 
     /// Deletes the queue, and checks that none of its rows or timers remain an hour later.
@@ -244,4 +280,26 @@ pub fn postpone(delay_ms: u64) -> Mutation {
 
 pub fn rate(count: u32, interval_ms: u64) -> QueueSettings {
     QueueSettings { rate_limit: Some(RateLimit { count, interval_ms, burst: 1 }), ..QueueSettings::default() }
+}
+
+/// Returns the first batch of a bulk mutation of a whole queue.
+pub fn all_of(queue: &str, mutation: Mutation) -> MutateMatching {
+    MutateMatching { queue: queue.into(), mutation: Some(mutation), ..Default::default() }
+}
+
+pub fn retry_all(queue: &str) -> Command {
+    Command::MutateMatching(all_of(queue, RETRY))
+}
+
+pub fn move_all(queue: &str, to: &str) -> Command {
+    Command::MoveMatching(MoveMatching { queue: queue.into(), to: to.into(), ..Default::default() })
+}
+
+pub fn declare(queue: &str, settings: QueueSettings) -> Command {
+    Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() })
+}
+
+pub fn dead_letters_to(queue: &str) -> QueueSettings {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) });
+    QueueSettings { dead_letter, ..Default::default() }
 }

@@ -1,13 +1,12 @@
 //! The messages that a delayed exchange holds, seen from their destination queue.
 
 use bytes::Bytes;
-use dwell_machine::MutationOutcome::{Done, Expired, Recalled, Routed, Unknown};
+use dwell_machine::MutationOutcome::{Done, Held, Recalled, Routed, Unknown};
 use dwell_machine::*;
 
-use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, member, named, postpone, replacing};
+use crate::jobs::fixture::*;
 
-const HOLDING: &str = "later@delayed";
-const RECALL: Mutation = Mutation::Recall(Recall {});
+pub const HOLDING: &str = "later@delayed";
 
 /// Returns a node whose delayed exchange routes the key `jobs` to each of `queues`.
 pub fn delayed(kind: ExchangeKind, queues: &[&str]) -> Node {
@@ -31,11 +30,11 @@ pub fn later(message: PublishMessage, delay_ms: u64) -> PublishMessage {
     PublishMessage { exchange: "later".into(), delay_ms, ..message }
 }
 
-fn binding(from: &str, to: &str) -> Binding {
+pub fn binding(from: &str, to: &str) -> Binding {
     Binding { exchange: from.into(), destination: to.into(), routing_key: QUEUE.into(), ..Default::default() }
 }
 
-fn astray(delay_ms: u64) -> PublishMessage {
+pub fn astray(delay_ms: u64) -> PublishMessage {
     PublishMessage { routing_key: "typo".into(), ..later(named("astray"), delay_ms) }
 }
 
@@ -62,51 +61,225 @@ fn by_handle(node: &mut Node, queue: &str, mutation: Mutation) -> MutationOutcom
     outcomes[0].1
 }
 
-fn all(mutation: Mutation) -> MutateMatching {
-    MutateMatching { queue: QUEUE.into(), mutation: Some(mutation), ..Default::default() }
+#[derive(Debug, Clone, Copy)]
+enum Way {
+    Id,
+    Handle,
+    Filter,
+}
+
+const WAYS: [Way; 3] = [Way::Id, Way::Handle, Way::Filter];
+
+/// Applies a mutation to the message `m` in the main queue. Returns the holding queue that the answer names, or `None`
+/// if the answer is `done`.
+fn try_mutation(node: &mut Node, way: Way, mutation: Mutation, recall_pattern: Option<&str>) -> Option<String> {
+    let queue = QUEUE.to_owned();
+    let mutation = Some(mutation);
+    let recall_pattern = recall_pattern.map(String::from);
+    let command = match way {
+        Way::Id => Command::MutateById(MutateById {
+            queue,
+            message_id: "m".into(),
+            mutation,
+            recall_pattern,
+            ..Default::default()
+        }),
+        Way::Handle => {
+            Command::Mutate(Mutate { queue, sequences: vec![1], mutation, recall_pattern, ..Default::default() })
+        }
+        Way::Filter => {
+            let command = MutateMatching { queue, mutation, recall_pattern, ..Default::default() };
+            let mut counts = node.bulk(Command::MutateMatching(command));
+            assert_eq!((counts.mutated + counts.skipped.held, counts.unchanged), (1, 0));
+            return counts.holding_queues.pop_first();
+        }
+    };
+    let Reply::Mutated { outcomes, mut held, .. } = node.apply(command) else { panic!() };
+    assert_eq!(outcomes, [(1, if held.is_empty() { Done } else { Held })]);
+    held.pop().map(|it| it.holding_queue)
+}
+
+fn redeclare(node: &mut Node) {
+    node.apply(Command::DeleteQueue(DeleteQueue { queue: QUEUE.into(), ..Default::default() }));
+    node.apply(declare(QUEUE, QueueSettings::default()));
+    node.apply(Command::Bind(binding("later", QUEUE)));
 }
 
 #[test]
-fn an_action_on_a_queue_affects_only_its_copy_of_a_held_message() {
-    for (mutation, times) in
-        [(RECALL, &[][..]), (Mutation::ExpireNow(ExpireNow {}), &[]), (postpone(0), &[0]), (postpone(500), &[500])]
-    {
-        for (queues, way) in
-            [&[QUEUE][..], &[QUEUE, "other"]].into_iter().flat_map(|it| ["ID", "handle", "filter"].map(|way| (it, way)))
-        {
-            let mut node = delayed(ExchangeKind::Direct, queues);
-            node.start_worker(10);
+fn a_recall_or_reschedule_in_the_only_destination_acts_on_the_held_message() {
+    for (mutation, times) in [(RECALL, &[][..]), (postpone(2), &[2]), (postpone(500), &[500])] {
+        for way in WAYS {
+            let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
             node.publish([later(member("m"), 100)]);
-            match way {
-                "ID" => assert_eq!(node.mutate("m", mutation, false), [Done]),
-                "handle" => assert_eq!(by_handle(&mut node, QUEUE, mutation), Done),
-                _ => {
-                    let dry_run = node.machine.count_matching(&node.store, &all(mutation), 0).unwrap();
-                    for reply in [dry_run, node.apply(Command::MutateMatching(all(mutation)))] {
-                        assert!(matches!(reply, Reply::MutatedMatching { mutated: 1, unchanged: 0, .. }), "{reply:?}");
-                    }
-                }
-            }
-            let others = queues.len() as u64 - 1;
-            assert_eq!(counts(&node, HOLDING).scheduled, others);
+            assert_eq!(try_mutation(&mut node, way, mutation, Some("jobs|later@delayed")), None);
+            assert_eq!([QUEUE, HOLDING].map(|it| counts(&node, it).scheduled), [0, times.len() as u64]);
+            // The change belongs to the message, so it outlives the queue.
+            redeclare(&mut node);
             node.reopen();
+            node.start_worker(10);
             node.run_until(1000);
-            // A bulk reschedule cannot name the time 0.
-            assert_eq!(node.times().iter().map(|at| at / 2 * 2).collect::<Vec<_>>(), times, "by {way}");
-            assert_eq!((counts(&node, "other").ready, node.rows(Table::Messages) as u64), (others, others));
-            assert_eq!((node.rows(Table::Exclusions), node.rows(Table::Versions)), (0, 0));
+            assert_eq!(node.times(), times, "{way:?}");
+            assert_eq!((node.rows(Table::Messages), node.rows(Table::Versions)), (0, 0));
         }
     }
 }
 
 #[test]
-fn a_handle_outlives_a_reschedule_and_its_outcome_is_remembered() {
-    for (mutation, outcome) in [(RECALL, Recalled), (Mutation::ExpireNow(ExpireNow {}), Expired)] {
-        let mut node = delayed(ExchangeKind::Fanout, &[QUEUE, "other"]);
-        node.publish([later(named("m"), 100)]);
-        assert_eq!([postpone(500), mutation, RECALL].map(|it| by_handle(&mut node, QUEUE, it)), [Done, Done, outcome]);
-        assert_eq!(upcoming(&node), (0, true));
+fn any_other_mutation_in_a_destination_changes_nothing_and_names_the_holding_queue() {
+    for (queues, mutation, pattern) in [
+        (&[QUEUE, "other"][..], RECALL, None),
+        (&[QUEUE, "other"], postpone(500), None),
+        (&[QUEUE], EXPIRE, None),
+        // Binding a queue gives no power over the messages of an exchange.
+        (&[QUEUE], RECALL, Some(QUEUE)),
+        (&[QUEUE], postpone(500), Some(QUEUE)),
+    ] {
+        for way in WAYS {
+            let mut node = delayed(ExchangeKind::Direct, queues);
+            node.start_worker(10);
+            node.publish([later(member("m"), 100)]);
+            let before = node.store.clone();
+            assert_eq!(try_mutation(&mut node, way, mutation, pattern).as_deref(), Some(HOLDING));
+            assert_eq!(node.store, before);
+            node.run_until(1000);
+            assert_eq!((node.times(), counts(&node, "other").ready), (vec![100], queues.len() as u64 - 1));
+        }
     }
+}
+
+#[test]
+fn a_move_or_retry_reports_that_it_has_left_a_held_message() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.publish([later(named("m"), 100)]);
+    let counts = node.bulk(move_all(QUEUE, "other"));
+    assert_eq!((counts.mutated, counts.skipped.held), (0, 1));
+    assert_eq!(by_handle(&mut node, QUEUE, RETRY), Held);
+}
+
+#[test]
+fn a_recall_that_leaves_a_held_message_does_not_affect_its_routing() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
+    node.start_worker(10);
+    node.publish([later(named("m"), 100), PublishMessage { delay_ms: 50, ..named("m") }]);
+    assert_eq!(node.recall("m"), [Held, Done]);
+    node.run_until(1000);
+    assert_eq!(node.times(), [100]);
+}
+
+#[test]
+fn a_repeated_request_names_the_holding_queue_again() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
+    node.publish([later(named("m"), 100)]);
+    let producer = Some(ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() });
+    let recall =
+        Mutate { queue: QUEUE.into(), sequences: vec![1], mutation: Some(RECALL), producer, ..Default::default() };
+    for _ in 0..2 {
+        let Reply::Mutated { held, .. } = node.apply(Command::Mutate(recall.clone())) else { panic!() };
+        assert_eq!(held, [HeldMessages { holding_queue: HOLDING.into(), sequences: vec![1] }]);
+        node.reopen();
+    }
+}
+
+#[test]
+fn a_destination_remembers_the_recall_of_a_held_message() {
+    let mut node = delayed(ExchangeKind::Fanout, &[QUEUE]);
+    node.publish([later(named("m"), 100)]);
+    assert_eq!([postpone(500), RECALL, RECALL].map(|it| by_handle(&mut node, QUEUE, it)), [Done, Done, Recalled]);
+    assert_eq!((node.recall("m"), upcoming(&node)), (vec![Recalled], (0, true)));
+    let history = node.machine.history(&node.store, QUEUE, HistorySubject::MessageId("m"), None).unwrap().unwrap();
+    assert_eq!(history.events[0].kind(), HistoryEventKind::Recalled);
+}
+
+#[test]
+fn a_rescheduled_message_stays_subject_to_its_exchange() {
+    let rescheduled = |message| {
+        let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+        node.start_worker(10);
+        node.publish([later(message, 100)]);
+        assert_eq!(by_handle(&mut node, QUEUE, postpone(200)), Done);
+        node
+    };
+    let unique = |body| PublishMessage { dedupe_id: "d".into(), unique: true, ..job(body) };
+    for (first, second, expected) in [
+        (unique("old"), unique("new"), ("old", 200)),
+        (keyed(ConflictAction::Keep, "old", 0), keyed(ConflictAction::ReplaceDueTime, "new", 0), ("old", 500)),
+        (replacing("old", 0), replacing("new", 0), ("new", 500)),
+    ] {
+        let mut node = rescheduled(first);
+        node.publish([later(second, 500)]);
+        node.run_until(1000);
+        assert_eq!(node.starts(), [expected]);
+    }
+    let mut node = rescheduled(named("m"));
+    assert_eq!(node.bulk(Command::MutateMatching(all_of(HOLDING, RECALL))).mutated, 1);
+    node.run_until(1000);
+    assert_eq!(node.times(), []);
+}
+
+#[test]
+fn a_recall_in_the_destination_frees_the_deduplication_id() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.start_worker(10);
+    let message = later(PublishMessage { dedupe_id: "d".into(), ..named("m") }, 100);
+    node.publish([message.clone()]);
+    assert_eq!(node.recall("m"), [Done]);
+    node.publish([message]);
+    node.run_until(1000);
+    assert_eq!(node.times(), [100]);
+}
+
+#[test]
+fn the_conflict_action_of_a_direct_publish_decides_when_the_held_message_is_routed() {
+    for (action, expected) in [
+        (ConflictAction::Keep, ("key", 100)),
+        (ConflictAction::ReplaceDueTime, ("key", 300)),
+        (ConflictAction::Replace, ("new", 300)),
+    ] {
+        let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+        node.start_worker(10);
+        node.publish([later(named("key"), 100)]);
+        assert_eq!(node.upsert(keyed(action, "new", 300)).outcome(), ConflictOutcome::Inserted);
+        node.run_until(1000);
+        assert_eq!(node.starts(), [expected]);
+    }
+}
+
+#[test]
+fn a_queue_is_not_empty_while_messages_are_held_for_it() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let delete = || Command::DeleteQueue(DeleteQueue { queue: QUEUE.into(), if_empty: true, ..Default::default() });
+    node.publish([astray(50), later(named("m"), 100)]);
+    let refusal = Refusal::QueueAwaitsHeld { queue: QUEUE.into(), holding_queue: HOLDING.into(), is_certain: true };
+    assert_eq!(node.refusal(delete()), refusal);
+    node.recall("m");
+    node.apply(delete());
+}
+
+#[test]
+fn a_holding_queue_can_be_neither_declared_nor_paused() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    for queue in [HOLDING, "unrelated@delayed"] {
+        let refusal = node.refusal(declare(queue, QueueSettings::default()));
+        assert_eq!(refusal, Refusal::QueueNameReserved { queue: queue.into() });
+    }
+    let settings = QueueSettings { paused: true, ..Default::default() };
+    let pause = UpdateQueue { queue: HOLDING.into(), settings, fields: vec!["paused".into()] };
+    assert_eq!(node.refusal(Command::UpdateQueue(pause)), Refusal::HoldingQueuePaused { queue: HOLDING.into() });
+    assert_eq!(
+        [QUEUE, HOLDING].map(|it| node.machine.queue(it).unwrap().kind),
+        [QueueKind::Ordinary, QueueKind::Holding]
+    );
+}
+
+#[test]
+fn a_recall_by_id_finds_an_unroutable_message_that_has_just_been_given_a_route() {
+    let mut node = delayed(ExchangeKind::Direct, &[]);
+    node.publish([later(named("m"), 10)]);
+    node.run_until(10);
+    node.apply(Command::Bind(binding("later", QUEUE)));
+    assert_eq!(node.recall("m"), [Done]);
+    node.run_until(HOUR_MS);
+    assert_eq!(node.rows(Table::Messages), 0);
 }
 
 #[test]
@@ -114,7 +287,6 @@ fn a_queue_shows_held_messages_in_due_order_among_its_own() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
     let own = PublishMessage { delay_ms: 200, ..named("b") };
     node.publish([later(named("c"), 300), own, astray(150), later(named("a"), 100), later(named("d"), 400)]);
-    node.mutate("c", postpone(300), false);
     let (mut next, mut bodies) = (Some(Bytes::new()), Vec::new());
     while let Some(cursor) = next {
         let (state, filter) = (MessageState::Scheduled, Filter::default());
@@ -156,61 +328,18 @@ fn a_large_count_is_estimated_unless_every_message_goes_to_the_queue() {
 }
 
 #[test]
-fn a_bulk_recall_follows_messages_that_are_routed_between_its_steps() {
-    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
-    node.publish(vec![later(job("old"), 100); limits::MUTATE_STEP_MAX + 10]);
-    let Reply::MutatedMatching { next: Some(cursor), .. } = node.apply(Command::MutateMatching(all(RECALL))) else {
-        panic!()
-    };
-    node.publish([job("new"), later(job("new"), 50), later(job("new"), 500)]);
-    node.run_until(100);
-    node.apply(Command::MutateMatching(MutateMatching { cursor, ..all(RECALL) }));
-    node.start_worker(100);
-    node.run_until(1000);
-    assert_eq!(node.bodies(), ["new"; 3]);
-}
-
-#[test]
-fn binding_a_queue_gives_no_power_over_the_held_message() {
-    for binds_other in [false, true] {
-        let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
-        node.publish([later(job("x"), 100)]);
-        node.apply(Command::MutateMatching(MutateMatching { recall_pattern: Some(QUEUE.into()), ..all(RECALL) }));
-        if binds_other {
-            node.apply(Command::Bind(binding("later", "other")));
-        }
-        node.run_until(100);
-        assert_eq!([QUEUE, "other"].map(|it| counts(&node, it).ready), [0, binds_other.into()]);
-        assert_eq!(counts(&node, HOLDING), Counts::default());
-    }
-}
-
-#[test]
 fn a_purge_of_ready_messages_spares_held_ones() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     node.publish([later(job("x"), 100)]);
     node.apply(Command::MutateMatching(MutateMatching {
         filter: Filter { ready: true, ..Filter::default() },
-        ..all(RECALL)
+        ..all_of(QUEUE, RECALL)
     }));
     assert_eq!(upcoming(&node), (1, true));
 }
 
 #[test]
-fn a_recalled_copy_is_not_kept_in_place_of_a_new_message() {
-    for action in [ConflictAction::Keep, ConflictAction::ReplaceDueTime, ConflictAction::Replace] {
-        let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
-        node.start_worker(10);
-        node.publish([later(keyed(action, "old", 0), 100)]);
-        node.recall("key");
-        node.publish([later(keyed(action, "new", 0), 200)]);
-        node.run_until(1000);
-        assert_eq!((node.starts(), counts(&node, "other").ready), (vec![("new", 200)], 1));
-    }
-}
-
-#[test]
-fn a_rescheduled_copy_never_runs_after_a_newer_body() {
+fn a_rescheduled_held_message_never_runs_after_a_newer_body() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     node.start_worker(10);
     node.publish([later(replacing("old", 0), 100), replacing("new", 0)]);
@@ -240,82 +369,4 @@ fn an_unroutable_message_is_reported() {
     node.run_until(100);
     assert!(node.effects.contains(&Effect::Unroutable { exchange: "later".into(), routing_key: "typo".into() }));
     assert_eq!(Inspector::new(&node.machine).queue(&node.machine.queue(HOLDING).unwrap()), [Problem::Retained(1)]);
-}
-
-fn purge(cursor: Bytes) -> Command {
-    Command::MutateMatching(MutateMatching {
-        queue: QUEUE.into(),
-        mutation: Some(RECALL),
-        cursor,
-        ..Default::default()
-    })
-}
-
-#[test]
-fn a_bulk_recall_covers_an_unroutable_message_that_has_just_been_given_a_route() {
-    let mut node = delayed(ExchangeKind::Direct, &[]);
-    node.publish([later(job("a"), 10), astray(10)]);
-    node.run_until(10);
-    node.apply(Command::Bind(binding("later", QUEUE)));
-    assert!(matches!(node.apply(purge(Bytes::new())), Reply::MutatedMatching { mutated: 1, next: None, .. }));
-    node.run_until(HOUR_MS);
-    assert_eq!((counts(&node, QUEUE).ready, counts(&node, HOLDING).retained), (0, 1));
-}
-
-#[test]
-fn a_bulk_recall_waits_for_deferred_routing() {
-    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
-    let mut costly = later(job("x"), 1000);
-    costly.content.headers.insert("padding".into(), "x".repeat(1 << 20));
-    node.publish(vec![costly; 10]);
-    node.apply(Command::Mutate(Mutate {
-        queue: HOLDING.into(),
-        sequences: (1..=10).collect(),
-        mutation: Some(postpone(0)),
-        ..Default::default()
-    }));
-    assert!(node.machine.has_deferred_routing());
-    let mut cursor = Bytes::new();
-    while let Reply::MutatedMatching { next: Some(next), .. } = node.apply(purge(cursor)) {
-        cursor = next;
-        node.run_until(node.machine.now_ms() + 1);
-    }
-    assert_eq!(node.view().totals.recalled, 10);
-}
-
-#[test]
-fn a_recall_in_one_queue_does_not_defeat_deduplication_in_another() {
-    for (action, due_ms) in [(ConflictAction::Keep, 100), (ConflictAction::ReplaceDueTime, 300)] {
-        let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
-        node.start_worker(10);
-        node.publish([later(keyed(action, "old", 0), 100)]);
-        assert_eq!(by_handle(&mut node, "other", RECALL), Done);
-        node.publish([200, 300].map(|delay_ms| later(keyed(action, "new", 0), delay_ms)));
-        assert_eq!(counts(&node, HOLDING).scheduled, 2);
-        node.run_until(1000);
-        assert_eq!((node.starts(), counts(&node, "other").ready), (vec![("old", due_ms)], 1));
-    }
-}
-
-#[test]
-fn a_rescheduled_copy_meets_its_conflicts_only_when_it_is_due() {
-    for (action, is_replaced) in
-        [(ConflictAction::Keep, false), (ConflictAction::Replace, false), (ConflictAction::Replace, true)]
-    {
-        let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
-        node.publish([later(keyed(action, "held", 0), 100), named("key")]);
-        assert_eq!(by_handle(&mut node, QUEUE, postpone(200)), Done);
-        node.publish(Vec::from_iter(is_replaced.then(|| later(replacing("newer", 0), 300))));
-        node.start_worker(10);
-        node.run_until(1000);
-        assert_eq!(node.starts(), [("key", 0), if is_replaced { ("newer", 300) } else { ("held", 200) }]);
-    }
-}
-
-#[test]
-fn a_recall_in_the_holding_queue_reports_a_copy_that_has_left() {
-    let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
-    node.publish([later(named("m"), 100)]);
-    by_handle(&mut node, QUEUE, postpone(200));
-    assert_eq!((by_handle(&mut node, HOLDING, RECALL), counts(&node, HOLDING).scheduled), (Routed, 0));
 }

@@ -43,11 +43,11 @@ fn publish_at(node: &mut Node, id: &str, times: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn history_names_the_user_who_changed_a_message() {
-    use HistoryEventKind::{Expired, Recalled, Redriven};
+    use HistoryEventKind::{Expired, Moved, Recalled};
 
     let mut node = Node::new(QueueSettings::default());
     node.attach(1, 1);
-    node.publish([named("redriven")]);
+    node.publish([named("moved")]);
     node.nack(0, Nack { reject: true, ..Nack::default() });
     node.publish(["recalled", "expired"].map(|id| PublishMessage { delay_ms: 50, ..named(id) }));
     let by_id = |id: &str, mutation| {
@@ -57,18 +57,19 @@ fn history_names_the_user_who_changed_a_message() {
     let (filter, mutation) = (Filter { scheduled: true, ..Default::default() }, Some(Mutation::Recall(Recall {})));
     let recall = MutateMatching { queue: QUEUE.into(), filter, mutation, ..Default::default() };
     let filter = Filter { failed: true, ..Default::default() };
-    let redrive = RedriveMatching { queue: QUEUE.into(), filter, ..Default::default() };
+    node.apply(crate::jobs::fixture::declare("other", QueueSettings::default()));
+    let moving = MoveMatching { queue: QUEUE.into(), filter, to: "other".into(), ..Default::default() };
     let one_entry = vec![
         by_id("recalled", postpone(100)).scoped_to_user("ada"),
         by_id("recalled", postpone(200)),
         by_id("expired", Mutation::ExpireNow(ExpireNow {})).scoped_to_user("bob"),
         Command::MutateMatching(recall).scoped_to_user("carl"),
-        Command::RedriveMatching(redrive).scoped_to_user("dora"),
+        Command::MoveMatching(moving).scoped_to_user("dora"),
     ];
     node.machine.apply(&mut node.store, 0, one_entry).unwrap();
-    let found = ["recalled", "expired", "redriven"].map(|id| events(&node, MessageId(id))).concat();
+    let found = ["recalled", "expired", "moved"].map(|id| events(&node, MessageId(id))).concat();
     let users: Vec<_> = found.iter().filter(|it| !it.user.is_empty()).map(|it| (it.kind(), it.user.as_str())).collect();
-    assert_eq!(users, [(Rescheduled, "ada"), (Recalled, "carl"), (Expired, "bob"), (Redriven, "dora")]);
+    assert_eq!(users, [(Rescheduled, "ada"), (Recalled, "carl"), (Expired, "bob"), (Moved, "dora")]);
 }
 
 #[test]

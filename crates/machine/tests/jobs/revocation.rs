@@ -36,7 +36,10 @@ fn a_bulk_recall_counts_revocations_and_does_not_start_a_successor() {
     node.publish([replacing("A", 0), replacing("B", 0)]);
     let recall = MutateMatching { queue: QUEUE.into(), revoke: true, mutation: Some(RECALL), ..Default::default() };
     let reply = node.apply(Command::MutateMatching(recall));
-    assert!(matches!(reply, Reply::MutatedMatching { mutated: 2, revoked: 1, .. }), "{reply:?}");
+    assert!(
+        matches!(&reply, Reply::MutatedMatching { counts, .. } if (counts.mutated, counts.revoked) == (2, 1)),
+        "{reply:?}"
+    );
     assert_eq!(node.bodies(), ["A"]);
 }
 
@@ -77,10 +80,13 @@ fn a_recall_does_not_succeed_while_an_earlier_handler_may_run() {
         (2..5).for_each(|run| node.fail(run, 1000));
         node.reopen();
         assert_eq!(node.mutate("A", postpone(5000), false), [MutationOutcome::Done]);
-        assert_eq!(["A", "A", "C"].map(|id| node.recall(id)[0]), [Revoked, Revoked, MutationOutcome::Done]);
+        assert_eq!(["A", "A", "C"].map(|id| node.recall(id)[0]), [Revoked, Revoked, MutationOutcome::RetryCancelled]);
         let recall = MutateMatching { queue: QUEUE.into(), mutation: Some(RECALL), ..Default::default() };
         let reply = node.apply(Command::MutateMatching(recall));
-        assert!(matches!(reply, Reply::MutatedMatching { mutated: 1, revoked: 1, .. }), "{reply:?}");
+        assert!(
+            matches!(&reply, Reply::MutatedMatching { counts, .. } if (counts.mutated, counts.revoked) == (1, 1)),
+            "{reply:?}"
+        );
     }
 }
 
@@ -107,7 +113,7 @@ fn a_recall_does_not_succeed_after_a_lost_lease_that_used_no_attempt() {
         node.reopen();
         let lost = node.machine.message(&node.store, QUEUE, node.runs[1].lease.sequence).unwrap().unwrap();
         assert_eq!(lost.delivery_count, 0);
-        assert_eq!(["lost", "returned"].map(|id| node.recall(id)[0]), [Revoked, MutationOutcome::Done]);
+        assert_eq!(["lost", "returned"].map(|id| node.recall(id)[0]), [Revoked, MutationOutcome::RetryCancelled]);
     }
 }
 

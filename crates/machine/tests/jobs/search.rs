@@ -105,7 +105,10 @@ fn a_bulk_operation_on_sequence_numbers_checks_the_filter_and_includes_held_mess
         mutation: Some(Mutation::Recall(Recall {})),
         ..Default::default()
     }));
-    assert!(matches!(reply, Reply::MutatedMatching { mutated: 2, leased: 1, next: None, .. }), "{reply:?}");
+    assert!(
+        matches!(&reply, Reply::MutatedMatching { counts, next: None, .. } if (counts.mutated, counts.skipped.leased) == (2, 1)),
+        "{reply:?}"
+    );
     assert_eq!(
         ids(&search(&mut node, None, Filter::default(), |_, _| ())),
         ["jobs/a-leased", "jobs/a-other", "jobs/b"]
@@ -124,13 +127,13 @@ fn dead_lettering() -> Node {
 fn messages_without_an_id_that_move_at_any_step_are_found_once() {
     for move_at in 0..10 {
         let mut node = dead_lettering();
-        node.publish([job("rejected"), PublishMessage { delay_ms: HOUR_MS, ..job("redriven") }]);
+        node.publish([job("rejected"), PublishMessage { delay_ms: HOUR_MS, ..job("moved") }]);
         node.receive(1);
         let found = search(&mut node, None, Filter::default(), |node, step| {
             if step == move_at {
                 node.nack(0, Nack { reject: true, ..Nack::default() });
-                let redrive = RedriveMatching { queue: QUEUE.into(), to: "other".into(), ..Default::default() };
-                node.apply(Command::RedriveMatching(redrive));
+                let moving = MoveMatching { queue: QUEUE.into(), to: "other".into(), ..Default::default() };
+                node.apply(Command::MoveMatching(moving));
             }
         });
         assert_eq!(found.len(), 2, "step {move_at}");
@@ -140,9 +143,9 @@ fn messages_without_an_id_that_move_at_any_step_are_found_once() {
 #[test]
 fn only_a_removal_finds_the_dead_letter_of_an_earlier_match() {
     for (purpose, expected) in [(SearchPurpose::Mutate, vec![QUEUE]), (SearchPurpose::Remove, vec![QUEUE, "other"])] {
-        for message in [named("a"), later(named("a"), HOUR_MS)] {
+        for delay_ms in [0, HOUR_MS] {
             let mut node = dead_lettering();
-            node.publish([message]);
+            node.publish([PublishMessage { delay_ms, ..named("a") }]);
             let mut search = Search::start(&node.machine, None, prefix("a"), purpose, |_, _| true).unwrap();
             let found = run(&mut node, &mut search, |node, _, matches| {
                 if !matches.is_empty() {
@@ -165,7 +168,7 @@ fn a_message_that_keeps_moving_is_found_or_the_search_says_that_it_is_incomplete
         let found = run(&mut node, &mut search, |node, step, _| {
             if step < moves {
                 let [queue, to] = route.map(String::from);
-                node.apply(Command::RedriveMatching(RedriveMatching { queue, to, ..Default::default() }));
+                node.apply(Command::MoveMatching(MoveMatching { queue, to, ..Default::default() }));
                 route.reverse();
             }
         });
@@ -180,7 +183,7 @@ fn list_all(node: &Node) -> Search {
 /// Moves all messages of a queue to another one, which is created if necessary.
 fn move_all(node: &mut Node, from: &str, to: &str) {
     node.apply(Command::DeclareQueue(DeclareQueue { queue: to.into(), ..Default::default() }));
-    node.apply(Command::RedriveMatching(RedriveMatching { queue: from.into(), to: to.into(), ..Default::default() }));
+    node.apply(Command::MoveMatching(MoveMatching { queue: from.into(), to: to.into(), ..Default::default() }));
 }
 
 /// Returns a node with two copies of one message, in its queue and in `other`.
@@ -223,13 +226,12 @@ fn a_copy_that_cannot_be_traced_makes_the_search_incomplete() {
 }
 
 #[test]
-fn a_held_message_that_someone_else_reschedules_makes_the_search_incomplete() {
+fn a_held_message_that_someone_else_reschedules_is_found_once() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     node.publish([later(named("a"), 500)]);
     let mut search = list_all(&node);
     node.mutate("a", postpone(HOUR_MS), false);
-    run(&mut node, &mut search, |_, _, _| ());
-    assert!(search.may_be_incomplete());
+    assert_eq!((run(&mut node, &mut search, |_, _, _| ()).len(), search.may_be_incomplete()), (1, false));
 }
 
 #[test]

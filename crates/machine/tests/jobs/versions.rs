@@ -2,13 +2,8 @@
 
 use dwell_machine::*;
 
-use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, postpone, replacing};
+use crate::jobs::fixture::*;
 use crate::jobs::replace::with_delayed_exchange;
-
-fn dead_letters_to(queue: &str) -> QueueSettings {
-    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) });
-    QueueSettings { dead_letter, ..Default::default() }
-}
 
 /// Returns a queue with a consumer. Its dead letters return after `message_ttl_ms`, or never if that is 0.
 fn with_retry_queue(message_ttl_ms: u64) -> Node {
@@ -22,10 +17,6 @@ fn with_retry_queue(message_ttl_ms: u64) -> Node {
 fn publish_and_reject(node: &mut Node, message: PublishMessage) {
     node.publish([message]);
     node.nack(node.runs.len() - 1, Nack { reject: true, ..Nack::default() });
-}
-
-fn redrive(node: &mut Node) {
-    node.apply(Command::RedriveMatching(RedriveMatching { queue: "retry".into(), ..Default::default() }));
 }
 
 fn make_due(node: &mut Node, sequence: u64) {
@@ -46,9 +37,11 @@ fn a_dead_letter_does_not_return_after_a_newer_message() {
                 }
                 node.reopen();
                 node.run_until(1000);
-                redrive(&mut node);
+                node.apply(retry_all("retry"));
                 node.run_until(HOUR_MS);
-                assert_eq!((node.bodies(), node.rows(Table::Messages)), (vec!["key", "B"], usize::from(!is_finished)));
+                // A retry leaves the dead letter where it is.
+                let stored = usize::from(!is_finished) + usize::from(ttl_ms == 0);
+                assert_eq!((node.bodies(), node.rows(Table::Messages)), (vec!["key", "B"], stored));
             }
         }
     }
@@ -60,7 +53,7 @@ fn a_dead_letter_queue_keeps_every_version_and_only_the_newest_returns() {
     publish_and_reject(&mut node, replacing("A", 0));
     publish_and_reject(&mut node, replacing("B", 0));
     assert_eq!(node.machine.queue("retry").unwrap().counts.ready, 2);
-    redrive(&mut node);
+    node.apply(retry_all("retry"));
     assert_eq!(node.bodies(), ["A", "B", "B"]);
 }
 
@@ -69,7 +62,7 @@ fn a_returning_message_waits_for_an_older_lease() {
     let mut node = with_retry_queue(0);
     node.publish([replacing("A", 0), PublishMessage { ttl_ms: 10, ..replacing("B", 0) }]);
     node.run_until(100);
-    redrive(&mut node);
+    node.apply(retry_all("retry"));
     assert_eq!(node.bodies(), ["A"]);
     node.fail(0, 0);
     assert_eq!(node.bodies(), ["A", "B"]);
@@ -80,7 +73,7 @@ fn messages_without_a_conflict_action_do_not_supersede_each_other() {
     let mut node = with_retry_queue(0);
     publish_and_reject(&mut node, named("x"));
     node.publish([named("x"), replacing("A", 0)]);
-    redrive(&mut node);
+    node.apply(retry_all("retry"));
     assert_eq!(node.bodies(), ["x", "x", "A", "x"]);
 }
 
@@ -94,29 +87,11 @@ fn a_finished_message_supersedes_a_held_one() {
 }
 
 #[test]
-fn a_redrive_and_its_dry_run_count_superseded_messages_separately() {
-    let mut node = with_retry_queue(0);
-    publish_and_reject(&mut node, replacing("A", 0));
-    node.upsert(replacing("B", 0));
-    let command = RedriveMatching { queue: "retry".into(), ..Default::default() };
-    let predicted = node.machine.count_redrive(&node.store, &command, 0).unwrap();
-    assert!(matches!(
-        predicted,
-        Reply::MutatedMatching { mutated: 0, not_redriven: NotRedriven { superseded: 1, .. }, .. }
-    ));
-    assert_eq!(node.apply(Command::RedriveMatching(command)), predicted);
-}
-
-#[test]
 fn a_moved_message_keeps_its_own_ttl_and_its_unique_id() {
     let mut node = with_retry_queue(50);
     let message = PublishMessage { delay_ms: 1000, ttl_ms: 300, dedupe_id: "d".into(), unique: true, ..job("a") };
     node.publish([PublishMessage { routing_key: "retry".into(), ..message.clone() }]);
-    node.apply(Command::RedriveMatching(RedriveMatching {
-        queue: "retry".into(),
-        to: QUEUE.into(),
-        ..Default::default()
-    }));
+    node.apply(move_all("retry", QUEUE));
     node.publish([message]);
     let moved = node.machine.message(&node.store, QUEUE, 2).unwrap().unwrap();
     assert_eq!((moved.expires_at_ms, node.view().counts.scheduled), (1300, 1));
@@ -147,8 +122,8 @@ fn a_retained_dead_letter_is_not_revived_beside_a_newer_message() {
     node.attach(1, 10);
     publish_and_reject(&mut node, replacing("A", 0));
     node.upsert(replacing("B", 0));
-    make_due(&mut node, 1);
-    assert_eq!((node.bodies(), node.view().totals.replaced), (vec!["A", "B"], 1));
+    assert_eq!(node.mutate("key", RETRY, false), [MutationOutcome::Replaced]);
+    assert_eq!((node.bodies(), node.view().counts.retained), (vec!["A", "B"], 1));
 }
 
 #[test]
@@ -161,7 +136,7 @@ fn an_action_that_keeps_bodies_does_not_supersede_a_dead_letter() {
             if is_finished {
                 node.ack(1);
             }
-            redrive(&mut node);
+            node.apply(retry_all("retry"));
             assert_eq!(node.bodies(), ["key", "B", "key"]);
         }
     }
@@ -222,19 +197,20 @@ fn a_fan_out_that_reads_large_conflicts_continues_in_later_entries() {
 }
 
 #[test]
-fn a_redrive_batch_ends_when_its_lookups_exhaust_the_work_budget() {
+fn a_retry_batch_ends_when_its_lookups_exhaust_the_work_budget() {
     let mut node = with_retry_queue(0);
     (0..20).for_each(|_| publish_and_reject(&mut node, named("key")));
     node.upsert(replacing(&"x".repeat(1 << 20), HOUR_MS));
-    let reply = node.apply(Command::RedriveMatching(RedriveMatching { queue: "retry".into(), ..Default::default() }));
-    assert!(matches!(reply, Reply::MutatedMatching { examined: 8, next: Some(_), .. }), "{reply:?}");
+    let reply = node.apply(retry_all("retry"));
+    assert!(
+        matches!(&reply, Reply::MutatedMatching { counts, next: Some(_), .. } if counts.examined == 8),
+        "{reply:?}"
+    );
 }
 
 #[test]
-fn a_finished_or_recalled_message_supersedes_a_dead_letter_for_as_long_as_it_exists() {
-    for (newer, is_recalled) in
-        [(replacing("v2", 0), false), (replacing("v2", 9), true), (keyed(ConflictAction::Keep, "v2", 9), true)]
-    {
+fn a_finished_or_recalled_replacement_supersedes_a_dead_letter_for_as_long_as_it_exists() {
+    for (newer, is_recalled) in [(replacing("v2", 0), false), (replacing("v2", 9), true)] {
         let mut node = with_retry_queue(60_000);
         publish_and_reject(&mut node, replacing("v1", 0));
         node.start_worker(2000);
@@ -249,24 +225,6 @@ fn a_finished_or_recalled_message_supersedes_a_dead_letter_for_as_long_as_it_exi
 }
 
 #[test]
-fn a_bulk_retry_does_not_count_a_message_that_it_drops() {
-    let (queue, filter) = (QUEUE.to_owned(), Filter { failed: true, ..Filter::default() });
-    let redrive = RedriveMatching { queue: queue.clone(), filter: filter.clone(), ..Default::default() };
-    let reschedule = MutateMatching { queue, filter, mutation: Some(postpone(0)), ..Default::default() };
-    for command in [Command::RedriveMatching(redrive), Command::MutateMatching(reschedule)] {
-        let mut node = Node::plain();
-        for body in ["A", "B"] {
-            node.upsert(keyed(ConflictAction::Keep, body, 0));
-            node.receive(1);
-            node.nack(node.runs.len() - 1, Nack { reject: true, ..Nack::default() });
-        }
-        node.run_until(1000);
-        let Reply::MutatedMatching { mutated, not_redriven, .. } = node.apply(command) else { panic!() };
-        assert_eq!((mutated, not_redriven.superseded, node.view().counts.ready), (1, 1, 1));
-    }
-}
-
-#[test]
 fn a_revived_message_inherits_the_lost_lease_of_the_one_that_it_replaces() {
     let mut node = Node::plain();
     node.attach(1, 10);
@@ -274,4 +232,30 @@ fn a_revived_message_inherits_the_lost_lease_of_the_one_that_it_replaces() {
     node.crash(1);
     make_due(&mut node, 2);
     assert_eq!(node.recall("key"), [MutationOutcome::Revoked]);
+}
+
+#[test]
+fn a_recall_by_id_does_not_delete_other_messages_with_that_id_when_they_return() {
+    let mut node = with_retry_queue(60_000);
+    publish_and_reject(&mut node, named("nightly"));
+    node.publish([PublishMessage { delay_ms: 9, ..named("nightly") }]);
+    assert_eq!(node.recall("nightly"), [MutationOutcome::Done]);
+    node.run_until(HOUR_MS);
+    assert_eq!(node.times(), [0, 60_000]);
+}
+
+#[test]
+fn a_bulk_retry_leaves_a_job_that_its_own_conflict_action_would_discard() {
+    for (settings, kept_in) in [(QueueSettings::default(), QUEUE), (dead_letters_to("dead"), "dead")] {
+        let mut node = Node::new(settings);
+        node.apply(declare("dead", QueueSettings::default()));
+        for body in ["A", "B"] {
+            node.upsert(keyed(ConflictAction::Keep, body, 0));
+            node.receive(1);
+            node.reject(node.runs.len() - 1);
+        }
+        let Reply::MutatedMatching { counts, .. } = node.apply(retry_all(kept_in)) else { panic!() };
+        assert_eq!((counts.mutated, counts.skipped.superseded), (1, 1));
+        assert_eq!((node.view().counts.ready, node.rows(Table::Messages)), (1, 2));
+    }
 }

@@ -125,9 +125,9 @@ fn a_dead_letter_needs_no_consumer() {
     node.nack(0, Nack { reject: true, ..Nack::default() });
     assert_eq!(vitals(&node, "dead").obstacle, Some(Obstacle::DeadLetter));
     declare(&mut node, "repairs");
-    let redrive = RedriveMatching { queue: "dead".into(), to: "repairs".into(), ..Default::default() };
-    node.apply(Command::RedriveMatching(redrive));
-    assert_eq!(vitals(&node, "repairs").obstacle, Some(Obstacle::NoConsumers), "a redriven message is work again");
+    let moving = MoveMatching { queue: "dead".into(), to: "repairs".into(), ..Default::default() };
+    node.apply(Command::MoveMatching(moving));
+    assert_eq!(vitals(&node, "repairs").obstacle, Some(Obstacle::NoConsumers), "a moved message is work again");
 }
 
 #[test]

@@ -107,7 +107,7 @@ fn recall_steps_and_browse_pages_limit_the_bytes_read() {
         mutation,
         ..Default::default()
     }));
-    assert!(matches!(step, Reply::MutatedMatching { examined: 8, next: Some(_), .. }), "{step:?}");
+    assert!(matches!(&step, Reply::MutatedMatching { counts, next: Some(_), .. } if counts.examined == 8), "{step:?}");
     let (state, filter, cursor) = (MessageState::Ready, Filter::default(), Default::default());
     let browse = Browse { queue: "q".into(), state, filter, cursor, limit: 100, with_bodies: false };
     let page = fixture.machine.browse(&fixture.store, &browse).unwrap().unwrap();

@@ -115,7 +115,10 @@ fn rescheduling_a_delayed_backlog_does_not_bypass_the_pause() {
     for (at_ms, waiting) in [(100, 6), (200, 2)] {
         let (queue, mutation) = ("later@delayed".into(), Some(Mutation::Reschedule(Reschedule::default())));
         let reply = fixture.run(Command::MutateMatching(MutateMatching { queue, mutation, ..Default::default() }));
-        assert!(matches!(reply, Reply::MutatedMatching { mutated, next: None, .. } if mutated == waiting), "{reply:?}");
+        assert!(
+            matches!(&reply, Reply::MutatedMatching { counts, next: None, .. } if counts.mutated == waiting),
+            "{reply:?}"
+        );
         assert_eq!(due_at(&mut fixture, at_ms), 4);
     }
     fixture.run(Command::SetStorageLimits(StorageLimits::default()));

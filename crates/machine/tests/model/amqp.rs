@@ -48,6 +48,8 @@ fn convert(mut command: Command, options: &[AmqpSettings]) -> Command {
 fn convert_settings(settings: &mut QueueSettings, amqp: AmqpSettings) {
     // AMQP limits count only ready messages. Updates in the workload still produce the other combinations.
     (settings.amqp, settings.limits_ready, settings.bytes_max) = (Some(amqp), true, 0);
+    // By default, an AMQP queue keeps no failed messages.
+    settings.failed = None;
     settings.set_overflow(match amqp.overflow() {
         AmqpOverflow::Unspecified | AmqpOverflow::DropHead => Overflow::DropHead,
         AmqpOverflow::RejectPublish | AmqpOverflow::RejectPublishDlx => Overflow::Reject,
@@ -88,7 +90,7 @@ impl Invariants for AmqpQueues {
             Some(_) => totals.dead_lettered + totals.dead_letters_lost,
             None => totals.expired + totals.rejected + totals.exhausted + totals.overflowed,
         };
-        let removed = totals.acknowledged + totals.recalled + totals.replaced + totals.redriven + totals.routed;
+        let removed = totals.acknowledged + totals.recalled + totals.replaced + totals.moved + totals.routed;
         prop_assert_eq!(totals.published, stored + died + removed, "messages lost or duplicated in {:?}", queue);
 
         if settings.overflow() != Overflow::Reject && settings.messages_max > 0 {

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Ack, Applied, Command, DeleteExchange, DeleteProducer, DeleteQueue, DeleteSchedule, DetachAll, Effect, Filter,
-    Lease, Machine, MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, Recall, Receive,
-    RedriveMatching, Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
+    Ack, Applied, BulkCounts, Command, DeleteExchange, DeleteProducer, DeleteQueue, DeleteSchedule, DetachAll, DryRun,
+    Effect, Filter, Lease, Machine, MemoryStore, MessageRecord, MoveMatching, MutateMatching, Mutation, Recall,
+    Receive, Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue, holding_queue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::model::reference::{Outcome, Place, Reference};
+use crate::model::reference::{Outcome, Reference};
 use crate::model::store::StrictStore;
 use crate::model::workload::{
-    Client, Clock, DURABLE_PRODUCER, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step, modeled_defaults,
+    Client, Clock, DURABLE_PRODUCER, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step, discarding_defaults,
 };
 
 pub type Checked = Result<(), TestCaseError>;
@@ -51,16 +51,14 @@ impl Pair {
                 self.clock_ms = clock.after(self.clock_ms);
                 let mut entry = Vec::new();
                 for op in ops {
-                    let mut command = self.client.command(op, self.clock_ms);
-                    self.spare_held(&mut command, &mut entry)?;
-                    match command {
+                    match self.client.command(op, self.clock_ms) {
                         Command::MutateMatching(mutate) => {
                             self.entry(std::mem::take(&mut entry))?;
                             self.mutate_matching(mutate)?;
                         }
-                        Command::RedriveMatching(redrive) => {
+                        Command::MoveMatching(command) => {
                             self.entry(std::mem::take(&mut entry))?;
-                            self.redrive_matching(redrive)?;
+                            self.move_matching(command)?;
                         }
                         command => entry.push(command),
                     }
@@ -86,29 +84,6 @@ impl Pair {
         }
     }
 
-    /// Empties a mutation that could reach held messages through their destination queue, which is not modeled.
-    fn spare_held(&mut self, command: &mut Command, entry: &mut Vec<Command>) -> Checked {
-        let (queue, sequences, mutation) = match command {
-            Command::Mutate(it) => (&it.queue, &it.sequences[..], &mut it.mutation),
-            Command::MutateById(it) => (&it.queue, &[][..], &mut it.mutation),
-            Command::MutateMatching(it) => (&it.queue, &[][..], &mut it.mutation),
-            _ => return Ok(()),
-        };
-        if EXCHANGES.iter().any(|it| self.machine.queue(&holding_queue(it)).is_some())
-            || entry.iter().any(|it| matches!(it, Command::DeclareExchange(_)))
-        {
-            self.entry(std::mem::take(entry))?;
-        }
-        let mut endings = self.reference.endings.values().flatten();
-        let is_routed = endings.any(|it| it.2 == dwell_machine::MutationOutcome::Routed && sequences.contains(&it.0));
-        let is_rerouting = self.reference.is_retry_pending
-            && self.reference.messages.values().any(|it| it.place == Place::Retained(None));
-        if (is_routed || is_rerouting) && QUEUES.contains(&queue.as_str()) || self.held_for(queue).next().is_some() {
-            *mutation = None;
-        }
-        Ok(())
-    }
-
     /// Applies one log entry to both the state machine and the reference model, compares the results, and returns the
     /// replies.
     pub fn entry(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, TestCaseError> {
@@ -132,36 +107,33 @@ impl Pair {
     /// once.
     pub fn mutate_matching(&mut self, mutate: MutateMatching) -> Checked {
         let step = |cursor| MutateMatching { cursor, ..mutate.clone() };
+        let mut dry_run = DryRun::default();
         self.in_steps(
             |cursor| Command::MutateMatching(step(cursor)),
-            |pair, cursor| pair.machine.count_matching(&pair.store, &step(cursor), pair.reference.now_ms),
+            |pair, cursor| dry_run.count_mutation(&pair.machine, &pair.store, &step(cursor), pair.reference.now_ms),
         )
     }
 
-    /// Runs a redrive on the state machine and the reference model.
-    fn redrive_matching(&mut self, redrive: RedriveMatching) -> Checked {
-        let step = |cursor| RedriveMatching { cursor, ..redrive.clone() };
+    /// Like [`Self::mutate_matching`], for a move.
+    fn move_matching(&mut self, command: MoveMatching) -> Checked {
+        let step = |cursor| MoveMatching { cursor, ..command.clone() };
+        let mut dry_run = DryRun::default();
         self.in_steps(
-            |cursor| Command::RedriveMatching(step(cursor)),
-            |pair, cursor| pair.machine.count_redrive(&pair.store, &step(cursor), pair.reference.now_ms),
+            |cursor| Command::MoveMatching(step(cursor)),
+            |pair, cursor| dry_run.count_move(&pair.machine, &pair.store, &step(cursor), pair.reference.now_ms),
         )
     }
 
     fn in_steps(
         &mut self,
         command: impl Fn(Bytes) -> Command,
-        count: impl Fn(&Pair, Bytes) -> Result<Reply, StoreError>,
+        mut count: impl FnMut(&Pair, Bytes) -> Result<Reply, StoreError>,
     ) -> Checked {
         let expected = self.reference.apply(self.clock_ms, &[command(Bytes::new())]);
-        // A dry run must predict the real result, except that it ignores its own effect on target queues.
-        let counted = summed(|cursor| count(self, cursor).map_err(fault))?;
-        prop_assert_eq!(
-            &[if_within_capacity(&counted)][..],
-            &expected.replies.iter().map(if_within_capacity).collect::<Vec<_>>()[..],
-            "dry run"
-        );
+        let counted = summed(&expected.replies[0], |cursor| count(self, cursor).map_err(fault))?;
+        check_prediction(&counted, &expected.replies[0])?;
         let mut actual = Applied::default();
-        let reply = summed(|cursor| {
+        let reply = summed(&expected.replies[0], |cursor| {
             let mut applied = self.apply(vec![command(cursor)])?;
             actual.effects.extend(unknown(applied.effects, &actual.effects));
             Ok(applied.replies.remove(0))
@@ -200,7 +172,7 @@ impl Pair {
         let fields = ["paused", "dead_letter", "failed", "backoff", "default_delay_ms", "concurrency_max"];
         let calm = |queue: &str| UpdateQueue {
             queue: queue.into(),
-            settings: modeled_defaults(),
+            settings: discarding_defaults(),
             fields: fields.map(str::to_owned).into(),
         };
         let mut commands = vec![Command::DetachAll(DetachAll {})];
@@ -249,7 +221,7 @@ impl Pair {
     }
 
     /// Receives and acknowledges a queue's ready messages. If the receive request is rejected, recalls the messages
-    /// instead. Retained dead letters are always recalled.
+    /// instead. Retained and failed messages are always recalled.
     fn take_all(&mut self, queue: &str) -> Checked {
         let receive = Receive { queue: queue.into(), messages_max: 1000, lease_timeout_ms: 0, bytes_max: 0 };
         let recall = MutateMatching {
@@ -258,8 +230,8 @@ impl Pair {
             mutation: Some(Mutation::Recall(Recall {})),
             ..MutateMatching::default()
         };
-        if self.machine.queue(queue).is_some_and(|view| view.counts.retained > 0) {
-            let filter = Filter { retained: true, ..Filter::default() };
+        if self.machine.queue(queue).is_some_and(|view| view.counts.retained + view.counts.failed > 0) {
+            let filter = Filter { retained: true, failed: true, ..Filter::default() };
             self.mutate_matching(MutateMatching { filter, ..recall.clone() })?;
         }
         match self.entry(vec![Command::Receive(receive)])?.as_slice() {
@@ -268,7 +240,6 @@ impl Pair {
                 let ack = Ack { queue: queue.into(), leases: leases.collect() };
                 self.entry(vec![Command::Ack(ack)]).map(|_| ())
             }
-            _ if self.held_for(queue).next().is_some() => Ok(()),
             _ => self.mutate_matching(recall),
         }
     }
@@ -322,49 +293,58 @@ impl Pair {
 }
 
 /// Runs a bulk operation to completion and sums the counts from all batches. Sets `examined` to 0, because the
-/// reference model does not compute that count.
-fn summed(mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>) -> Result<Reply, TestCaseError> {
-    let (mut cursor, mut sums, mut all_not_redriven) = (Bytes::new(), (0, 0, 0, 0), NotRedriven::default());
+/// reference model does not compute that count. A rescan is harmless, so it is reported only if `expected` needs one.
+fn summed(
+    expected: &Reply,
+    mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>,
+) -> Result<Reply, TestCaseError> {
+    let needs_rescan = matches!(expected, Reply::MutatedMatching { rescan: Some(_), .. });
+    let mut cursor = Bytes::new();
+    let mut sums = Box::<BulkCounts>::default();
     for _ in 0..TICKS_MAX {
         let reply = step(cursor)?;
-        let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply else {
-            return Ok(reply);
-        };
-        prop_assert!(mutated + leased <= examined, "more messages matched than were examined");
-        sums = (sums.0 + mutated, sums.1 + leased, sums.2 + unchanged, sums.3 + revoked);
-        all_not_redriven.without_origin += not_redriven.without_origin;
-        all_not_redriven.queue_missing += not_redriven.queue_missing;
-        all_not_redriven.queue_full += not_redriven.queue_full;
-        all_not_redriven.superseded += not_redriven.superseded;
+        let Reply::MutatedMatching { counts, next, rescan } = reply else { return Ok(reply) };
+        prop_assert!(counts.mutated + counts.skipped.total() <= counts.examined, "more matched than were examined");
+        add(&mut sums, *counts);
         let Some(next) = next else {
-            let (mutated, leased, unchanged, revoked) = sums;
-            let not_redriven = all_not_redriven;
-            return Ok(Reply::MutatedMatching {
-                examined: 0,
-                mutated,
-                revoked,
-                leased,
-                unchanged,
-                not_redriven,
-                next: None,
-            });
+            return Ok(Reply::MutatedMatching { counts: sums, next: None, rescan: rescan.filter(|_| needs_rescan) });
         };
         cursor = next;
     }
     Err(TestCaseError::fail(format!("the bulk operation did not finish in {TICKS_MAX} steps")))
 }
 
-/// Returns the reply that would result if every target queue accepted its messages.
-fn if_within_capacity(reply: &Reply) -> Reply {
-    let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply.clone()
-    else {
-        return reply.clone();
+fn add(sums: &mut BulkCounts, counts: BulkCounts) {
+    sums.mutated += counts.mutated;
+    sums.revoked += counts.revoked;
+    sums.retries_cancelled += counts.retries_cancelled;
+    sums.failed_removed += counts.failed_removed;
+    sums.unchanged += counts.unchanged;
+    sums.skipped.leased += counts.skipped.leased;
+    sums.skipped.held += counts.skipped.held;
+    sums.skipped.failed += counts.skipped.failed;
+    sums.skipped.expired += counts.skipped.expired;
+    sums.skipped.queue_missing += counts.skipped.queue_missing;
+    sums.skipped.queue_full += counts.skipped.queue_full;
+    sums.skipped.superseded += counts.skipped.superseded;
+    sums.holding_queues.extend(counts.holding_queues);
+}
+
+/// Checks that a dry run predicts the real result. It cannot know that its own messages supersede each other or make
+/// room, but it must not overlook a full queue.
+fn check_prediction(predicted: &Reply, real: &Reply) -> Checked {
+    let split = |reply: &Reply| {
+        let mut reply = reply.clone();
+        let Reply::MutatedMatching { counts, .. } = &mut reply else { return (reply, 0) };
+        let queue_full = std::mem::take(&mut counts.skipped.queue_full);
+        counts.mutated += queue_full + std::mem::take(&mut counts.skipped.superseded);
+        (reply, queue_full)
     };
-    let (mutated, not_redriven) = (
-        mutated + not_redriven.queue_full + not_redriven.superseded,
-        NotRedriven { queue_full: 0, superseded: 0, ..not_redriven },
-    );
-    Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next }
+    let (predicted, predicted_full) = split(predicted);
+    let (real, real_full) = split(real);
+    prop_assert_eq!(predicted, real, "dry run");
+    prop_assert!(predicted_full > 0 || real_full == 0, "the dry run overlooked a full queue");
+    Ok(())
 }
 
 /// Checks the delivered messages against the reference model, and returns the replies with the messages stripped.
@@ -382,7 +362,7 @@ fn without_messages(replies: &[Reply], pair: &Pair) -> Result<Vec<Reply>, TestCa
 /// Clears a record's shared body ID, because the reference model stores a separate body for each message.
 pub fn plain(record: MessageRecord) -> MessageRecord {
     let version = if record.content.message_id.is_empty() { 0 } else { record.version };
-    MessageRecord { shared_body: 0, version, moved_from: None, ..record }
+    MessageRecord { shared_body: 0, version, ..record }
 }
 
 /// Removes wakeup effects that are already in `known`, because several batches of one operation may wake the same

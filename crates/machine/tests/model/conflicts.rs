@@ -6,7 +6,7 @@ use dwell_machine::{
 };
 
 use crate::model::publish::{Room, expiry};
-use crate::model::reference::{Message, Place, Reference, replaces_in};
+use crate::model::reference::{Exposure, Message, Place, Reference, replaces_in};
 
 /// The sequence numbers of the messages that have the same ID as a new message, oldest first.
 pub struct Conflicts {
@@ -20,6 +20,11 @@ pub fn action_in(record: &MessageRecord, queue: u64) -> Option<OnConflict> {
     record.conflict_action.filter(|_| applies).map(|action| OnConflict { action, max_wait_ms: 0 })
 }
 
+/// Returns whether a stored message prefers a waiting message with its ID to itself.
+fn keeps_in(record: &MessageRecord, queue: u64) -> bool {
+    action_in(record, queue).is_some() && !replaces_in(record, queue)
+}
+
 fn version(record: &MessageRecord, sequence: u64) -> u64 {
     if record.version == 0 { sequence } else { record.version }
 }
@@ -27,7 +32,7 @@ fn version(record: &MessageRecord, sequence: u64) -> u64 {
 impl Reference {
     pub fn conflicts(&self, queue: u64, content: &Content, routing_key: &str) -> Conflicts {
         let has_id = |it: &Message| it.queue == queue && it.record.content.message_id == content.message_id;
-        let oldest = self.messages.iter().filter(|(_, it)| has_id(it) && !it.is_retained()).take(CONFLICTS_MAX);
+        let oldest = self.messages.iter().filter(|(_, it)| has_id(it) && !it.is_parked()).take(CONFLICTS_MAX);
         let (leased, waiting) = oldest
             .filter(|(_, it)| !it.routes_due || it.record.routing_key == routing_key)
             .map(|(sequence, _)| *sequence)
@@ -75,24 +80,32 @@ impl Reference {
                     self.reschedule(newest, Reschedule { delay_ms: 0, due_at_ms: result.due_at_ms });
                     self.turns_ended.insert(queue);
                 }
-                self.inherits_lost_lease = false;
+                self.inherited_exposure = Exposure::Never;
                 return (newest, Some(result));
             }
             record.first_published_at_ms = self.waiting_since_ms(newest);
             let (old, new) = (&self.messages[&newest], self.last_sequence + 1);
             if !record.group.is_empty() && old.record.group == record.group && result.due_at_ms <= old.due_at_ms {
                 if result.due_at_ms == old.due_at_ms {
-                    record.rank_offset = new - newest + old.record.rank_offset;
+                    record.rank_offset = new - old.rank;
                 }
                 self.hand_over(newest, new);
             }
         }
-        self.inherits_lost_lease |= waiting.iter().any(|old| self.messages[old].lease_lost);
+        self.inherited_exposure = self.inherited_exposure.max(self.exposure_of(&waiting));
         self.replace_with(Conflicts { waiting, leased }, self.last_sequence + 1);
         record.due_at_ms = result.due_at_ms;
         record.expires_at_ms = expiry(result.due_at_ms.max(self.now_ms), record.ttl_ms, record.published_expiry_ms);
         record.conflict_action = Some(options.action);
         (self.admit(queue, record, first_death), Some(result))
+    }
+
+    fn exposure_of(&self, sequences: &[u64]) -> Exposure {
+        sequences.iter().map(|sequence| self.messages[sequence].exposure).max().unwrap_or_default()
+    }
+
+    pub fn is_successor(&self, sequence: u64) -> bool {
+        self.messages.values().any(|message| message.successor == Some(sequence))
     }
 
     fn replace_with(&mut self, conflicts: Conflicts, successor: u64) {
@@ -118,7 +131,7 @@ impl Reference {
 
     pub fn is_tracked(&self, id: &str) -> bool {
         let mut messages = self.messages.values().chain(self.deaths.iter().map(|dead| &dead.message));
-        messages.any(|it| it.record.content.message_id == id && (it.record.is_tracked || it.is_retained()))
+        messages.any(|it| it.record.content.message_id == id && (it.record.is_tracked || it.is_parked()))
     }
 
     pub fn finish(&mut self, queue: u64, id: &str, version: u64) {
@@ -142,37 +155,67 @@ impl Reference {
         record.version != 0 && stored.chain(finished).any(|other| other > record.version)
     }
 
+    /// Returns whether a message's own conflict action would discard it in favor of one that waits in a queue.
+    pub fn is_kept_out(&self, queue: u64, record: &MessageRecord) -> bool {
+        let waiting = self.conflicts(queue, &record.content, &record.routing_key).waiting;
+        keeps_in(record, queue) && waiting.iter().any(|it| self.can_still_run(*it))
+    }
+
+    /// Removes the newer messages that would have kept `copy`, had it not been held when they were published.
+    fn give_way_to(&mut self, queue: u64, copy: &mut MessageRecord) {
+        for sequence in self.conflicts(queue, &copy.content, &copy.routing_key).waiting {
+            let newer = &self.messages[&sequence];
+            let passes_time_on = newer.record.conflict_action == Some(ConflictAction::ReplaceDueTime.into());
+            let due_at_ms = if passes_time_on { newer.due_at_ms.max(self.now_ms) } else { self.now_ms };
+            if keeps_in(&newer.record, queue)
+                && version(&newer.record, sequence) > copy.version
+                && newer.exposure == Exposure::Never
+                && !self.is_successor(sequence)
+                && !(1..=due_at_ms).contains(&copy.published_expiry_ms)
+            {
+                self.remove_replaced(sequence);
+                if passes_time_on {
+                    copy.due_at_ms = due_at_ms;
+                    copy.expires_at_ms = expiry(due_at_ms, copy.ttl_ms, copy.published_expiry_ms);
+                }
+            }
+        }
+    }
+
     /// Stores a dead letter or a message from a delayed exchange.
-    pub fn arrive(&mut self, queue: u64, copy: MessageRecord, first_death: Option<Death>, lease_lost: bool) {
+    pub fn arrive(&mut self, queue: u64, mut copy: MessageRecord, first_death: Option<Death>, exposure: Exposure) {
         if self.is_superseded(queue, &copy) {
             self.totals(queue).deduplicated += 1;
             return self.record_in(queue, copy.version, &copy.content.message_id, HistoryEventKind::Replaced.into());
         }
         let on_conflict = action_in(&copy, queue);
+        if on_conflict.is_none() && copy.deaths.is_empty() {
+            self.give_way_to(queue, &mut copy);
+        }
         if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
             self.evict_for(queue, self.room_for_record(&copy), copy.priority);
         }
-        self.inherits_lost_lease = lease_lost;
+        self.inherited_exposure = exposure;
         self.admit_or_replace(queue, copy, on_conflict, first_death);
     }
 
     /// Resolves the conflicts of a message that can run only once it is rescheduled. Returns whether it remains.
     pub fn revive(&mut self, sequence: u64, to: Reschedule) -> bool {
         let message = &self.messages[&sequence];
-        let due_ms = if to.due_at_ms == 0 { self.now_ms + to.delay_ms } else { to.due_at_ms.max(self.now_ms) };
+        let due_ms = to.due_ms(self.now_ms).max(self.now_ms);
         if self.can_still_run(sequence) || (1..=due_ms).contains(&message.record.published_expiry_ms) {
             return true;
         }
         let (queue, version) = (message.queue, self.lineage(sequence, message).version);
         let record = MessageRecord { version, ..message.record.clone() };
         let waiting = self.conflicts(queue, &record.content, &record.routing_key).waiting;
-        let keeps = action_in(&record, queue).is_some() && !replaces_in(&record, queue);
-        if self.is_superseded(queue, &record) || keeps && waiting.iter().any(|it| self.can_still_run(*it)) {
+        if self.is_superseded(queue, &record) || self.is_kept_out(queue, &record) {
             self.remove_replaced(sequence);
             return false;
         }
         if action_in(&record, queue).is_some() {
-            self.message(sequence).lease_lost |= waiting.iter().any(|old| self.messages[old].lease_lost);
+            let exposure = self.exposure_of(&waiting);
+            self.message(sequence).inherit(exposure);
             self.replace_with(self.conflicts(queue, &record.content, &record.routing_key), sequence);
         }
         true
@@ -208,7 +251,7 @@ impl Reference {
 
     fn can_still_run(&self, sequence: u64) -> bool {
         let expires_first = |it: &Message| (1..=it.due_at_ms.max(self.now_ms)).contains(&it.expires_at_ms);
-        self.messages.get(&sequence).is_some_and(|it| !it.is_retained() && !expires_first(it))
+        self.messages.get(&sequence).is_some_and(|it| !it.is_parked() && !expires_first(it))
     }
 
     /// Unblocks the successor of a message whose lease ends, and returns it if it takes the place of a retry.
@@ -219,7 +262,8 @@ impl Reference {
     }
 
     pub fn yield_to(&mut self, sequence: u64, successor: u64) {
-        self.message(successor).lease_lost |= self.messages[&sequence].lease_lost;
+        let exposure = self.messages[&sequence].exposure;
+        self.message(successor).inherit(exposure);
         let heir = &self.messages[&successor];
         if heir.record.group == self.messages[&sequence].record.group && heir.due_at_ms <= self.now_ms {
             self.hand_over(sequence, successor);

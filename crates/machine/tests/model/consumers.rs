@@ -5,7 +5,7 @@ use dwell_machine::{
 };
 
 use crate::model::lifecycle::Return;
-use crate::model::reference::{Consumer, Place, Reference};
+use crate::model::reference::{Consumer, Exposure, Place, Reference};
 
 impl Reference {
     pub fn attach(&mut self, attach: &Attach) -> Result<Reply, Refusal> {
@@ -102,7 +102,7 @@ impl Reference {
             }
             if self.consumers[&consumer].demand.is_some() {
                 self.turns_ended.insert(delivery.queue);
-                self.message(lease.sequence).lease_lost = true;
+                self.message(lease.sequence).exposure = Exposure::MayBeRunning;
                 self.requeue(lease.sequence, Return::InOrder, "");
             } else {
                 self.effects.push(Effect::Deliver { consumer, attachment, delivery });
@@ -233,7 +233,7 @@ impl Reference {
         for (sequence, token) in held.iter().zip(tokens) {
             let has_tried = gone.has_tried(token);
             self.message(*sequence).is_shared = gone.tried_several;
-            self.message(*sequence).lease_lost = true;
+            self.message(*sequence).exposure = Exposure::MayBeRunning;
             self.requeue(*sequence, if has_tried { how } else { Return::InOrder }, "");
         }
         if gone.exclusive_owner || self.queue(gone.queue).settings.auto_delete && self.consumer_count(gone.queue) == 0 {

@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 
 use dwell_machine::{
-    Content, Death, DeathReason, Disposition, HistoryEvent, HistoryEventKind, MessageRecord, limits::DEATHS_MAX,
+    Content, Death, DeathReason, Disposition, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom,
+    limits::DEATHS_MAX,
 };
 
+use crate::model::failed::keeps_failed;
+use crate::model::moves::moved_from;
 use crate::model::publish::{earliest, expiry};
 use crate::model::reference::{Dead, Message, Reference};
 use crate::model::retention::retains;
@@ -43,9 +46,9 @@ impl Reference {
     }
 
     fn process_death(&mut self, sequence: u64, end: HistoryEventKind, reason: Option<DeathReason>) {
-        let dead_lettered =
-            reason.is_some() && self.queue(self.messages[&sequence].queue).settings.dead_letter.is_some();
-        let message = self.remove_message(sequence, HistoryEvent { disposition: dead_lettered.into(), ..end.into() });
+        let settings = &self.queue(self.messages[&sequence].queue).settings;
+        let is_kept = reason.is_some_and(|reason| settings.dead_letter.is_some() || keeps_failed(settings, reason));
+        let message = self.remove_message(sequence, HistoryEvent { disposition: is_kept.into(), ..end.into() });
         let dead = self.dead(sequence, message, reason);
         self.deaths.push_back(dead);
     }
@@ -64,6 +67,7 @@ impl Reference {
             settings,
             at_ms: self.now_ms,
             was_retained: false,
+            had_acks: queue.totals.acknowledged > 0,
         }
     }
 
@@ -96,13 +100,29 @@ impl Reference {
                 version: self.lineage(sequence, message).version,
                 ..record.clone()
             };
-            self.arrive(queue, copy, None, message.lease_lost);
+            self.arrive(queue, copy, None, message.exposure);
         }
+    }
+
+    /// Returns whether a message has waited for its expiry in a queue without workers, and goes on to one that has some.
+    fn was_only_delayed(&self, dead: &Dead, targets: &BTreeSet<u64>) -> bool {
+        let has_workers = |id: u64| {
+            self.active_consumer_count(id) > 0 || self.queues.iter().any(|it| it.id == id && it.totals.acknowledged > 0)
+        };
+        dead.reason == Some(DeathReason::Expired)
+            && dead.message.expires_at_ms != 0
+            && !dead.message.is_dead_letter
+            && !dead.had_acks
+            && !has_workers(dead.message.queue)
+            && targets.iter().any(|target| has_workers(*target))
     }
 
     /// Republishes a removed message to its queue's dead-letter target, if there is one.
     pub fn route_dead_letter(&mut self, dead: &Dead) {
         let Some(reason) = dead.reason else { return self.route_held(dead) };
+        if keeps_failed(&dead.settings, reason) {
+            return self.fail(dead, reason);
+        }
         let Some(letter) = &dead.settings.dead_letter else { return };
         let record = &dead.message.record;
         let by_name = record.exchange.is_empty() && record.routing_key.is_empty();
@@ -135,10 +155,12 @@ impl Reference {
         let is_denied = by_default && keeps_keys && !targets.iter().all(|queue| self.may_write(dead, *queue));
         let is_cascade = matches!(reason, DeathReason::Expired | DeathReason::Overflow);
         let cascade_copies = u32::from(is_cascade) * record.cascade_copies.max(1) * targets.len() as u32;
-        if is_denied || targets.is_empty() && retains(&dead.settings) {
+        if is_denied || targets.is_empty() && (retains(&dead.settings) || dead.was_retained) {
             return self.retain(dead);
         }
         let stored = targets.len();
+        let was_only_delayed = self.was_only_delayed(dead, &targets);
+        let from = MovedFrom { was_only_delayed, ..moved_from(dead.sequence, &dead.message, record) };
         self.record_departure(dead, if stored == 0 { Disposition::Lost } else { Disposition::DeadLettered });
         for queue in targets {
             let settings = &self.queue(queue).settings;
@@ -159,15 +181,26 @@ impl Reference {
                 deaths: deaths.clone(),
                 additional_keys: additional_keys.clone(),
                 cascade_copies,
+                moved_from: Some(Box::new(from)),
                 ..self.lineage(dead.sequence, &dead.message)
             };
-            self.arrive(queue, copy, Some(first.clone()), dead.message.lease_lost);
+            self.arrive(queue, copy, Some(first.clone()), dead.message.exposure);
         }
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == dead.message.queue) {
             queue.totals.dead_lettered += u64::from(stored > 0);
             queue.totals.dead_letters_lost += u64::from(stored == 0);
         }
     }
+}
+
+/// Returns whether a new message in `queue` is a failure of another queue. It is work instead if it has been moved, was
+/// only delayed, or comes back to a queue that it has left, directly or after waiting for an expiry.
+pub fn is_dead_letter(record: &MessageRecord, queue: &str) -> bool {
+    let recent: Vec<&Death> = record.deaths.iter().take_while(|death| !death.moved).collect();
+    let Some(latest) = recent.first() else { return false };
+    let considered = if latest.reason() == DeathReason::Expired { &recent[..] } else { &recent[..1] };
+    considered.iter().all(|death| death.queue != queue)
+        && !record.moved_from.as_ref().is_some_and(|it| it.was_only_delayed)
 }
 
 fn ending(reason: DeathReason) -> HistoryEventKind {
@@ -188,14 +221,14 @@ fn with_death(history: &[Death], mut present: Death) -> Vec<Death> {
         present.first_at_ms = before.first_at_ms;
     }
     let mut others: Vec<Death> = Vec::new();
-    // Remove the earlier event that was merged into `present`. If its `redriven` flag was set, move the flag to the
+    // Remove the earlier event that was merged into `present`. If its `moved` flag was set, move the flag to the
     // next older event.
-    let mut is_redriven = false;
+    let mut is_moved = false;
     for death in history {
-        is_redriven |= death.redriven;
+        is_moved |= death.moved;
         if !is_same(&death) {
-            others.push(Death { redriven: is_redriven, ..death.clone() });
-            is_redriven = false;
+            others.push(Death { moved: is_moved, ..death.clone() });
+            is_moved = false;
         }
     }
     std::iter::once(present.clone()).chain(others).take(DEATHS_MAX).collect()
@@ -228,11 +261,11 @@ fn with_headers(content: &Content, first: &Death, deaths: &[Death]) -> Content {
 }
 
 /// Returns whether dead-lettering a message to `queue` would form a cycle. This is the case if `queue` has
-/// dead-lettered the message before, unless the message has since been rejected, been redriven, or exceeded a delivery
+/// dead-lettered the message before, unless the message has since been rejected, been moved, or exceeded a delivery
 /// limit.
 fn is_cycle(deaths: &[Death], queue: &str) -> bool {
     let is_verdict =
-        |death: &Death| death.redriven || matches!(death.reason(), DeathReason::Rejected | DeathReason::Exhausted);
+        |death: &Death| death.moved || matches!(death.reason(), DeathReason::Rejected | DeathReason::Exhausted);
     let upto = deaths.iter().position(|death| death.queue == queue);
     upto.is_some_and(|upto| !deaths[..=upto].iter().any(is_verdict))
 }

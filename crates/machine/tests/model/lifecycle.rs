@@ -6,7 +6,7 @@ use dwell_machine::{
 };
 
 use crate::model::publish::expiry;
-use crate::model::reference::{Place, Reference};
+use crate::model::reference::{Exposure, Place, Reference};
 
 /// The reason that a lease ended without an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +47,7 @@ pub enum Timer {
     Producer,
     Schedule { id: u64 },
     Idle { queue: u64 },
+    Failed { queue: u64 },
 }
 
 impl Reference {
@@ -69,6 +70,9 @@ impl Reference {
         let (queue, reply) = self.settle(&nack.queue, &nack.leases, |this, queue, sequence| {
             this.message(sequence).alone &= nack.skip_attempt_count && nack.delay_ms == 0;
             this.message(sequence).is_shared = false;
+            if nack.may_be_running {
+                this.message(sequence).exposure = Exposure::MayBeRunning;
+            }
             let deaths = this.deaths.len();
             if nack.reject {
                 this.totals(queue).rejected += 1;
@@ -140,7 +144,9 @@ impl Reference {
         let attempts_max = self.queue(queue).settings.attempts_max;
         let mut is_exhausted = is_try && attempts_max > 0 && delivery_count >= attempts_max;
         let message = self.message(sequence);
-        message.lease_lost |= how == Return::Timeout;
+        if how == Return::Timeout {
+            message.exposure = Exposure::MayBeRunning;
+        }
         message.debounced_since_ms = 0;
         if is_exhausted && message.is_shared && !message.alone {
             (is_exhausted, message.alone) = (false, true);
@@ -242,6 +248,7 @@ impl Reference {
                 }
                 Timer::Schedule { id } => self.release_schedule(id),
                 Timer::Idle { queue } => self.release_idle(queue),
+                Timer::Failed { queue } => self.trim_failed(queue, usize::MAX),
             }
         }
         while let Some((_, queue, sequence)) = self.lease_deadlines().filter(|due| due.0 <= now_ms).min() {
@@ -275,10 +282,7 @@ impl Reference {
         for (&sequence, message) in &self.messages {
             let (queue, expires_at_ms) = (message.queue, message.expires_at_ms);
             if message.place == Place::Scheduled {
-                timers.push((
-                    message.due_at_ms,
-                    Timer::Release { queue, rank: sequence - message.record.rank_offset, sequence },
-                ));
+                timers.push((message.due_at_ms, Timer::Release { queue, rank: message.rank, sequence }));
             }
             if matches!(message.place, Place::Scheduled | Place::Ready) && expires_at_ms != 0 {
                 timers.push((expires_at_ms, Timer::Expiry { queue, sequence }));
@@ -296,6 +300,7 @@ impl Reference {
         }
         for queue in &self.queues {
             timers.extend(self.idle_at_ms(queue).map(|at_ms| (at_ms, Timer::Idle { queue: queue.id })));
+            timers.extend(self.next_drop(queue.id).map(|(at_ms, _)| (at_ms, Timer::Failed { queue: queue.id })));
         }
         timers
     }
@@ -303,7 +308,7 @@ impl Reference {
     fn lease_deadlines(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         self.messages.iter().filter_map(|(&sequence, message)| match message.place {
             Place::Leased { deadline_ms: deadline_ms @ 1.., .. } => Some((deadline_ms, message.queue, sequence)),
-            Place::Leased { .. } | Place::Scheduled | Place::Ready | Place::Retained(_) => None,
+            Place::Leased { .. } | Place::Scheduled | Place::Ready | Place::Retained(_) | Place::Failed { .. } => None,
         })
     }
 

@@ -1,17 +1,51 @@
-//! The reference model's implementation of recall, reschedule, expire and redrive.
+//! The reference model's rules for changing one message, and its requests by handle and by ID.
 
-use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
-    Filter, HistoryEvent, HistoryEventKind, MessageRecord, Mutate, MutateById, MutateMatching, Mutation,
-    MutationOutcome, NotRedriven, RedriveMatching, Refusal, Reply, Reschedule, RevokeReason,
+    HeldMessages, HistoryEvent, HistoryEventKind, Mutate, MutateById, Mutation, MutationOutcome, Refusal, Reply,
+    Reschedule, RevokeReason,
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, MUTATE_HANDLES_MAX},
 };
 
-use crate::model::conflicts::action_in;
-use crate::model::publish::{earliest, expiry};
-use crate::model::queues::lane_position;
-use crate::model::reference::{Message, Place, Reference};
+use crate::model::publish::{Room, expiry};
+use crate::model::reference::{Exposure, Message, Place, Reference};
+
+/// The change that a request asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    Recall,
+    Reschedule(Reschedule),
+    Expire,
+    Retry,
+    Move(u64),
+}
+
+/// A request to change the messages that a queue shows.
+#[derive(Debug, Clone, Copy)]
+pub struct Request {
+    pub queue: u64,
+    pub operation: Operation,
+    pub revoke: bool,
+    /// Whether the caller may recall in holding queues.
+    pub may_recall_held: bool,
+}
+
+/// The reason that a request leaves a message as it is. Queues are given by name.
+#[derive(Debug, Clone)]
+pub enum Skip {
+    Leased,
+    Held(String),
+    Failed,
+    NotFailed,
+    Expired,
+    Superseded,
+    QueueMissing(String),
+    QueueFull(String),
+}
+
+/// The outcomes of a request by handle or by ID, and its held messages.
+type Results = (Vec<(u64, MutationOutcome)>, Vec<HeldMessages>);
 
 impl Reference {
     pub fn mutate(&mut self, mutate: &Mutate) -> Result<Reply, Refusal> {
@@ -20,6 +54,24 @@ impl Reference {
 
     pub fn mutate_by_id(&mut self, mutate: &MutateById) -> Result<Reply, Refusal> {
         self.numbered(mutate.producer.as_ref(), true, |this| this.mutate_found(mutate))
+    }
+
+    /// Resolves a command. The recall patterns of workloads cover no holding queue.
+    pub fn request(
+        &self,
+        queue: &str,
+        mutation: Option<Mutation>,
+        revoke: bool,
+        recall_pattern: &Option<String>,
+    ) -> Result<Request, Refusal> {
+        let queue = self.find(queue)?;
+        let operation = match mutation.ok_or(Refusal::NothingToDo)? {
+            Mutation::Recall(_) => Operation::Recall,
+            Mutation::Reschedule(new) => Operation::Reschedule(new),
+            Mutation::ExpireNow(_) => Operation::Expire,
+            Mutation::Retry(_) => Operation::Retry,
+        };
+        Ok(Request { queue, operation, revoke, may_recall_held: recall_pattern.is_none() })
     }
 
     /// Returns the recorded outcomes (acknowledged, expired and so on) of a queue's recently removed messages. The
@@ -31,51 +83,37 @@ impl Reference {
         &endings[(oldest_row * ENDINGS_PER_ROW) as usize..]
     }
 
+    /// Returns the last remembered outcome of a message in a queue.
+    fn ending(&self, queue: u64, sequence: u64) -> Option<MutationOutcome> {
+        self.remembered(queue).iter().rfind(|(ended, ..)| *ended == sequence).map(|(.., end)| *end)
+    }
+
     fn mutate_handles(&mut self, mutate: &Mutate) -> Result<Reply, Refusal> {
-        let queue = self.find(&mutate.queue)?;
-        let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
-        let mut outcomes = Vec::new();
-        for &sequence in &mutate.sequences {
-            let outcome = if sequence == 0 || sequence > self.last_sequence {
-                MutationOutcome::Unknown
-            } else if self.messages.get(&sequence).is_some_and(|message| message.queue == queue) {
-                self.mutate_one(sequence, mutation, mutate.revoke)
-            } else {
-                let ending = self.remembered(queue).iter().rfind(|(ended, ..)| *ended == sequence);
-                ending.map_or(MutationOutcome::Gone, |(.., end)| *end)
-            };
-            outcomes.push((sequence, outcome));
+        let request = self.request(&mutate.queue, mutate.mutation, mutate.revoke, &mutate.recall_pattern)?;
+        let (mut outcomes, held) = self.change_each(request, &mutate.sequences)?;
+        let holding_queues = self.holding_queues_before(request.queue);
+        for (sequence, outcome) in outcomes.iter_mut().filter(|it| it.1 == MutationOutcome::Gone) {
+            if holding_queues.iter().any(|holding| self.ending(*holding, *sequence) == Some(MutationOutcome::Routed)) {
+                *outcome = MutationOutcome::Routed;
+            }
         }
-        self.allow_wake(queue);
-        Ok(Reply::Mutated { outcomes, has_more: false, duplicate: false })
+        Ok(Reply::Mutated { outcomes, held, has_more: false, duplicate: false })
     }
 
     fn mutate_found(&mut self, mutate: &MutateById) -> Result<Reply, Refusal> {
-        let queue = self.find(&mutate.queue)?;
-        let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
-        let named = |message: &Message| message.record.content.message_id == mutate.message_id;
-        let with_id = self.messages.iter().filter(|(_, message)| message.queue == queue && named(message));
-        let sequences: Vec<u64> = with_id.map(|(sequence, _)| *sequence).filter(|at| *at > mutate.after).collect();
-        let mut outcomes = Vec::new();
-        for &sequence in sequences.iter().take(MUTATE_HANDLES_MAX) {
-            // Reviving an earlier message may have replaced this one.
-            if self.messages.contains_key(&sequence) {
-                outcomes.push((sequence, self.mutate_one(sequence, mutation, mutate.revoke)));
-            }
+        let request = self.request(&mutate.queue, mutate.mutation, mutate.revoke, &mutate.recall_pattern)?;
+        let queue = request.queue;
+        let is_retry = request.operation == Operation::Retry;
+        let mut sequences = self.answering_for(request, &mutate.message_id);
+        sequences.retain(|sequence| *sequence > mutate.after);
+        let has_more = sequences.len() > MUTATE_HANDLES_MAX;
+        sequences.truncate(MUTATE_HANDLES_MAX);
+        let (mut outcomes, held) = self.change_each(request, &sequences)?;
+        if request.operation == Operation::Recall && self.has_lost_ending(queue, &mutate.message_id) {
+            let removed = [MutationOutcome::Done, MutationOutcome::RetryCancelled, MutationOutcome::Failed];
+            outcomes.iter_mut().filter(|it| removed.contains(&it.1)).for_each(|it| it.1 = MutationOutcome::Revoked);
         }
-        if matches!(mutation, Mutation::Recall(_)) && outcomes.iter().any(|it| it.1 != MutationOutcome::Leased) {
-            self.finish(queue, &mutate.message_id, self.last_sequence + 1);
-            let mut endings = self.endings[&queue].iter().enumerate().rev().take(self.remembered(queue).len());
-            if endings
-                .any(|(index, (_, id, _))| *id == mutate.message_id && self.lost_endings.contains(&(queue, index)))
-            {
-                outcomes
-                    .iter_mut()
-                    .filter(|it| it.1 == MutationOutcome::Done)
-                    .for_each(|it| it.1 = MutationOutcome::Revoked);
-            }
-        }
-        if outcomes.is_empty() {
+        if outcomes.is_empty() && !is_retry {
             let remembered = self.remembered(queue).iter();
             let named = remembered.filter(|(ended, id, _)| *ended > mutate.after && *id == mutate.message_id);
             outcomes = named.rev().map(|(ended, _, end)| (*ended, *end)).collect();
@@ -87,200 +125,141 @@ impl Reference {
         }
         if outcomes.is_empty() {
             let has_forgotten = self.endings.get(&queue).is_some_and(|all| all.len() > self.remembered(queue).len());
-            outcomes.push((0, if has_forgotten { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
+            outcomes
+                .push((0, if has_forgotten && !is_retry { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
-        self.allow_wake(queue);
-        Ok(Reply::Mutated { outcomes, has_more: sequences.len() > MUTATE_HANDLES_MAX, duplicate: false })
+        Ok(Reply::Mutated { outcomes, held, has_more, duplicate: false })
     }
 
-    /// Runs a whole bulk mutation in one batch. The model does not count the examined messages.
-    pub fn mutate_matching(&mut self, mutate: &MutateMatching) -> Result<Reply, Refusal> {
-        let queue = self.find(&mutate.queue)?;
-        let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
-        let (mut mutated, mut revoked, mut leased, mut unchanged) = (0, 0, 0, 0);
-        let mut not_redriven = NotRedriven::default();
-        for sequence in self.matching(queue, &mutate.filter, matches!(mutation, Mutation::Recall(_))) {
-            if !self.messages.contains_key(&sequence) {
-                continue;
-            }
-            if self.is_already_due_then(sequence, mutation) {
-                unchanged += 1;
-                continue;
-            }
-            revoked += u64::from(match self.messages[&sequence].place {
-                Place::Leased { .. } => mutate.revoke,
-                _ => matches!(mutation, Mutation::Recall(_)) && self.messages[&sequence].lease_lost,
-            });
-            match self.mutate_one(sequence, mutation, mutate.revoke) {
-                MutationOutcome::Leased => leased += 1,
-                MutationOutcome::Replaced => not_redriven.superseded += 1,
-                _ => mutated += 1,
+    /// Returns the messages that a request by ID selects. Only a retry selects a failed message whose ID has been used
+    /// again by a message that has not failed.
+    fn answering_for(&self, request: Request, message_id: &str) -> Vec<u64> {
+        let named = self.messages.iter().filter(|(_, it)| it.record.content.message_id == message_id);
+        if request.operation == Operation::Retry {
+            return named.filter(|(_, it)| it.queue == request.queue && it.is_failed_job()).map(|it| *it.0).collect();
+        }
+        let shown = named.filter(|(_, message)| self.shows(request.queue, message));
+        let stored = shown.clone().filter(|(_, message)| !message.is_failed()).map(|it| *it.0);
+        let endings = self.remembered(request.queue).iter();
+        let ended = endings.filter(|(_, id, end)| id == message_id && *end != MutationOutcome::Discarded);
+        let newest = stored.chain(ended.map(|it| it.0)).max().unwrap_or(0);
+        shown.filter(|(sequence, message)| !message.is_failed() || **sequence > newest).map(|it| *it.0).collect()
+    }
+
+    /// Returns whether a queue remembers a message with this ID that ended while a handler may have been running it.
+    fn has_lost_ending(&self, queue: u64, message_id: &str) -> bool {
+        let endings = self.endings.get(&queue).map_or(&[][..], Vec::as_slice);
+        let mut remembered = endings.iter().enumerate().rev().take(self.remembered(queue).len());
+        remembered.any(|(index, (_, id, _))| id == message_id && self.lost_endings.contains(&(queue, index)))
+    }
+
+    fn is_shown(&self, queue: u64, sequence: u64) -> bool {
+        self.messages.get(&sequence).is_some_and(|message| self.shows(queue, message))
+    }
+
+    /// Applies a request to each of the given messages. Refuses a retry for whose jobs there is no place.
+    fn change_each(&mut self, request: Request, sequences: &[u64]) -> Result<Results, Refusal> {
+        let mut reserved = BTreeMap::new();
+        let mut seen = BTreeSet::new();
+        for &sequence in sequences.iter().filter(|it| seen.insert(**it) && self.is_shown(request.queue, **it)) {
+            match self.check(request, sequence, &mut reserved) {
+                Err(Skip::QueueMissing(queue)) => return Err(Refusal::QueueNotFound { queue }),
+                Err(Skip::QueueFull(queue)) => return Err(Refusal::NoRoomToRetry { queue }),
+                _ => {}
             }
         }
-        self.allow_wake(queue);
-
-        Ok(Reply::MutatedMatching { examined: 0, mutated, revoked, leased, unchanged, not_redriven, next: None })
-    }
-
-    /// Returns the queue's messages that match `filter`, in processing order.
-    fn matching(&self, queue: u64, filter: &Filter, is_recall: bool) -> Vec<u64> {
-        let of_queue = self.messages.iter().filter(|(_, message)| message.queue == queue);
-        let in_scope = of_queue.filter(|(_, message)| !message.is_retained() || filter.retained || is_recall);
-        let matching = in_scope.filter(|(_, message)| matches(filter, message));
-        let mut sequences: Vec<u64> = matching.map(|(sequence, _)| *sequence).collect();
-        sequences.sort_by_key(|sequence| self.walk_position(*sequence));
-        sequences
-    }
-
-    /// Runs a whole redrive in one batch.
-    pub fn redrive_matching(&mut self, redrive: &RedriveMatching) -> Result<Reply, Refusal> {
-        let queue = self.find(&redrive.queue)?;
-        let to = if redrive.to.is_empty() { None } else { Some(self.find(&redrive.to)?) };
-        let (mut mutated, mut leased, mut not_redriven) = (0, 0, NotRedriven::default());
-        for sequence in self.matching(queue, &redrive.filter, false) {
-            let Some(message) = self.messages.get(&sequence) else { continue };
-            let origin = message.record.deaths.first().map(|death| self.find(&death.queue).ok());
-            let is_retained = matches!(message.place, Place::Retained(Some(_)));
-            match to.or(is_retained.then_some(queue)).map(Some).or(origin) {
-                _ if matches!(message.place, Place::Leased { .. }) => leased += 1,
-                _ if self.is_expired(sequence) => {}
-                None => not_redriven.without_origin += 1,
-                Some(None) => not_redriven.queue_missing += 1,
-                Some(Some(target)) if target == queue && !is_retained => not_redriven.without_origin += 1,
-                Some(Some(target)) => {
-                    mutated += u64::from(self.redrive(sequence, target, to.is_none(), &mut not_redriven))
+        let mut outcomes = Vec::new();
+        let mut held = BTreeMap::<String, Vec<u64>>::new();
+        for &sequence in sequences {
+            let outcome = if sequence == 0 || sequence > self.last_sequence {
+                MutationOutcome::Unknown
+            } else if !self.is_shown(request.queue, sequence) {
+                self.ending(request.queue, sequence).unwrap_or(MutationOutcome::Gone)
+            } else {
+                match self.check(request, sequence, &mut BTreeMap::new()) {
+                    Ok(()) => self.change(request, sequence),
+                    Err(Skip::Held(holding_queue)) => {
+                        held.entry(holding_queue).or_default().push(sequence);
+                        MutationOutcome::Held
+                    }
+                    Err(Skip::Leased) => MutationOutcome::Leased,
+                    Err(Skip::NotFailed) => MutationOutcome::Unknown,
+                    Err(Skip::Expired) => MutationOutcome::Expired,
+                    Err(Skip::Superseded) => MutationOutcome::Replaced,
+                    Err(Skip::Failed | Skip::QueueMissing(_) | Skip::QueueFull(_)) => MutationOutcome::Failed,
                 }
-            }
+            };
+            outcomes.push((sequence, outcome));
         }
-        self.allow_wake(queue);
-        Ok(Reply::MutatedMatching { examined: 0, mutated, revoked: 0, leased, unchanged: 0, not_redriven, next: None })
+        self.allow_wake(request.queue);
+        let held = held.into_iter().map(|(holding_queue, sequences)| HeldMessages { holding_queue, sequences });
+        Ok((outcomes, held.collect()))
     }
 
-    /// Moves a message to the queue `target`. Returns whether it has moved. If `goes_back` is set, the message
-    /// is returning to its source queue, so its earlier exchange and routing key are restored.
-    fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool, not_redriven: &mut NotRedriven) -> bool {
-        let Message { record, queue, due_at_ms, first_death, .. } = self.messages[&sequence].clone();
-        let is_retained = self.messages[&sequence].is_retained();
-        let (published_expiry_ms, published_ttl_ms) =
-            if is_retained { (0, 0) } else { (record.published_expiry_ms, record.published_ttl_ms) };
-        let is_unique = self.unique.contains(&sequence) && self.known(target, &record.dedupe_id).is_none();
-        let lineage = self.lineage(sequence, &self.messages[&sequence]);
-        if self.is_superseded(
-            target,
-            &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
-        ) {
-            self.remove_replaced(sequence);
-            not_redriven.superseded += 1;
-            return false;
-        }
-        let has_room = target == queue || self.fits(target, self.room_for_record(&record));
-        if !has_room {
-            not_redriven.queue_full += 1;
-            return false;
-        }
-        self.totals(queue).redriven += 1;
-        self.inherits_lost_lease = self.remove_message(sequence, HistoryEventKind::Redriven.into()).lease_lost;
-        let settings = self.queue(target).settings.clone();
-        let due_at_ms = due_at_ms.max(self.now_ms);
-        let mut deaths = record.deaths;
-        deaths.iter_mut().take(1).for_each(|death| death.redriven = true);
-        let came_by = deaths.first().filter(|death| goes_back && !death.exchange.is_empty());
-        let came_by = came_by.map(|death| (death.exchange.clone(), death.routing_key.clone()));
-        let ((exchange, routing_key), additional_keys) = match target == queue {
-            true => ((record.exchange, record.routing_key), record.additional_keys),
-            false => (came_by.unwrap_or_default(), Vec::new()),
-        };
-        let ttl_ms = earliest([published_ttl_ms, settings.message_ttl_ms]);
-        if is_unique {
-            self.unique.insert(self.last_sequence + 1);
-            self.dedupe.insert((target, record.dedupe_id.clone()), (self.last_sequence + 1, None));
-        }
-        let moved = MessageRecord {
-            content: record.content,
-            priority: record.priority.min(settings.priority_max.unwrap_or(255)),
-            published_at_ms: self.now_ms,
-            due_at_ms,
-            expires_at_ms: expiry(due_at_ms, ttl_ms, published_expiry_ms),
-            exchange,
-            routing_key,
-            group: record.group,
-            ttl_ms,
-            published_ttl_ms,
-            published_expiry_ms,
-            shared_body: 0,
-            deaths,
-            dedupe_id: if is_unique { record.dedupe_id } else { String::new() },
-            additional_keys,
-            ..lineage
-        };
-        let on_conflict = action_in(&moved, target);
-        let next = self.last_sequence + 1;
-        let is_stored = self.admit_or_replace(target, moved, on_conflict, first_death).0 == next;
-        not_redriven.superseded += u64::from(!is_stored);
-        is_stored
-    }
-
-    /// Returns a message's sort key for browsing and bulk operations.
-    pub fn walk_position(&self, sequence: u64) -> (u8, Reverse<u32>, u64, u64) {
+    /// Checks that a request may change a message. `reserved` has the room that earlier messages need, by queue.
+    pub fn check(&self, request: Request, sequence: u64, reserved: &mut BTreeMap<u64, Room>) -> Result<(), Skip> {
         let message = &self.messages[&sequence];
-        let (priority, due_at_ms, rank) = lane_position(sequence, message);
-        match message.place {
-            Place::Scheduled => (0, Reverse(0), due_at_ms, rank),
-            Place::Ready => (1, priority, due_at_ms, rank),
-            Place::Leased { .. } => (2, Reverse(0), 0, sequence),
-            Place::Retained(_) => (3, Reverse(0), 0, sequence),
+        let reaches_held = matches!(request.operation, Operation::Recall | Operation::Reschedule(_))
+            && request.may_recall_held
+            && self.destinations(message).len() == 1;
+        match request.operation {
+            _ if message.queue != request.queue && !reaches_held => {
+                Err(Skip::Held(self.queue(message.queue).name.clone()))
+            }
+            Operation::Retry if !message.is_failed_job() => Err(Skip::NotFailed),
+            Operation::Retry | Operation::Move(_) if message.is_leased() => Err(Skip::Leased),
+            Operation::Retry => self.check_arrival(sequence, self.origin(sequence)?, reserved),
+            Operation::Move(target) => self.check_arrival(sequence, target, reserved),
+            _ if message.is_leased() && !request.revoke => Err(Skip::Leased),
+            Operation::Reschedule(_) | Operation::Expire if message.has_ended() => Err(Skip::Failed),
+            Operation::Recall | Operation::Reschedule(_) | Operation::Expire => Ok(()),
         }
     }
 
-    /// Returns whether a bulk reschedule would leave the message unchanged.
-    fn is_already_due_then(&self, sequence: u64, mutation: Mutation) -> bool {
-        let Mutation::Reschedule(new) = mutation else { return false };
-        let due_ms = if new.due_at_ms == 0 { self.now_ms + new.delay_ms } else { new.due_at_ms };
-        let message = &self.messages[&sequence];
-        match message.place {
-            Place::Scheduled if !message.record.group.is_empty() && message.due_at_ms <= self.now_ms => {
-                due_ms <= self.now_ms
-            }
-            Place::Scheduled => message.due_at_ms == due_ms,
-            Place::Ready => due_ms <= self.now_ms,
-            Place::Leased { .. } | Place::Retained(_) => false,
+    /// Changes a message that has passed [`Self::check`].
+    pub fn change(&mut self, request: Request, sequence: u64) -> MutationOutcome {
+        let is_leased = self.messages[&sequence].is_leased();
+        if is_leased {
+            self.revoke(sequence, request.operation);
         }
-    }
-
-    fn mutate_one(&mut self, sequence: u64, mutation: Mutation, revoke: bool) -> MutationOutcome {
-        let Message { queue, place, .. } = self.messages[&sequence];
-        let is_leased = matches!(place, Place::Leased { .. });
-        if is_leased && !revoke {
-            return MutationOutcome::Leased;
-        }
-        let mut is_revocation = is_leased;
-        self.totals(queue).revoked += u64::from(is_revocation);
-        self.message(sequence).lease_lost |= is_revocation;
-        if matches!(mutation, Mutation::Recall(_)) {
-            is_revocation = self.messages[&sequence].lease_lost;
-        } else if is_revocation {
-            self.record_event(sequence, self.attempt_event(sequence, HistoryEventKind::Revoked, ""));
-        }
-        match mutation {
-            Mutation::Recall(_) => {
-                self.notify_revoked(sequence, RevokeReason::Recalled);
-                let end = if is_revocation { HistoryEventKind::Revoked } else { HistoryEventKind::Recalled };
-                self.remove_message(sequence, end.into());
-                self.totals(queue).recalled += 1;
-            }
-            Mutation::ExpireNow(_) => {
-                self.notify_revoked(sequence, RevokeReason::Expired);
-                self.expire(sequence);
-            }
-            Mutation::Reschedule(new) if !is_leased && !self.revive(sequence, new) => {
+        match request.operation {
+            Operation::Recall => return self.recall(request.queue, sequence),
+            Operation::Expire => self.expire(sequence),
+            Operation::Reschedule(new) if !is_leased && !self.revive(sequence, new) => {
                 return MutationOutcome::Replaced;
             }
-            Mutation::Reschedule(new) => {
-                self.notify_revoked(sequence, RevokeReason::Rescheduled);
-                self.reschedule(sequence, new);
-            }
+            Operation::Reschedule(new) => self.reschedule(sequence, new),
+            Operation::Retry => self.retry(sequence, self.origin(sequence).expect("the origin was checked")),
+            Operation::Move(target) => self.move_to(sequence, target),
         }
-        if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done }
+        if is_leased { MutationOutcome::Revoked } else { MutationOutcome::Done }
+    }
+
+    fn revoke(&mut self, sequence: u64, operation: Operation) {
+        self.totals(self.messages[&sequence].queue).revoked += 1;
+        self.message(sequence).exposure = Exposure::MayBeRunning;
+        let reason = match operation {
+            Operation::Recall => return self.notify_revoked(sequence, RevokeReason::Recalled),
+            Operation::Expire => RevokeReason::Expired,
+            _ => RevokeReason::Rescheduled,
+        };
+        self.record_event(sequence, self.attempt_event(sequence, HistoryEventKind::Revoked, ""));
+        self.notify_revoked(sequence, reason);
+    }
+
+    /// Removes a message. If it was held, `queue` remembers that too.
+    fn recall(&mut self, queue: u64, sequence: u64) -> MutationOutcome {
+        let (outcome, ending) = self.messages[&sequence].recall_outcomes();
+        let event =
+            if outcome == MutationOutcome::Revoked { HistoryEventKind::Revoked } else { HistoryEventKind::Recalled };
+        let message = self.remove_message(sequence, event.into());
+        self.totals(message.queue).recalled += 1;
+        if message.queue != queue {
+            let message_id = message.record.content.message_id;
+            self.record_in(queue, sequence, &message_id, event.into());
+            self.endings.entry(queue).or_default().push((sequence, message_id, ending));
+        }
+        outcome
     }
 
     pub fn reschedule(&mut self, sequence: u64, new: Reschedule) {
@@ -288,19 +267,16 @@ impl Reference {
             return self.yield_to(sequence, successor);
         }
         let message @ Message { queue, record, .. } = &self.messages[&sequence];
-        if message.is_retained() && self.unique.contains(&sequence) && self.known(*queue, &record.dedupe_id).is_none() {
+        if message.is_parked() && self.unique.contains(&sequence) && self.known(*queue, &record.dedupe_id).is_none() {
             self.dedupe.insert((*queue, record.dedupe_id.clone()), (sequence, None));
         }
         let now_ms = self.now_ms;
-        let due_ms = match new.due_at_ms {
-            0 => now_ms + new.delay_ms,
-            due_at_ms => due_at_ms.max(now_ms),
-        };
+        let due_ms = new.due_ms(now_ms).max(now_ms);
         if self.messages[&sequence].place != Place::Scheduled || due_ms > self.messages[&sequence].due_at_ms {
             self.release_group(sequence);
         }
         let message = self.message(sequence);
-        if message.is_retained() {
+        if message.is_parked() {
             (message.delivery_count, message.requeued, message.alone, message.debounced_since_ms) = (0, 0, false, 0);
         }
         message.due_at_ms = due_ms;
@@ -309,6 +285,8 @@ impl Reference {
         let event = HistoryEvent { due_at_ms: message.due_at_ms, ..HistoryEventKind::Rescheduled.into() };
         self.record_event(sequence, event);
         if self.is_expired(sequence) {
+            // The message has not waited for this expiry, so its queue does not count as a delay queue.
+            self.message(sequence).expires_at_ms = 0;
             self.expire(sequence);
         } else if self.messages[&sequence].due_at_ms <= now_ms {
             match self.messages[&sequence].routes_due {
@@ -320,20 +298,14 @@ impl Reference {
     }
 }
 
-/// Returns whether `message` matches `filter`.
-pub fn matches(filter: &Filter, message: &Message) -> bool {
-    let any_state = !filter.scheduled && !filter.ready && !filter.leased && !filter.retained;
-    let state = match message.place {
-        Place::Scheduled => filter.scheduled,
-        Place::Ready => filter.ready,
-        Place::Leased { .. } => filter.leased,
-        Place::Retained(_) => filter.retained,
-    };
-    let headers = &message.record.content.headers;
-    (any_state || state)
-        && filter.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
-        && filter.absent_headers.iter().all(|name| !headers.contains_key(name))
-        && (filter.due_from_ms == 0 || message.due_at_ms >= filter.due_from_ms)
-        && (filter.due_before_ms == 0 || message.due_at_ms < filter.due_before_ms)
-        && (filter.priority_min..=filter.priority_max.unwrap_or(255)).contains(&message.record.priority)
+impl Message {
+    /// Returns the outcome of a recall of this message, and that of the recalls that follow it.
+    pub fn recall_outcomes(&self) -> (MutationOutcome, MutationOutcome) {
+        match self.exposure {
+            Exposure::MayBeRunning => (MutationOutcome::Revoked, MutationOutcome::Revoked),
+            Exposure::Never => (MutationOutcome::Done, MutationOutcome::Recalled),
+            Exposure::Received if self.is_failed_job() => (MutationOutcome::Failed, MutationOutcome::Discarded),
+            Exposure::Received => (MutationOutcome::RetryCancelled, MutationOutcome::RetryCancelled),
+        }
+    }
 }

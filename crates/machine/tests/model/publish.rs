@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
     ConflictResult, Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, OriginalState,
-    Overflow, ProducerSequence, Publish, PublishMessage, PublishResult, Refusal, Reply, RoutedCopy, Transact,
+    Overflow, ProducerSequence, Publish, PublishMessage, PublishResult, QueueKind, Refusal, Reply, RoutedCopy,
+    Transact,
     limits::{DEDUPE_ENTRIES_MAX, DEDUPE_WINDOW_MS_DEFAULT, OVERFLOW_STEP_MAX, PRODUCER_WINDOW},
 };
 
+use crate::model::dead_letters::is_dead_letter;
 use crate::model::reference::{Message, Place, Queue, Reference};
 
 /// Whether a full queue may reject a message.
@@ -23,6 +25,14 @@ pub struct Room {
     pub messages: u64,
     pub bytes: u64,
     pub body_bytes: usize,
+}
+
+impl std::ops::AddAssign for Room {
+    fn add_assign(&mut self, other: Room) {
+        self.messages += other.messages;
+        self.bytes += other.bytes;
+        self.body_bytes += other.body_bytes;
+    }
 }
 
 impl Reference {
@@ -90,7 +100,9 @@ impl Reference {
                     let results = results.into_iter().map(|result| self.with_current_states(result)).collect();
                     Ok(Reply::Published { results, duplicate: true })
                 }
-                Reply::Mutated { outcomes, has_more, .. } => Ok(Reply::Mutated { outcomes, has_more, duplicate: true }),
+                Reply::Mutated { outcomes, held, has_more, .. } => {
+                    Ok(Reply::Mutated { outcomes, held, has_more, duplicate: true })
+                }
                 refused => Ok(refused),
             };
         }
@@ -123,7 +135,7 @@ impl Reference {
             Some(Place::Scheduled) => OriginalState::Scheduled,
             Some(Place::Ready) => OriginalState::Ready,
             Some(Place::Leased { .. }) => OriginalState::Leased,
-            Some(Place::Retained(_)) | None => OriginalState::Gone,
+            Some(Place::Retained(_) | Place::Failed { .. }) | None => OriginalState::Gone,
         }
     }
 
@@ -307,13 +319,15 @@ impl Reference {
         let message = Message {
             queue,
             size,
+            rank: sequence - record.rank_offset,
+            is_dead_letter: is_dead_letter(&record, &self.queue(queue).name),
             record,
             due_at_ms,
             expires_at_ms,
             delivery_count,
             requeued,
             alone,
-            lease_lost: std::mem::take(&mut self.inherits_lost_lease),
+            exposure: std::mem::take(&mut self.inherited_exposure),
             is_shared: false,
             debounced_since_ms: 0,
             place,
@@ -336,7 +350,7 @@ impl Reference {
     }
 
     pub fn is_holding(&self, queue: u64) -> bool {
-        self.queue(queue).name.ends_with("@delayed")
+        self.queue(queue).kind == QueueKind::Holding
     }
 
     pub fn fits(&self, queue: u64, needed: Room) -> bool {
@@ -461,10 +475,7 @@ impl Reference {
             let coming = messages.iter().zip(routes).filter(|(message, targets)| comes(message, targets));
             let mut needed = Room::default();
             for (message, _) in coming {
-                let room = self.growth(queue, message).unwrap_or_else(|| self.room_for(&message.content));
-                needed.messages += room.messages;
-                needed.bytes += room.bytes;
-                needed.body_bytes += room.body_bytes;
+                needed += self.growth(queue, message).unwrap_or_else(|| self.room_for(&message.content));
             }
             let gone = acknowledged.get(&queue).copied().unwrap_or_default();
             if settings.overflow() == Overflow::Reject && !self.has_room(queue, needed, gone) {

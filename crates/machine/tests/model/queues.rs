@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
-    CloseReason, DeclareQueue, DeleteQueue, Delivery, DestinationKind, Effect, HistoryEventKind, QueueSettings,
-    Receive, Refusal, Reply, Totals, UpdateQueue,
+    CloseReason, DeclareQueue, DeleteQueue, Delivery, DestinationKind, Effect, HistoryEventKind, QueueKind,
+    QueueSettings, Receive, Refusal, Reply, Totals, UpdateQueue,
 };
 
-use crate::model::reference::{Message, Place, Queue, Reference};
+use crate::model::reference::{Exposure, Message, Place, Queue, Reference};
 use crate::model::retention::retains;
 
 /// Returns each setting's name and value, in protobuf tag order.
@@ -54,6 +54,9 @@ pub fn differ(there: &str, asked: &str) -> bool {
 
 impl Reference {
     pub fn declare(&mut self, declare: &DeclareQueue) -> Result<Reply, Refusal> {
+        if declare.queue.ends_with("@delayed") {
+            return Err(Refusal::QueueNameReserved { queue: declare.queue.clone() });
+        }
         let now_ms = self.now_ms;
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.name == declare.queue) {
             let differs = |field, [current, requested]: [String; 2]| {
@@ -78,10 +81,17 @@ impl Reference {
             queue.last_used_ms = now_ms;
             return Ok(Reply::QueueDeclared { created: false });
         }
+        self.create(declare, QueueKind::Ordinary);
+        Ok(Reply::QueueDeclared { created: true })
+    }
+
+    pub fn create(&mut self, declare: &DeclareQueue, kind: QueueKind) {
+        let now_ms = self.now_ms;
         self.last_queue += 1;
         self.queues.push(Queue {
             id: self.last_queue,
             name: declare.queue.clone(),
+            kind,
             settings: declare.settings.clone(),
             declared: None,
             declared_with: declare.declared_with.clone(),
@@ -95,7 +105,6 @@ impl Reference {
             current: Default::default(),
             history: BTreeMap::new(),
         });
-        Ok(Reply::QueueDeclared { created: true })
     }
 
     pub fn update(&mut self, update: &UpdateQueue) -> Result<Reply, Refusal> {
@@ -108,6 +117,9 @@ impl Reference {
             if ["priority_max", "single_active_consumer"].contains(&field.as_str()) {
                 return Err(Refusal::SettingFixed { field: field.clone() });
             }
+        }
+        if self.is_holding(id) && update.settings.paused && update.fields.iter().any(|field| field == "paused") {
+            return Err(Refusal::HoldingQueuePaused { queue: update.queue.clone() });
         }
         let (now_ms, new) = (self.now_ms, update.settings.clone());
         let queue = self.queue_mut(id);
@@ -140,6 +152,7 @@ impl Reference {
             }
         }
         self.update_flow(id);
+        self.trim_failed(id, usize::MAX);
         self.dispatch_returned(id);
         Ok(Reply::Done)
     }
@@ -156,6 +169,9 @@ impl Reference {
         }
         if delete.if_unused && consumers > 0 {
             return Err(Refusal::QueueInUse { queue: delete.queue.clone(), consumers });
+        }
+        if let Some(holding_queue) = self.first_holder(id).filter(|_| delete.if_empty) {
+            return Err(Refusal::QueueAwaitsHeld { queue: delete.queue.clone(), holding_queue, is_certain: true });
         }
         self.remove_queue(id);
         Ok(Reply::QueueDeleted { messages })
@@ -286,7 +302,7 @@ impl Reference {
 
     fn delivery_order(&self, sequence: u64) -> (Reverse<i64>, u64, u64) {
         let message = &self.messages[&sequence];
-        let (Reverse(priority), due_at_ms, rank) = lane_position(sequence, message);
+        let (Reverse(priority), due_at_ms, rank) = lane_position(message);
         let effective = match self.queue(message.queue).settings.aging_ms {
             0 => priority.into(),
             aging_ms => (u64::from(priority) * aging_ms + self.now_ms) as i64 - due_at_ms as i64,
@@ -334,6 +350,7 @@ impl Reference {
         let timeout_ms = if timeout_ms == 0 { self.lease_timeout_ms(id, consumer) } else { timeout_ms };
         let deadline_ms = if timeout_ms == 0 { 0 } else { now_ms + timeout_ms };
         self.message(sequence).place = Place::Leased { token, consumer, deadline_ms };
+        self.message(sequence).inherit(Exposure::Received);
         self.record_event(sequence, self.attempt_event(sequence, HistoryEventKind::Delivered, ""));
         self.consumers.entry(consumer).and_modify(|session| session.demand = session.demand.map(|count| count - 1));
         self.delivery(sequence)
@@ -428,6 +445,6 @@ impl Reference {
 }
 
 /// Returns the key that sorts ready messages into delivery order. Priority aging is ignored.
-pub fn lane_position(sequence: u64, message: &Message) -> (Reverse<u32>, u64, u64) {
-    (Reverse(message.record.priority), message.due_at_ms, sequence - message.record.rank_offset)
+pub fn lane_position(message: &Message) -> (Reverse<u32>, u64, u64) {
+    (Reverse(message.record.priority), message.due_at_ms, message.rank)
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dwell_machine::{
     Binding, Command, ConflictAction, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FiringOutcome,
-    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow, QueueSettings, Refusal,
-    Reply, ScheduleDefinition, Totals, UserRecord,
+    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow, QueueKind, QueueSettings,
+    Refusal, Reply, ScheduleDefinition, Totals, UserRecord,
 };
 
 /// A queue that has not been deleted.
@@ -13,6 +13,7 @@ use dwell_machine::{
 pub struct Queue {
     pub id: u64,
     pub name: String,
+    pub kind: QueueKind,
     pub settings: QueueSettings,
     /// The originally declared settings, saved at the first update.
     pub declared: Option<QueueSettings>,
@@ -49,6 +50,21 @@ pub enum Place {
     /// The message is a dead letter that could not be routed.
     /// A message that a delayed exchange could not route has no reason.
     Retained(Option<DeathReason>),
+    /// The message has failed in a queue without a dead-letter target. `at_ms` starts its retention period.
+    Failed {
+        reason: DeathReason,
+        at_ms: u64,
+    },
+}
+
+/// How far a job has come with any handler: in any queue, before any retry, or as a message that it has replaced.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exposure {
+    #[default]
+    Never,
+    Received,
+    /// An attempt ended without its handler being known to have stopped.
+    MayBeRunning,
 }
 
 /// A stored message.
@@ -66,8 +82,11 @@ pub struct Message {
     pub requeued: u32,
     /// Whether the message must be delivered in isolation, because it may have crashed a consumer.
     pub alone: bool,
-    /// Whether an attempt ended without a response from its handler.
-    pub lease_lost: bool,
+    pub exposure: Exposure,
+    /// The order among the messages with the same priority and due time.
+    pub rank: u64,
+    /// Whether the message is in this queue because it has failed in another one.
+    pub is_dead_letter: bool,
     /// Whether the holder of the lease has other messages too.
     pub is_shared: bool,
     /// The start of the series of publishes that have changed the due time since the last delivery, or 0.
@@ -81,18 +100,34 @@ pub struct Message {
     pub first_death: Option<Death>,
     /// Whether routing of this message is deferred until its due time.
     pub routes_due: bool,
-    /// The reason that the consumer gave in its nack, if the message is retained.
+    /// The reason that the consumer gave in its nack, if the message is retained or failed.
     pub error: String,
 }
 
 impl Message {
-    /// Returns `size` plus the error that is stored with a retained dead letter.
-    fn stored_bytes(&self) -> u64 {
-        self.size + if self.is_retained() { self.error.len() as u64 } else { 0 }
+    /// Returns `size` plus the error that is stored with a retained or failed message.
+    pub fn stored_bytes(&self) -> u64 {
+        self.size + if self.is_parked() { self.error.len() as u64 } else { 0 }
     }
 
     pub fn is_retained(&self) -> bool {
         matches!(self.place, Place::Retained(_))
+    }
+
+    pub fn is_failed(&self) -> bool {
+        matches!(self.place, Place::Failed { .. })
+    }
+
+    pub fn is_parked(&self) -> bool {
+        self.is_retained() || self.is_failed()
+    }
+
+    pub fn is_leased(&self) -> bool {
+        matches!(self.place, Place::Leased { .. })
+    }
+
+    pub fn inherit(&mut self, exposure: Exposure) {
+        self.exposure = self.exposure.max(exposure);
     }
 }
 
@@ -114,6 +149,15 @@ pub struct Dead {
     pub at_ms: u64,
     /// Whether this is another attempt to route a retained message.
     pub was_retained: bool,
+    /// Whether the source queue has ever had a message acknowledged.
+    pub had_acks: bool,
+}
+
+impl Dead {
+    /// Returns the message as its queue keeps it.
+    pub fn parked(&self, place: Place) -> Message {
+        Message { place, error: self.error.clone(), due_at_ms: self.at_ms, expires_at_ms: 0, ..self.message.clone() }
+    }
 }
 
 /// A consumer session. After a disconnect, the session stays alive until its timeout expires.
@@ -240,8 +284,8 @@ pub struct Reference {
     pub last_consumer: u64,
     pub last_binding: u64,
     pub last_schedule: u64,
-    /// Whether the next message to be stored inherits a lost lease.
-    pub inherits_lost_lease: bool,
+    /// The exposure with which the next message is stored.
+    pub inherited_exposure: Exposure,
     pub deaths: VecDeque<Dead>,
     pub effects: Vec<Effect>,
     pub released_due_ms: Vec<u64>,
@@ -311,7 +355,7 @@ impl Reference {
             Command::Mutate(mutate) => self.mutate(mutate),
             Command::MutateById(mutate) => self.mutate_by_id(mutate),
             Command::MutateMatching(mutate) => self.mutate_matching(mutate),
-            Command::RedriveMatching(redrive) => self.redrive_matching(redrive),
+            Command::MoveMatching(command) => self.move_matching(command),
             Command::DeclareSchedule(declare) => self.declare_schedule(declare),
             Command::DeleteSchedule(delete) => self.delete_schedule(delete),
             Command::ControlSchedule(control) => self.control_schedule(control),
@@ -432,6 +476,7 @@ impl Reference {
                 Place::Ready => counts.ready += 1,
                 Place::Leased { .. } => counts.leased += 1,
                 Place::Retained(_) => counts.retained += 1,
+                Place::Failed { .. } => counts.failed += 1,
             }
         }
         counts
@@ -475,7 +520,7 @@ impl Reference {
     pub fn ready_bytes(&self, queue: u64) -> u64 {
         let sizes = self.limited(queue).map(|message| match message.place {
             Place::Ready => message.record.content.body.len() as u64,
-            Place::Scheduled | Place::Retained(_) | Place::Leased { .. } => 0,
+            Place::Scheduled | Place::Retained(_) | Place::Failed { .. } | Place::Leased { .. } => 0,
         });
         sizes.sum()
     }
@@ -487,10 +532,12 @@ impl Reference {
         (self.limited(queue).filter(counts).count() as u64, self.limited(queue).map(Message::stored_bytes).sum())
     }
 
-    /// Returns the messages that a queue's limits apply to. A queue that evicts ignores its retained dead letters.
+    /// Returns the messages that a queue's limits apply to. Failed messages never count, and a queue that evicts ignores
+    /// its retained dead letters.
     fn limited(&self, queue: u64) -> impl Iterator<Item = &Message> {
         let rejects = self.queue(queue).settings.overflow() == Overflow::Reject;
-        self.messages.values().filter(move |message| message.queue == queue && (rejects || !message.is_retained()))
+        let counts = move |message: &Message| !message.is_parked() || rejects && message.is_retained();
+        self.messages.values().filter(move |message| message.queue == queue && counts(message))
     }
 
     /// Returns the sequence numbers of the messages leased to a consumer, in ascending order.
@@ -501,10 +548,12 @@ impl Reference {
 
     /// Removes a message, records its final outcome, and unblocks its ordering group.
     pub fn remove_message(&mut self, sequence: u64, event: HistoryEvent) -> Message {
-        let end = final_outcome(event.kind());
-        let Message { record, queue, delivery_count, requeued, lease_lost, routes_due, .. } =
+        let kind = event.kind();
+        let end = final_outcome(kind, &self.messages[&sequence]);
+        let Message { record, queue, delivery_count, requeued, exposure, routes_due, .. } =
             self.messages[&sequence].clone();
-        let is_final = match event.kind() {
+        let lease_lost = exposure == Exposure::MayBeRunning;
+        let is_final = match kind {
             HistoryEventKind::Expired | HistoryEventKind::Evicted | HistoryEventKind::Replaced => {
                 delivery_count + requeued > 0 || lease_lost
             }
@@ -517,7 +566,7 @@ impl Reference {
             self.lost_endings.insert((queue, self.endings.get(&queue).map_or(0, Vec::len)));
         }
         // The event of a message that is to be routed is recorded with the result.
-        if event.disposition == 0 && event.kind() != HistoryEventKind::Routed {
+        if event.disposition == 0 && kind != HistoryEventKind::Routed {
             self.record_event(sequence, event);
         }
         self.release_successor(sequence);
@@ -532,7 +581,7 @@ impl Reference {
         // If the message was recalled or was published as `unique`, allow its deduplication ID to be reused. This
         // requires the ID to be stored in the message's record.
         let is_kept = !message.record.dedupe_id.is_empty();
-        let is_recalled = matches!(end, MutationOutcome::Recalled | MutationOutcome::Revoked);
+        let is_recalled = matches!(kind, HistoryEventKind::Recalled | HistoryEventKind::Revoked);
         self.dedupe.retain(|_, (first, until_ms)| *first != sequence || !is_kept || until_ms.is_some() && !is_recalled);
         message
     }
@@ -553,14 +602,13 @@ impl Reference {
     }
 }
 
-fn final_outcome(event: HistoryEventKind) -> MutationOutcome {
+fn final_outcome(event: HistoryEventKind, message: &Message) -> MutationOutcome {
     match event {
         HistoryEventKind::Acknowledged => MutationOutcome::Acknowledged,
-        HistoryEventKind::Recalled => MutationOutcome::Recalled,
-        HistoryEventKind::Revoked => MutationOutcome::Revoked,
+        HistoryEventKind::Recalled | HistoryEventKind::Revoked => message.recall_outcomes().1,
         HistoryEventKind::Replaced => MutationOutcome::Replaced,
         HistoryEventKind::Expired => MutationOutcome::Expired,
-        HistoryEventKind::Redriven => MutationOutcome::Gone,
+        HistoryEventKind::Moved => MutationOutcome::Gone,
         HistoryEventKind::Routed => MutationOutcome::Routed,
         _ => MutationOutcome::Discarded,
     }

@@ -28,14 +28,7 @@ impl Reference {
         if !dead.was_retained {
             self.record_departure(dead, Disposition::Retained);
         }
-        let message = Message {
-            place: Place::Retained(dead.reason),
-            error: dead.error.clone(),
-            due_at_ms: dead.at_ms,
-            expires_at_ms: 0,
-            ..dead.message.clone()
-        };
-        self.messages.insert(dead.sequence, message);
+        self.messages.insert(dead.sequence, dead.parked(Place::Retained(dead.reason)));
     }
 
     /// Schedules a retry of the retained dead letters if `command` can change their route.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dwell_machine::{
     Binding, Content, DeclareExchange, DeclareQueue, DeleteExchange, DestinationKind, ExchangeKind, HeaderType,
-    PublishMessage, QueueSettings, Refusal, Reply, RoutingOverride,
+    PublishMessage, QueueKind, QueueSettings, Refusal, Reply, RoutingOverride,
     limits::{HOLDING_QUEUE_IDLE_MS, TARGETS_MAX},
 };
 
@@ -47,14 +47,9 @@ impl Reference {
         let queue = format!("{exchange}@delayed");
         let settings =
             QueueSettings { lease_timeout_ms: 30_000, dedupe_window_ms: 300_000, ..QueueSettings::default() };
-        // If the queue already exists and has an idle TTL, this declaration fails with a conflict, which can be
-        // ignored.
-        let _ = self.declare(&DeclareQueue {
-            queue: queue.clone(),
-            settings,
-            declared_with: "holding queue".into(),
-            ..Default::default()
-        });
+        if self.find(&queue).is_err() {
+            self.create(&DeclareQueue { queue: queue.clone(), settings, ..Default::default() }, QueueKind::Holding);
+        }
         let now_ms = self.now_ms;
         let queue = self.queue_mut(self.find(&queue).expect("the holding queue was just declared"));
         (queue.settings.idle_ttl_ms, queue.last_used_ms) = (idle_ttl_ms, now_ms);

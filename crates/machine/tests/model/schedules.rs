@@ -160,7 +160,7 @@ impl Reference {
     fn fire_unless_running(&mut self, name: &str, due_ms: u64) -> bool {
         let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
         let is_running = schedule.last_run.iter().any(|(queue, sequence, id)| {
-            let mut unfinished = self.messages.iter().filter(|(_, it)| it.queue == *queue && !it.is_retained());
+            let mut unfinished = self.messages.iter().filter(|(_, it)| it.queue == *queue && !it.is_parked());
             unfinished.any(|(own, it)| own == sequence || (!id.is_empty() && it.record.content.message_id == *id))
         });
         if schedule.definition.skip_overlapping && is_running {

@@ -37,6 +37,9 @@ impl Reference {
                 *deadline_ms = if *deadline_ms == 0 { 0 } else { moved(*deadline_ms) };
                 leases += 1;
             }
+            if let Place::Failed { at_ms, .. } = &mut message.place {
+                *at_ms = moved(*at_ms);
+            }
         }
         for deadline_ms in self.consumers.values_mut().filter_map(|consumer| consumer.session_deadline_ms.as_mut()) {
             *deadline_ms = moved(*deadline_ms);

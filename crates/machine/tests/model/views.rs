@@ -14,7 +14,6 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
 use crate::model::compare::{Checked, Pair, fault, plain};
-use crate::model::mutations::matches;
 use crate::model::reference::{Message, Place, Queue};
 use crate::model::schedules::next_after;
 use crate::model::workload::{EXCHANGES, MESSAGE_IDS, QUEUES, SCHEDULES};
@@ -58,14 +57,14 @@ impl Pair {
         Ok(())
     }
 
-    /// Returns the messages of other queues that the state machine shows as held for `queue`.
-    pub fn held_for(&self, queue: &str) -> impl Iterator<Item = &Message> {
-        let is_held = move |(sequence, message): &(&u64, &Message)| {
-            message.routes_due
-                && self.reference.queue(message.queue).name != queue
-                && matches!(self.machine.message(&self.store, queue, **sequence), Ok(Some(_)))
-        };
-        self.reference.messages.iter().filter(is_held).map(|(_, message)| message)
+    /// Checks that a queue shows exactly the held messages of which it is a destination.
+    fn compare_held(&self, queue: &Queue) -> Checked {
+        for (&sequence, message) in self.reference.messages.iter().filter(|(_, message)| message.routes_due) {
+            let view = self.machine.message(&self.store, &queue.name, sequence).map_err(fault)?;
+            let expected = self.reference.shows(queue.id, message).then_some(message.due_at_ms);
+            prop_assert_eq!(view.map(|view| view.due_at_ms), expected, "held message {} in {}", sequence, queue.name);
+        }
+        Ok(())
     }
 
     fn is_held(&self, queue: &Queue, view: &MessageView) -> bool {
@@ -79,6 +78,7 @@ impl Pair {
         let (Some(view), Some(expected)) = (view, expected) else { return Ok(()) };
         prop_assert_eq!(view.id, expected.id, "ID of {}", name);
         prop_assert_eq!(&view.name[..], name);
+        prop_assert_eq!(view.kind, expected.kind, "kind of {}", name);
         prop_assert_eq!(&view.settings, &expected.settings, "settings of {}", name);
         prop_assert_eq!(view.created_at_ms, expected.created_at_ms, "creation time of {}", name);
         prop_assert_eq!(self.machine.queue_name(view.id), Some(name));
@@ -96,6 +96,7 @@ impl Pair {
             name
         );
         prop_assert_eq!(&view.declared_with, &expected.declared_with, "`declared_with` of {}", name);
+        self.compare_held(expected)?;
         self.compare_forecast(expected)?;
         self.compare_history(expected)?;
         for filter in self.filters() {
@@ -170,7 +171,8 @@ impl Pair {
         let due = forecast.due.iter().map(|due| (due.horizon_ms, due.messages, due.exact || due.horizon_ms >= 1000));
         let scheduled = |message: &&Message| message.queue == queue.id && message.place == Place::Scheduled;
         let before = |due_ms: u64| {
-            let scheduled = self.reference.messages.values().filter(scheduled).chain(self.held_for(&queue.name));
+            let held = self.reference.held_for(queue.id).map(|(_, message)| message);
+            let scheduled = self.reference.messages.values().filter(scheduled).chain(held);
             scheduled.filter(|message| message.due_at_ms <= due_ms).count() as u64
         };
         let expected = HORIZONS_MS.iter().map(|&horizon_ms| (horizon_ms, before(now_ms + horizon_ms), true));
@@ -210,7 +212,7 @@ impl Pair {
     }
 
     fn compare_browse(&self, queue: &Queue, state: MessageState, filter: &Filter) -> Checked {
-        let mut shown: Vec<MessageView> = Vec::new();
+        let mut sequences = Vec::new();
         let mut browse = Browse {
             queue: queue.name.clone(),
             state,
@@ -225,6 +227,7 @@ impl Pair {
             let page = self.machine.browse(&self.store, &browse);
             let page = page.map_err(fault)?.map_err(|refusal| TestCaseError::fail(refusal.to_string()))?;
             prop_assert!(page.messages.len() <= PAGE, "page {} is too long", number);
+            sequences.extend(page.messages.iter().map(|view| view.sequence));
             for view in page.messages.into_iter().filter(|view| !self.is_held(queue, view)) {
                 let mut expected = match self.reference.messages.contains_key(&view.sequence) {
                     true => self.expected_view(view.sequence),
@@ -236,18 +239,14 @@ impl Pair {
                 }
                 let view = MessageView { record: plain(view.record), last_failure: None, ..view };
                 prop_assert_eq!(&view, &expected, "message in page {} of {}", number, queue.name);
-                shown.push(view);
             }
             match page.next {
                 Some(next) => browse.cursor = next,
                 None => break,
             }
         }
-        let sequences: Vec<u64> = shown.iter().map(|view| view.sequence).collect();
-        let is_listed = |it: &Message| it.queue == queue.id && state == state_of(it) && matches(filter, it);
-        let mut expected: Vec<u64> =
-            self.reference.messages.iter().filter(|it| is_listed(it.1)).map(|it| *it.0).collect();
-        expected.sort_by_key(|sequence| self.reference.walk_position(*sequence));
+        let mut expected = self.reference.listed(queue.id, filter);
+        expected.retain(|sequence| state == state_of(&self.reference.messages[sequence]));
         prop_assert_eq!(sequences, expected, "{:?} messages of {}", state, queue.name);
         Ok(())
     }
@@ -256,11 +255,12 @@ impl Pair {
         let message = &self.reference.messages[&sequence];
         let (consumer, lease_deadline_ms) = match message.place {
             Place::Leased { consumer, deadline_ms, .. } => (consumer, deadline_ms),
-            Place::Scheduled | Place::Ready | Place::Retained(_) => (0, 0),
+            Place::Scheduled | Place::Ready | Place::Retained(_) | Place::Failed { .. } => (0, 0),
         };
         let consumer = self.reference.consumers.get(&consumer);
         let mut record = message.record.clone();
-        if let Place::Retained(Some(reason)) = message.place {
+        record.rank_offset = sequence.wrapping_sub(message.rank);
+        if let Place::Retained(Some(reason)) | Place::Failed { reason, .. } = message.place {
             let queue = &self.reference.queue(message.queue).name;
             let death = dwell_machine::Death {
                 queue: queue.clone(),
@@ -397,7 +397,8 @@ impl Pair {
         prop_assert_eq!(rows(Table::Endings), endings, "rows of final outcomes");
         prop_assert!(rows(Table::Leases) <= with(|at| state_of(at) == MessageState::Leased), "runs of leases");
         prop_assert_eq!(rows(Table::Retained), with(Message::is_retained), "rows of retained dead letters");
-        prop_assert!(rows(Table::LastFailures) <= with(|message| !message.is_retained()), "rows of last failures");
+        prop_assert_eq!(rows(Table::Failed), with(Message::is_failed), "rows of failed messages");
+        prop_assert!(rows(Table::LastFailures) <= with(|message| !message.is_parked()), "rows of last failures");
         if rows(Table::Garbage) == 0 {
             prop_assert_eq!(rows(Table::Messages), reference.messages.len(), "rows of messages");
             let indexed: usize = [Table::Due, Table::Overdue, Table::Ready, Table::Waiting].map(rows).iter().sum();
@@ -415,5 +416,6 @@ fn state_of(message: &Message) -> MessageState {
         Place::Ready => MessageState::Ready,
         Place::Leased { .. } => MessageState::Leased,
         Place::Retained(_) => MessageState::Retained,
+        Place::Failed { .. } => MessageState::Failed,
     }
 }

@@ -18,7 +18,7 @@ use proptest::prelude::*;
 pub use client::Client;
 pub use flood::floods;
 pub use jobs::{Limits, jobs};
-pub use strategies::modeled_defaults;
+pub use strategies::discarding_defaults;
 
 /// Queue names. The last queue is not declared initially, to test commands that refer to a nonexistent queue.
 pub const QUEUES: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -152,6 +152,7 @@ pub enum Op {
         reject: bool,
         immediate: bool,
         skip_attempt_count: bool,
+        may_be_running: bool,
     },
     Extend {
         leases: LeasePicks,
@@ -169,7 +170,7 @@ pub enum Op {
     Mutate {
         messages: Vec<MessagePick>,
         mutation: NewMutation,
-        revoke: bool,
+        rights: Rights,
         producer: Option<(usize, SequencePick)>,
     },
     MutateById {
@@ -177,19 +178,18 @@ pub enum Op {
         message_id: &'static str,
         after: u64,
         mutation: NewMutation,
-        revoke: bool,
+        rights: Rights,
         producer: Option<(usize, SequencePick)>,
     },
     MutateMatching {
         queue: usize,
         filter: NewFilter,
         mutation: NewMutation,
-        revoke: bool,
+        rights: Rights,
     },
-    Redrive {
+    Move {
         queue: usize,
-        /// The target queue, or `None` to return each message to its source queue.
-        to: Option<usize>,
+        to: usize,
         filter: NewFilter,
     },
     DeclareSchedule {
@@ -276,12 +276,20 @@ pub enum MessagePick {
     Forged(u64),
 }
 
-/// A recall, reschedule or expiry, with times relative to the current time.
+/// The messages that a mutation may reach, besides those that wait in its queue.
+#[derive(Debug, Clone, Copy)]
+pub struct Rights {
+    pub revoke: bool,
+    pub may_recall_held: bool,
+}
+
+/// A recall, reschedule, expiry or retry, with times relative to the current time.
 #[derive(Debug, Clone, Copy)]
 pub enum NewMutation {
     Nothing,
     Recall,
     ExpireNow,
+    Retry,
     Delay(u64),
     DeliverIn(i64),
 }

@@ -2,9 +2,9 @@
 
 use dwell_machine::{
     Binding, Command, ControlSchedule, Cron, Dates, DeclareExchange, DeclareSchedule, DeleteExchange, DeleteSchedule,
-    DestinationKind, ExchangeKind, ExpireNow, Filter, Interval, Mutate, MutateById, MutateMatching, Mutation, Pattern,
-    Permission, PutUser, PutUserWhen, Recall, Recurrence, RedriveMatching, RemoveUser, Reschedule, ScheduleControl,
-    ScheduleDefinition, SetWriteGrants, Unbind,
+    DestinationKind, ExchangeKind, ExpireNow, Filter, Interval, MoveMatching, Mutate, MutateById, MutateMatching,
+    Mutation, Pattern, Permission, PutUser, PutUserWhen, Recall, Recurrence, RemoveUser, Reschedule, Retry,
+    ScheduleControl, ScheduleDefinition, SetWriteGrants, Unbind,
 };
 
 use crate::transcripts::catalog;
@@ -15,10 +15,10 @@ use crate::transcripts::script::{Words, message, number, producer};
 /// - `declare-exchange NAME direct|topic|fanout|headers [alternate=NAME] [auto_delete] [internal] [when_due]
 ///   [with=WORD]`, `delete-exchange NAME [if_unused]`
 /// - `bind|unbind EXCHANGE queue|exchange NAME [key=KEY] [headers=NAME:VALUE,...] [types=NAME:TYPE,...] [any]`
-/// - `recall|expire|reschedule QUEUE [revoke] SEQUENCE... [delay=MS] [due_at=MS] [producer=ID/SEQUENCE]`. The
+/// - `recall|expire|retry|reschedule QUEUE [revoke] SEQUENCE... [delay=MS] [due_at=MS] [producer=ID/SEQUENCE]`. The
 ///   sequences can be replaced by `id=ID [after=SEQUENCE]` or `matching FILTER`, where `FILTER` is `[scheduled] [ready]
 ///   [leased] [retained] [failed] [headers=NAME:VALUE,...] [from=MS] [before=MS] [priority_min=N] [priority_max=N]`.
-/// - `redrive QUEUE FILTER [to=QUEUE]`
+/// - `move QUEUE FILTER to=QUEUE`
 /// - `schedule NAME [replace] QUEUE BODY ...` with the message options of `publish`; one of `every=MS [anchor=MS]`,
 ///   `dates=MS,MS...` or `cron=FIELD_FIELD... [zone=NAME]`; and `[start=MS] [end=MS] [jitter=MS] [misfire_after=MS]
 ///   [misfires=N]`
@@ -45,7 +45,8 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
             let (delay_ms, due_at_ms) = (words.number("delay", 0)?, words.number("due_at", 0)?);
             mutate(Mutation::Reschedule(Reschedule { delay_ms, due_at_ms }), words)
         }
-        "redrive" => redrive(words),
+        "retry" => mutate(Mutation::Retry(Retry {}), words),
+        "move" => move_messages(words),
         "schedule" => schedule(words),
         "delete-schedule" => Ok(Command::DeleteSchedule(DeleteSchedule { schedule: words.next("schedule")?.into() })),
         "pause" => control(words, ScheduleControl::Pause),
@@ -137,7 +138,6 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
     if let Some(message_id) = words.text("id") {
         let after = words.number("after", 0)?;
         return Ok(Command::MutateById(MutateById {
-            only_failed: false,
             queue,
             message_id,
             revoke,
@@ -171,9 +171,9 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
     }))
 }
 
-fn redrive(words: &mut Words) -> Result<Command, String> {
+fn move_messages(words: &mut Words) -> Result<Command, String> {
     let (queue, to) = (words.next("queue")?.into(), words.text("to").unwrap_or_default());
-    Ok(Command::RedriveMatching(RedriveMatching {
+    Ok(Command::MoveMatching(MoveMatching {
         queue,
         filter: filter(words)?,
         cursor: Default::default(),

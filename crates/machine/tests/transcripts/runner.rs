@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use dwell_machine::{
-    Applied, CloseReason, Command, Death, Delivery, Effect, FiringRecord, Lease, Machine, MemoryStore, NotRedriven,
+    Applied, BulkCounts, CloseReason, Command, Death, Delivery, Effect, FiringRecord, Lease, Machine, MemoryStore,
     OriginalState, PublishResult, Reply, Stamp, Table, TimeSet, read_message,
 };
 
@@ -122,19 +122,29 @@ impl Runner {
             Reply::Bound { created: false } => "bound already".into(),
             Reply::Unbound { existed: true } => "unbound".into(),
             Reply::Unbound { existed: false } => "was not bound".into(),
-            Reply::Mutated { outcomes, has_more, duplicate } => {
+            Reply::Mutated { outcomes, has_more, duplicate, .. } => {
                 let outcomes = outcomes.iter().map(|(sequence, outcome)| format!("{sequence} {outcome:?}"));
                 let outcomes = outcomes.collect::<Vec<_>>().join(", ").to_lowercase();
                 let more = if *has_more { ", and there are more" } else { "" };
                 format!("mutated: {outcomes}{more}{}", if *duplicate { ", before" } else { "" })
             }
-            Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } => {
+            Reply::MutatedMatching { counts, next, .. } => {
+                let BulkCounts { examined, mutated, revoked, unchanged, skipped, .. } = &**counts;
                 let more = if next.is_some() { ", and there are more" } else { "" };
-                let not_redriven =
-                    if *not_redriven == NotRedriven::default() { String::new() } else { format!(", {not_redriven:?}") };
+                let leased = skipped.leased;
+                let reasons = [
+                    (skipped.held, "held"),
+                    (skipped.failed, "failed"),
+                    (skipped.expired, "expired"),
+                    (skipped.queue_missing, "without their queue"),
+                    (skipped.queue_full, "without room"),
+                    (skipped.superseded, "superseded"),
+                ];
+                let reasons = reasons.into_iter().filter(|(count, _)| *count > 0);
+                let skipped: String = reasons.map(|(count, reason)| format!(", {count} {reason}")).collect();
                 let unchanged = if *unchanged == 0 { String::new() } else { format!(", {unchanged} unchanged") };
                 let revoked = if *revoked == 0 { String::new() } else { format!(", {revoked} revoked") };
-                format!("mutated {mutated} of {examined}, {leased} are leased{revoked}{unchanged}{not_redriven}{more}")
+                format!("mutated {mutated} of {examined}, {leased} are leased{revoked}{unchanged}{skipped}{more}")
             }
             Reply::ScheduleDeclared { created: true } => "schedule declared".into(),
             Reply::ScheduleDeclared { created: false } => "schedule declared already".into(),
@@ -264,7 +274,7 @@ impl Runner {
             ("requeued", queue.totals.requeued),
             ("snoozed", queue.totals.snoozed),
             ("revoked", queue.totals.revoked),
-            ("redriven", queue.totals.redriven),
+            ("moved", queue.totals.moved),
             ("routed", queue.totals.routed),
             ("unroutable", queue.totals.unroutable),
             ("delays ignored", queue.totals.delays_ignored),

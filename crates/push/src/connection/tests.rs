@@ -18,7 +18,7 @@ fn empty() -> impl Future<Output = Result<Request<Body>, Failure>> {
 }
 
 async fn send(client: &HttpClient) -> Result<(), Failure> {
-    client.send(&mut None, empty).await
+    client.send(&mut None, &mut false, empty).await
 }
 
 /// Answers requests that have no body, until the client disconnects.
@@ -61,7 +61,7 @@ async fn a_connection_is_reused_unless_it_is_closed_or_its_body_stalls() {
     for (connections, response) in [(1, OK), (2, closing), (2, stalling)] {
         let (client, mut kept) = (serve(connections, response).await, None);
         for _ in 0..2 {
-            client.send(&mut kept, empty).await.unwrap();
+            client.send(&mut kept, &mut false, empty).await.unwrap();
         }
     }
 }
@@ -80,7 +80,7 @@ async fn a_request_is_repeated_only_if_a_reused_connection_breaks() {
         }
     });
     for succeeds in [true, true, false] {
-        assert_eq!(client.send(&mut kept, empty).await.is_ok(), succeeds);
+        assert_eq!(client.send(&mut kept, &mut false, empty).await.is_ok(), succeeds);
     }
 }
 
@@ -94,6 +94,52 @@ async fn a_redirect_fails_with_the_start_of_its_body() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_endpoint_times_out() {
     assert!(matches!(send(&serve(1, "").await).await, Err(Failure::Timeout(_))));
+}
+
+/// Makes an attempt that fails, and returns whether the endpoint may still be handling it.
+async fn may_be_running(client: &HttpClient, kept: &mut Option<Connection>) -> bool {
+    let mut may_be_running = false;
+    client.send(kept, &mut may_be_running, empty).await.unwrap_err();
+    may_be_running
+}
+
+#[tokio::test]
+async fn only_a_request_without_a_response_may_be_running() {
+    const ERROR: &str = "HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n";
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = client(&format!("http://{}", listener.local_addr().unwrap()), "127.0.0.1", None);
+    let server = tokio::spawn(async move {
+        for responses in [vec![""], vec![ERROR, ""], vec![ERROR]] {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            for response in responses {
+                while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+            }
+        }
+    });
+    let mut kept = None;
+    assert!(may_be_running(&client, &mut kept).await, "the connection was closed");
+    assert!(!may_be_running(&client, &mut kept).await, "the endpoint has answered");
+    assert!(may_be_running(&client, &mut kept).await, "the endpoint has answered only the repeated request");
+    server.await.unwrap();
+    assert!(!may_be_running(&client, &mut None).await, "the connection was refused");
+}
+
+#[tokio::test]
+async fn an_aborted_request_may_be_running() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = client(&format!("http://{}", listener.local_addr().unwrap()), "127.0.0.1", None);
+    let receive = async {
+        let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+        lines.next_line().await.unwrap();
+    };
+    let mut kept = None;
+    let mut may_be_running = false;
+    tokio::select! {
+        () = receive => {}
+        result = client.send(&mut kept, &mut may_be_running, empty) => panic!("the request ended: {result:?}"),
+    }
+    assert!(may_be_running);
 }
 
 #[tokio::test]

@@ -37,7 +37,7 @@ impl SearchPacer {
     /// Creates the pacer and registers its metrics.
     pub fn new(registry: &Registry) -> Result<SearchPacer, prometheus::Error> {
         let slots = Shares::<Principal>::new(SEARCHES_MAX);
-        let (running, help) = (slots.clone(), "Running searches, including those of bulk operations on all queues.");
+        let (running, help) = (slots.clone(), "Running searches, including those of bulk operations.");
         registry.gauge_fn("dwell_searches_in_flight", help, move || running.used() as f64)?;
         let examined = registry.counter("dwell_search_examined_total", "Messages that searches have examined.")?;
         Ok(SearchPacer { slots, owed: Arc::default(), examined })
@@ -51,6 +51,11 @@ impl SearchPacer {
                  or retry later"
             ))
         })
+    }
+
+    /// Waits for a slot, for a search that completes an operation which has already changed messages.
+    pub async fn wait_for_slot(&self, principal: Principal) -> Share<Principal> {
+        self.slots.wait_for(principal, 1).await
     }
 
     /// Waits until the next step may run.

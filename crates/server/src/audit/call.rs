@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use dwell_api::Payload;
+use dwell_api::{Operation as _, Payload};
 use dwell_proto::v1;
 use parking_lot::Mutex;
 use prost::Name;
@@ -84,7 +84,7 @@ impl CallAudit {
         let Some(call) = self.0.as_ref().filter(|_| R::Message::NAME != v1::MutationProgress::NAME) else { return };
         let Some(mut record) = call.pending.lock().take() else { return };
         if call.class != Class::Read {
-            let reported = Effect::of(response);
+            let reported = Effect::of(response, call.origin.method == v1::RecallRequest::PATH);
             record.effect = Effect { count: reported.count.or(record.effect.count), ..reported };
             record.result = response.as_message().map(fields::of).unwrap_or_default();
         }
@@ -333,7 +333,14 @@ mod tests {
         let (log, written) = AuditLog::in_memory();
         let target = Some(v1::Target { queue: "q".into(), ..Default::default() });
         let recall = v1::RecallRequest { target, ..Default::default() };
-        let mutated = vec![v1::MutationResult { handle: None, outcome: v1::MutationOutcome::Done.into() }; 2];
+        let mutated = vec![
+            v1::MutationResult {
+                handle: None,
+                outcome: v1::MutationOutcome::Done.into(),
+                holding_queue: String::new()
+            };
+            2
+        ];
         let recalled = v1::MutationResponse { mutated, ..Default::default() };
         for _ in 0..1010 {
             call(&log, recall.clone()).succeed(&recalled);

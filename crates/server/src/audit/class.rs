@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 
 use dwell_proto::v1;
-use dwell_proto::v1::MutationOutcome::{Done, Replaced, Revoked, Routed};
+use dwell_proto::v1::MutationOutcome::{Done, Failed, Replaced, RetryCancelled, Revoked};
 
 /// The words with which the name of a read starts.
 const READ_VERBS: [&str; 8] = ["Browse", "Describe", "Export", "Forecast", "Get", "List", "Preview", "Search"];
@@ -27,7 +27,7 @@ impl Class {
     pub fn of(path: &str) -> Class {
         match path.rsplit_once('/').unwrap_or_default() {
             ("/dwell.v1.Messages", method) if !matches!(method, "ListProducers" | "DeleteProducer") => Class::Traffic,
-            (_, "Recall" | "Reschedule" | "ExpireNow") => Class::Targeted,
+            (_, "Recall" | "Reschedule" | "ExpireNow" | "Retry") => Class::Targeted,
             (_, method) if READ_VERBS.iter().any(|verb| method.starts_with(verb)) => Class::Read,
             _ => Class::Change,
         }
@@ -44,12 +44,16 @@ pub struct Effect {
 
 impl Effect {
     /// Returns the effect that a response reports. Unless it says otherwise, the call changed something.
-    pub fn of(response: &dyn Any) -> Effect {
+    pub fn of(response: &dyn Any, is_recall: bool) -> Effect {
         if let Some(it) = response.downcast_ref::<v1::MutationResponse>() {
             let outcomes = || it.mutated.iter().filter(|_| !it.duplicate).map(v1::MutationResult::outcome);
-            let count = outcomes().filter(|outcome| matches!(outcome, Done | Revoked)).count() as u64;
-            // These outcomes report either an earlier ending, or a change by this call.
-            let changed = count > 0 || outcomes().any(|outcome| matches!(outcome, Replaced | Routed));
+            let count = outcomes()
+                .filter(|outcome| {
+                    matches!(outcome, Done | Revoked) || is_recall && matches!(outcome, RetryCancelled | Failed)
+                })
+                .count() as u64;
+            // This outcome reports either an earlier ending, or a change by this call.
+            let changed = count > 0 || outcomes().any(|outcome| outcome == Replaced);
             return Effect { changed, count: Some(count) };
         }
         // Many clients repeat their declarations for each connection, or even for each message.

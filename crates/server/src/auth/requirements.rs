@@ -233,8 +233,8 @@ mod tests {
         let selection = Some(v1::Selection { handles, filter, ..Default::default() });
         let recall = v1::RecallMatchingRequest { selection: selection.clone() };
         assert_eq!(recall.requirements(), [Recall("a"), Recall("b")]);
-        let redrive = v1::RedriveMatchingRequest { selection, to_queue: "q".into() };
-        assert_eq!(redrive.requirements(), [Recall("a"), Recall("b"), Read("a"), Read("b"), Write("q")]);
+        let moved = v1::MoveMatchingRequest { selection, to_queue: "q".into() };
+        assert_eq!(moved.requirements(), [Recall("a"), Recall("b"), Read("a"), Read("b"), Write("q")]);
     }
 
     #[test]
@@ -261,9 +261,9 @@ mod tests {
         let target = Some(v1::Target { queue: "q".into(), ..Default::default() });
         assert_eq!(v1::RecallRequest { target, ..Default::default() }.requirements(), [Recall("q")]);
         let selection = Some(v1::Selection { queue: "dead".into(), ..Default::default() });
-        let redrive = v1::RedriveMatchingRequest { selection, ..Default::default() };
-        assert_eq!(redrive.requirements(), [Recall("dead")]);
-        let elsewhere = v1::RedriveMatchingRequest { to_queue: "q".into(), ..redrive };
+        let retry = v1::RetryMatchingRequest { selection };
+        assert_eq!(retry.requirements(), [Recall("dead")]);
+        let elsewhere = v1::MoveMatchingRequest { selection: retry.selection, to_queue: "q".into() };
         assert_eq!(elsewhere.requirements(), [Recall("dead"), Read("dead"), Write("q")]);
     }
 }

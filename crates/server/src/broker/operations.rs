@@ -139,15 +139,15 @@ operations! {
         };
         RescheduleMatchingRequest => inventory.reschedule_matching, |it| selected(it.selection.as_ref());
         ExpireMatchingRequest => inventory.expire_matching, |it| selected(it.selection.as_ref());
-        // Moving dead letters back to their original queues requires only the recall permission. Moving them to any
+        // Returning dead letters to their original queues requires only the recall permission. Moving messages to any
         // other queue also requires read permission on the source. Otherwise, users could gain access to messages by
         // moving them to a queue that they can read.
-        RedriveMatchingRequest => inventory.redrive_matching, |it| {
+        RetryRequest => inventory.retry, |it| recalled(it.target.as_ref());
+        RetryMatchingRequest => inventory.retry_matching, |it| selected(it.selection.as_ref());
+        MoveMatchingRequest => inventory.move_matching, |it| {
             let mut needs = selected(it.selection.as_ref());
-            if !it.to_queue.is_empty() {
-                needs.extend(it.selection.iter().flat_map(named_queues).map(Read));
-                needs.push(Write(&it.to_queue));
-            }
+            needs.extend(it.selection.iter().flat_map(named_queues).map(Read));
+            needs.push(Write(&it.to_queue));
             needs
         };
         GetMessageRequest => inventory.get_message, |it| vec![Browse(&it.queue)];

@@ -71,8 +71,8 @@ impl WriteAdmission {
         Ok(())
     }
 
-    /// Rejects a redrive while disk space is critically low. A moved message is stored twice until the next compaction.
-    pub(super) fn check_redrive(&self) -> Result<(), Exhausted> {
+    /// Rejects a move or retry while disk space is critically low. A moved message is stored twice until the next compaction.
+    pub(super) fn check_move(&self) -> Result<(), Exhausted> {
         let group = self.executor.group();
         if self.watermarks.is_disk_critical(group) { self.watermarks.check(group) } else { Ok(()) }
     }

@@ -21,7 +21,7 @@ pub struct GroupGrant {
     pub read: Option<String>,
     /// The resources that members may publish to.
     pub write: Option<String>,
-    /// The queues in which members may recall, reschedule and redrive messages.
+    /// The queues in which members may recall, reschedule, retry and move messages.
     pub recall: Option<String>,
     /// The resources that members may declare, update and delete.
     pub configure: Option<String>,

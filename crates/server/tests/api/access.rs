@@ -273,6 +273,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::RescheduleRequest { target: target.clone(), ..Default::default() }.encode_to_vec(),
             "m",
         ),
+        ("Inventory/Retry", v1::RetryRequest { target: target.clone(), ..Default::default() }.encode_to_vec(), "m"),
         ("Inventory/ExpireNow", v1::ExpireNowRequest { target, ..Default::default() }.encode_to_vec(), "m"),
         ("Inventory/RecallMatching", v1::RecallMatchingRequest { selection: selection.clone() }.encode_to_vec(), "m"),
         (
@@ -287,14 +288,10 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "m",
         ),
         ("Inventory/ExpireMatching", v1::ExpireMatchingRequest { selection: selection.clone() }.encode_to_vec(), "m"),
+        ("Inventory/RetryMatching", v1::RetryMatchingRequest { selection: selection.clone() }.encode_to_vec(), "m"),
         (
-            "Inventory/RedriveMatching",
-            v1::RedriveMatchingRequest { selection: selection.clone(), ..Default::default() }.encode_to_vec(),
-            "m",
-        ),
-        (
-            "Inventory/RedriveMatching",
-            v1::RedriveMatchingRequest { selection, to_queue: "other".into() }.encode_to_vec(),
+            "Inventory/MoveMatching",
+            v1::MoveMatchingRequest { selection, to_queue: "other".into() }.encode_to_vec(),
             "rwm",
         ),
         ("Inventory/GetMessage", v1::GetMessageRequest { queue: q(), ..Default::default() }.encode_to_vec(), "b"),

@@ -30,10 +30,10 @@ async fn groups(client: &mut Client) -> Vec<v1::ErrorGroup> {
     responses.into_inner().try_collect::<Vec<_>>().await.unwrap().pop().unwrap().groups
 }
 
-async fn redrive(client: &mut Client, queue: &str, group: &str) -> Result<u64, Code> {
+async fn retry(client: &mut Client, queue: &str, group: &str) -> Result<u64, Code> {
     let filter = Some(v1::Filter { error_group: Some(group.into()), ..Default::default() });
     let selection = Some(v1::Selection { queue: queue.into(), filter, ..Default::default() });
-    let responses = client.inventory.redrive_matching(v1::RedriveMatchingRequest { selection, ..Default::default() });
+    let responses = client.inventory.retry_matching(v1::RetryMatchingRequest { selection });
     let responses = responses.await.map_err(|status| status.code())?.into_inner();
     Ok(responses.try_collect::<Vec<_>>().await.unwrap().pop().unwrap().mutated)
 }
@@ -46,7 +46,7 @@ async fn every_stage_of_a_job_without_an_id_leads_to_all_its_attempts() {
     fail(&mut client, "first").await;
     let sequence = fail(&mut client, "second").await;
     let latest = groups(&mut client).await.remove(0).latest.unwrap();
-    assert_eq!((latest.attempts, redrive(&mut client, "dead", &latest.error_group).await), (2, Ok(1)));
+    assert_eq!((latest.attempts, retry(&mut client, "dead", &latest.error_group).await), (2, Ok(1)));
     fail(&mut client, "third").await;
     let last = client.receive("q", 1).await;
     client.ack("q", &last[0]).await;
@@ -85,6 +85,6 @@ async fn a_group_of_failed_messages_is_retried_by_its_id_alone() {
         fail(&mut client, error).await;
     }
     let largest = groups(&mut client).await.remove(0);
-    assert_eq!(redrive(&mut client, "q", "").await, Err(Code::InvalidArgument));
-    assert_eq!(redrive(&mut client, "q", &largest.latest.unwrap().error_group).await, Ok(2));
+    assert_eq!(retry(&mut client, "q", "").await, Err(Code::InvalidArgument));
+    assert_eq!(retry(&mut client, "q", &largest.latest.unwrap().error_group).await, Ok(2));
 }

@@ -12,7 +12,7 @@ const HOUR_MS: i64 = 60 * 60 * 1000;
 
 fn named(sequences: Vec<u64>) -> Option<v1::Target> {
     let by = Some(By::Sequences(v1::Sequences { sequences }));
-    Some(v1::Target { queue: "q".into(), by, revoke: false, after: 0, only_failed: false })
+    Some(v1::Target { queue: "q".into(), by, revoke: false, after: 0 })
 }
 
 fn outcomes(response: &v1::MutationResponse) -> Vec<v1::MutationOutcome> {
@@ -85,13 +85,7 @@ async fn messages_can_be_recalled_by_message_id() {
         v1::PublishMessage { message: Some(content), ..delayed("q", HOUR_MS) }
     };
     client.publish(vec![with_id("a"), with_id("b"), with_id("a")]).await.unwrap();
-    let target = v1::Target {
-        queue: "q".into(),
-        by: Some(By::MessageId("a".into())),
-        revoke: false,
-        after: 0,
-        only_failed: false,
-    };
+    let target = v1::Target { queue: "q".into(), by: Some(By::MessageId("a".into())), revoke: false, after: 0 };
     let recall = v1::RecallRequest { target: Some(target), ..Default::default() };
     let answers = client.inventory.recall(recall).await.unwrap().into_inner();
     assert_eq!((outcomes(&answers), answers.has_more), (vec![v1::MutationOutcome::Done; 2], false));
@@ -99,13 +93,7 @@ async fn messages_can_be_recalled_by_message_id() {
 }
 
 fn by_id(id: &str) -> Option<v1::Target> {
-    Some(v1::Target {
-        queue: "q".into(),
-        by: Some(By::MessageId(id.into())),
-        revoke: false,
-        after: 0,
-        only_failed: false,
-    })
+    Some(v1::Target { queue: "q".into(), by: Some(By::MessageId(id.into())), revoke: false, after: 0 })
 }
 
 fn number(sequence: u64) -> Option<v1::ProducerSequence> {
@@ -194,7 +182,7 @@ async fn rescheduling_reports_unchanged_messages() {
         let (selection, time) = (all_of("q"), Some(v1::NewTime { visible: Some(visible) }));
         let request = v1::RescheduleMatchingRequest { selection, time };
         let stream = client.inventory.reschedule_matching(request).await.unwrap().into_inner();
-        let last = *progress_of(stream).await.last().unwrap();
+        let last = progress_of(stream).await.pop().unwrap();
         (last.mutated, last.unchanged, last.matched)
     };
     use v1::new_time::Visible::{DelayMs, DueAtMs};
@@ -263,7 +251,7 @@ async fn a_dry_run_counts_matches_without_changing_them() {
 
     let recall = v1::RecallMatchingRequest { selection };
     let stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
-    assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
+    assert_eq!(progress_of(stream).await.pop().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
 
     let selection = all_of("nowhere").map(|it| v1::Selection { dry_run: true, ..it });
     let count = v1::ExpireMatchingRequest { selection };
@@ -272,7 +260,7 @@ async fn a_dry_run_counts_matches_without_changing_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
+async fn dead_letters_are_retried_and_other_messages_are_moved() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let to = v1::DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) };
     for queue in ["dead", "spare"] {
@@ -284,29 +272,25 @@ async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
     let nack = v1::NackRequest { queue: "q".into(), leases, reject: true, ..Default::default() };
     client.messages.nack(nack).await.unwrap();
 
-    let count = v1::RedriveMatchingRequest {
-        selection: all_of("dead").map(|it| v1::Selection { dry_run: true, ..it }),
-        ..Default::default()
-    };
-    let stream = client.inventory.redrive_matching(count).await.unwrap().into_inner();
-    let counted = *progress_of(stream).await.last().unwrap();
-    let expected =
-        v1::MutationProgress { examined: 3, matched: 3, without_origin: 1, done: true, ..Default::default() };
+    let count = v1::RetryMatchingRequest { selection: all_of("dead").map(|it| v1::Selection { dry_run: true, ..it }) };
+    let stream = client.inventory.retry_matching(count).await.unwrap().into_inner();
+    let counted = progress_of(stream).await.pop().unwrap();
+    let expected = v1::MutationProgress { examined: 3, matched: 2, done: true, ..Default::default() };
     assert_eq!(counted, expected);
 
-    let back = v1::RedriveMatchingRequest { selection: all_of("dead"), ..Default::default() };
-    let stream = client.inventory.redrive_matching(back.clone()).await.unwrap().into_inner();
-    assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
+    let back = v1::RetryMatchingRequest { selection: all_of("dead") };
+    let stream = client.inventory.retry_matching(back).await.unwrap().into_inner();
+    assert_eq!(progress_of(stream).await.pop().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
     let again = client.receive("q", 3).await;
     assert_eq!(bodies_of(&again), [b"a", b"b"]);
     assert_eq!((again[0].attempt, &*again[0].deaths[0].queue), (1, "q"));
 
-    let elsewhere = v1::RedriveMatchingRequest { to_queue: "spare".into(), ..back };
-    let stream = client.inventory.redrive_matching(elsewhere.clone()).await.unwrap().into_inner();
+    let elsewhere = v1::MoveMatchingRequest { selection: all_of("dead"), to_queue: "spare".into() };
+    let stream = client.inventory.move_matching(elsewhere.clone()).await.unwrap().into_inner();
     assert_eq!(progress_of(stream).await.last().unwrap().mutated, 1);
     assert_eq!(bodies_of(&client.receive("spare", 3).await), [b"by hand"]);
-    let nowhere = v1::RedriveMatchingRequest { to_queue: "nowhere".into(), ..elsewhere };
-    let mut stream = client.inventory.redrive_matching(nowhere).await.unwrap().into_inner();
+    let nowhere = v1::MoveMatchingRequest { to_queue: "nowhere".into(), ..elsewhere };
+    let mut stream = client.inventory.move_matching(nowhere).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap_err().code(), Code::NotFound);
 }
 

@@ -63,7 +63,7 @@ async fn one_call_finds_and_one_call_recalls_the_matches_in_all_queues_and_state
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_dead_letter_is_redriven_by_id_or_by_handle() {
+async fn one_dead_letter_is_retried_by_id_or_by_handle() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let dead_letter = Some(v1::DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
     client.declare("dead", v1::QueueSettings::default()).await;
@@ -74,16 +74,75 @@ async fn one_dead_letter_is_redriven_by_id_or_by_handle() {
     client.messages.nack(nack).await.unwrap();
 
     let handle = search(&mut client, "b").await.messages.remove(0).handle.unwrap();
-    let request = |selection| v1::RedriveMatchingRequest { selection: Some(selection), ..Default::default() };
+    let request = |selection| v1::RetryMatchingRequest { selection: Some(selection) };
     let by_handle = |handle| request(v1::Selection { handles: vec![handle], ..Default::default() });
     let foreign = by_handle(v1::Handle { namespace: "shop".into(), ..handle.clone() });
-    assert_eq!(client.inventory.redrive_matching(foreign).await.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(client.inventory.retry_matching(foreign).await.unwrap_err().code(), Code::InvalidArgument);
 
     let filter = Some(v1::Filter { message_id: "a".into(), ..Default::default() });
     let by_id = request(v1::Selection { queue: "dead".into(), filter, ..Default::default() });
     for (request, expected) in [(by_id, (1, 0)), (by_handle(handle.clone()), (1, 0)), (by_handle(handle), (0, 1))] {
-        let progress = last(client.inventory.redrive_matching(request).await).await;
+        let progress = last(client.inventory.retry_matching(request).await).await;
         assert_eq!((progress.mutated, progress.not_found), expected);
     }
     assert_eq!(bodies_of(&client.receive("q", 3).await), [b"a", b"b"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_operation_on_one_queue_reaches_a_job_that_fails_during_its_scan() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    client.declare("q", v1::QueueSettings::default()).await;
+    client.publish(Vec::from(["wanted-1", "wanted-2"].map(|id| with_id(message("q", id), id)))).await.unwrap();
+    let leases: Vec<_> = client.receive("q", 2).await.iter().map(lease_of).collect();
+    for _ in 0..30 {
+        client.publish(vec![message("q", ""); 1000]).await.unwrap();
+    }
+
+    let selection = Some(v1::Selection { queue: "q".into(), filter: prefix("wanted"), ..Default::default() });
+    let mut updates = client.inventory.recall_matching(v1::RecallMatchingRequest { selection }).await.unwrap();
+    updates.get_mut().message().await.unwrap();
+    let nack =
+        v1::NackRequest { queue: "q".into(), leases: vec![leases[0]], delay_ms: Some(HOUR_MS), ..Default::default() };
+    client.messages.nack(nack).await.unwrap();
+
+    // If the scan has outrun the nack, it has counted both jobs as leased.
+    let progress = last(Ok(updates)).await;
+    assert_eq!((progress.matched, progress.mutated + progress.leased), (2, 2), "{progress:?}");
+    assert_eq!((progress.retries_cancelled, progress.skipped), (progress.mutated, progress.leased));
+    assert_eq!(search(&mut client, "wanted").await.matched, progress.leased);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_message_with_two_destinations_is_changed_only_in_its_holding_queue() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    let kind = v1::ExchangeKind::Fanout.into();
+    let exchange =
+        v1::DeclareExchangeRequest { exchange: "x".into(), kind, routes_when_due: true, ..Default::default() };
+    client.exchanges.declare_exchange(exchange).await.unwrap();
+    for queue in ["a", "b"] {
+        client.declare(queue, v1::QueueSettings::default()).await;
+        let destination = Some(v1::binding::Destination::Queue(queue.into()));
+        let binding = Some(v1::Binding { exchange: "x".into(), destination, ..Default::default() });
+        client.exchanges.bind(v1::BindRequest { binding }).await.unwrap();
+    }
+    client
+        .publish(vec![v1::PublishMessage { exchange: "x".into(), ..with_id(delayed("", HOUR_MS), "m") }])
+        .await
+        .unwrap();
+
+    let by = Some(v1::target::By::MessageId("m".into()));
+    let target = Some(v1::Target { queue: "a".into(), by, ..Default::default() });
+    let response = client.inventory.recall(v1::RecallRequest { target, producer: None }).await.unwrap().into_inner();
+    let result = &response.mutated[0];
+    assert_eq!((result.outcome(), result.holding_queue.as_str()), (v1::MutationOutcome::Held, "x@delayed"));
+
+    let selection = Some(v1::Selection { queue: "a".into(), filter: prefix("m"), ..Default::default() });
+    let progress = last(client.inventory.recall_matching(v1::RecallMatchingRequest { selection }).await).await;
+    assert_eq!((progress.mutated, progress.skipped, progress.held), (0, 1, 1));
+    assert_eq!(progress.holding_queues, ["x@delayed"]);
+
+    let selection = Some(v1::Selection { all_queues: true, filter: prefix("m"), ..Default::default() });
+    let progress = last(client.inventory.recall_matching(v1::RecallMatchingRequest { selection }).await).await;
+    assert_eq!((progress.mutated, progress.skipped), (1, 0));
+    assert_eq!(search(&mut client, "m").await.matched, 0);
 }

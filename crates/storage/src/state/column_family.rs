@@ -59,7 +59,7 @@ impl Family {
             // These counters are mostly read by key and then overwritten.
             | Table::DueCounts
             | Table::Groups
-            | Table::Versions | Table::Exclusions
+            | Table::Versions
             // Most deduplication IDs are new, so most lookups find nothing. This column family's Bloom filter makes
             // such lookups cheap.
             | Table::Dedupe

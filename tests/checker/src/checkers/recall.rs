@@ -64,8 +64,19 @@ fn contradiction(facts: &Facts<'_>, copy: &CopyFacts<'_>, call: &CallFacts<'_>) 
                 alive_after(facts, copy, call)
                     .map(|event| (event, "returned `done`, but the copy was observed later".to_owned()))
             };
-            ended.or_else(|| if matches!(mutation, Mutation::Reschedule { .. }) { None } else { seen() })
+            let received = || {
+                let event = facts.calls[copy.leases.values().next()?.call].index;
+                Some((event, "returned `done`, but a consumer received the copy".to_owned()))
+            };
+            match mutation {
+                Mutation::Recall => ended.or_else(seen).or_else(received),
+                Mutation::Expire => ended.or_else(seen),
+                Mutation::Reschedule { .. } => ended,
+            }
         }
+        Mutated::RetryCancelled => alive_after(facts, copy, call)
+            .map(|event| (event, "returned `retry cancelled`, but the copy was observed later".to_owned())),
+        Mutated::Skipped => None,
         Mutated::Gone => alive_after(facts, copy, call)
             .map(|event| (event, "returned `gone`, but the copy was observed later".to_owned())),
         Mutated::DoneOrGone => {
@@ -101,7 +112,7 @@ fn ended_before(facts: &Facts<'_>, copy: &CopyFacts<'_>, call: &CallFacts<'_>) -
 /// Returns `true` if `call` is a successful recall or expiry.
 fn ends(call: &CallFacts<'_>) -> bool {
     matches!(call.call, Call::Mutate { mutation: Mutation::Recall | Mutation::Expire, .. })
-        && matches!(call.answer, Some(Answer::Mutated(Mutated::Done)))
+        && matches!(call.answer, Some(Answer::Mutated(Mutated::Done | Mutated::RetryCancelled)))
 }
 
 /// Looks for an event proving that the message was still in its queue after `call` completed. Returns the event's

@@ -449,7 +449,7 @@ pub struct Delivered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mutated {
-    /// The mutation was applied.
+    /// The mutation was applied. For a recall, no consumer ever received the message.
     Done,
     /// The message is leased to a consumer.
     Leased,
@@ -459,6 +459,10 @@ pub enum Mutated {
     Unknown,
     /// The message no longer exists, possibly because an earlier attempt of the same call removed it.
     DoneOrGone,
+    /// This call or an earlier one recalled the message, after a consumer had returned it.
+    RetryCancelled,
+    /// The message was not changed, because it has failed or a delayed exchange holds it.
+    Skipped,
 }
 
 /// A message found by browsing a queue.

@@ -117,7 +117,7 @@ async fn a_consumer_continues_after_a_new_limit_and_a_revocation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recall_is_done_only_if_the_client_itself_returned_the_message() {
+async fn a_recall_reports_revoked_unless_the_client_itself_returned_the_message() {
     let (cluster, connection, channel) = start().await;
     for queue in ["nack", "recover", "close", "uncommitted", "timeout"] {
         let timeout = if queue == "timeout" { AMQPValue::LongInt(100) } else { HOUR };
@@ -137,7 +137,7 @@ async fn a_recall_is_done_only_if_the_client_itself_returned_the_message() {
         }
         until("the message is requeued", async || ready(&channel, queue).await.unwrap() == 1).await;
         let recalled = cluster.client().recall(Target::message_id(queue, "a")).await.unwrap();
-        let expected = if queue == "nack" { MutationOutcome::Done } else { MutationOutcome::Revoked };
+        let expected = if queue == "nack" { MutationOutcome::RetryCancelled } else { MutationOutcome::Revoked };
         assert_eq!(recalled.mutated[0].outcome, expected, "{queue}");
     }
 }

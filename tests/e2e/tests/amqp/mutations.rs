@@ -1,6 +1,7 @@
 //! Recalls and reschedules through the reserved exchanges.
 
 use lapin::message::Delivery;
+use lapin::options::BasicRejectOptions;
 
 use super::jobs::{HOUR, job, next, start};
 use super::*;
@@ -49,7 +50,7 @@ async fn send(channel: &Channel, exchange: &str, properties: BasicProperties) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_reports_what_became_of_the_message() {
-    let (_cluster, _connection, channel) = start().await;
+    let (cluster, _connection, channel) = start().await;
     declare(&channel, "jobs", &[]).await;
     let mut requester = Requester::new(&channel).await;
     assert_eq!(requester.ask(RECALL, "jobs", &[id("a")]).await, "unknown 0");
@@ -67,6 +68,20 @@ async fn a_request_reports_what_became_of_the_message() {
     take(&channel, "jobs", 1).await;
     let revoke = ("x-dwell-revoke", AMQPValue::Boolean(true));
     assert_eq!(requester.ask(RECALL, "jobs", &[id("b"), revoke]).await, "revoked 0");
+
+    for (name, requeue, expected) in [("c", true, "retry_cancelled 0"), ("d", false, "failed 0")] {
+        cluster.client().declare_queue(name, dwell_client::QueueSettings::default()).await.unwrap();
+        assert!(publish(&channel, name, "", job(name, &[])).await);
+        channel
+            .basic_get(name.into(), BasicGetOptions::default())
+            .await
+            .unwrap()
+            .unwrap()
+            .reject(BasicRejectOptions { requeue })
+            .await
+            .unwrap();
+        assert_eq!(requester.ask(RECALL, name, &[id(name)]).await, expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,11 +99,21 @@ async fn a_request_finds_messages_in_a_delayed_exchange_and_replies_to_a_queue()
     let customer = ("x-dwell-match", AMQPValue::FieldTable(table(&[("customer", AMQPValue::LongInt(7))])));
     for (exchange, headers, expected) in [
         (RESCHEDULE, vec![customer.clone(), ("x-dwell-delay", HOUR)], "done 2"),
-        (RECALL, vec![customer], "done 2"),
+        (RECALL, vec![customer.clone()], "done 2"),
         (RECALL, vec![id("c")], "done 1"),
     ] {
         send(&channel, exchange, job("", &headers).with_reply_to("replies".into())).await;
         assert_eq!(summary(&get_next(&channel, "replies").await, "x-dwell-done"), expected);
+    }
+
+    declare(&channel, "audit", &[]).await;
+    bind(&channel, "audit", "later", "jobs", &[]).await;
+    send(&channel, "later", job("d", &[("x-delay", HOUR), ("customer", AMQPValue::LongInt(7))])).await;
+    for selector in [id("d"), customer] {
+        send(&channel, RECALL, job("", &[selector]).with_reply_to("replies".into())).await;
+        let reply = get_next(&channel, "replies").await;
+        assert_eq!(summary(&reply, "x-dwell-held"), "held 1");
+        assert_eq!(header_of(&reply, "x-dwell-holding-queue"), text("later@delayed"));
     }
 }
 

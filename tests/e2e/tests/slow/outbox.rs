@@ -356,6 +356,26 @@ async fn a_backlog_is_published_rescheduled_and_recalled_in_a_delayed_exchange()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_recall_of_a_held_or_received_message_is_not_reported_as_applied() {
+    let mut fixture = Fixture::start().await;
+    fixture.client.declare_exchange("later", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
+    for line in ["queue declare audit", "binding add later q", "binding add later audit"] {
+        fixture.shell().run_ok(line).await;
+    }
+    for (id, settlement) in [("failed", "--reject"), ("retrying", "--nack=1h")] {
+        fixture.shell().run_ok(&format!("publish q --body x --id {id}")).await;
+        fixture.shell().run_ok(&format!("receive q --wait 30s {settlement}")).await;
+    }
+    fixture.sql("INSERT INTO dwell.outbox (exchange, delay, message_id) VALUES ('later', '1 day', 'held')");
+    fixture.sql(&insert("q", "recall held, reschedule held, recall failed, recall retrying"));
+    fixture.drain().await;
+    assert_eq!(fixture.sql("SELECT outcome FROM dwell.outbox_missed ORDER BY id"), ["failed", "retry_cancelled"]);
+    let named = "SELECT action FROM dwell.outbox_failed WHERE error LIKE '%later@delayed%' ORDER BY id";
+    assert_eq!(fixture.sql(named), ["recall", "reschedule"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_delay_counts_from_the_insert_although_the_clocks_differ() {
     const HOUR_MS: i64 = 3_600_000;
     let mut fixture = Fixture::start().await;

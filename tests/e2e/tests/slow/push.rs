@@ -8,7 +8,10 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use dwell_client::{Backoff, Client, PublishMessage, PushFormat, PushSettings, QueueSettings, ScheduleDefinition};
+use dwell_client::{
+    Backoff, Client, MutationOutcome, PublishMessage, PushFormat, PushSettings, QueueSettings, ScheduleDefinition,
+    Target,
+};
 use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, has_metric, until};
 use http::StatusCode;
 use http::request::Parts;
@@ -16,6 +19,8 @@ use ring::hmac;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
+
+use crate::command_line::Shell;
 
 const ALLOW: (&str, &str) = ("DWELL_PUSH_ALLOW", r#"["127.0.0.1"]"#);
 
@@ -127,6 +132,32 @@ async fn retries_keep_their_id_and_wait_for_the_backoff_or_retry_after() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_recall_reports_revoked_only_after_a_request_without_a_response() {
+    let (cluster, client, mut endpoint) = start(1).await;
+    let shell = Shell { servers: cluster.client_addresses() };
+    for (queue, attempts_max, times_out, outcome) in [
+        ("slow", 2, true, "revoked"),
+        ("slow-once", 1, true, "revoked"),
+        ("broken", 2, false, "retry_cancelled"),
+        ("broken-once", 1, false, "failed"),
+    ] {
+        let push =
+            if times_out { PushSettings { timeout_ms: 500, ..endpoint.settings() } } else { endpoint.settings() };
+        let settings = pushing(push).backoff(Backoff::fixed(Duration::from_secs(3600)));
+        client.declare_queue(queue, settings.attempts_max(attempts_max)).await.unwrap();
+        client.publish_one(PublishMessage::new(queue, "a").message_id("a")).await.unwrap();
+        let mut call = Some(endpoint.next().await);
+        if let Some(call) = call.take_if(|_| !times_out) {
+            call.answer(StatusCode::INTERNAL_SERVER_ERROR);
+        }
+        until("the attempt has failed", async || client.queue_counts(queue).await.unwrap().leased == 0).await;
+        let (code, printed, _) = shell.run(&format!("recall {queue} --id a --output json")).await;
+        assert!(code == Some(3) && printed.contains(&format!(r#""outcome":"{outcome}""#)), "{queue}: {printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_rotation_signs_with_both_secrets_and_interrupts_no_request() {
     let (_cluster, client, mut endpoint) = start(1).await;
     client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
@@ -150,7 +181,7 @@ async fn a_new_url_takes_over_hung_requests_without_using_an_attempt() {
     let ((_cluster, client, mut healthy), mut dead) = (start(1).await, Endpoint::start().await);
     let serial = |push| pushing(PushSettings { concurrency: 1, ..push });
     client.declare_queue("hooks", serial(dead.settings())).await.unwrap();
-    client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap();
+    let handle = client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap().handle;
     let hung = dead.next().await;
 
     // The first update stops the request's worker, but keeps its URL.
@@ -159,6 +190,13 @@ async fn a_new_url_takes_over_hung_requests_without_using_an_attempt() {
     }
     let call = healthy.next().await;
     assert_eq!((call.header("webhook-id"), call.header("dwell-attempt")), (hung.header("webhook-id"), "1"));
+
+    // The old endpoint may still be handling its request.
+    client.update_queue("hooks", serial(healthy.settings()).paused(true)).await.unwrap();
+    call.answer(StatusCode::INTERNAL_SERVER_ERROR);
+    until("the attempt has failed", async || client.queue_counts("hooks").await.unwrap().leased == 0).await;
+    let recalled = client.recall(Target::handle(&handle)).await.unwrap();
+    assert_eq!(recalled.outcome(), MutationOutcome::Revoked);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -149,6 +149,8 @@ fn check(plans: &BTreeMap<u64, Recall>, outcomes: &BTreeMap<u64, MutationOutcome
             }
             // A lease was lost in a failover, before or after the delivery reached the consumer.
             Some(MutationOutcome::Revoked) => {}
+            // The client returned a delivery from its buffer when it reconnected.
+            Some(MutationOutcome::RetryCancelled) => {}
             // No other outcome is possible, because only one task recalls each message and retries are idempotent.
             other => panic!("unexpected recall outcome for message {sequence}: {other:?}"),
         }

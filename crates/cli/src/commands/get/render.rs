@@ -21,7 +21,7 @@ const ENDINGS: [Kind; 11] = [
     Kind::Rejected,
     Kind::Exhausted,
     Kind::Evicted,
-    Kind::Redriven,
+    Kind::Moved,
     Kind::Routed,
     Kind::Dropped,
 ];
@@ -57,7 +57,7 @@ impl Report<'_> {
         let lines = self.gap().into_iter().chain(self.events.iter().copied().map(event_text));
         rows.extend(std::iter::once("history").chain(std::iter::repeat("")).zip(lines));
         let has_moved =
-            |event: &HistoryEvent| event.kind() == Kind::Redriven || event.disposition() == Disposition::DeadLettered;
+            |event: &HistoryEvent| event.kind() == Kind::Moved || event.disposition() == Disposition::DeadLettered;
         let mut deaths = self.stored.iter().flat_map(|stored| &stored.deaths);
         if deaths.any(|death| death.queue != self.handle.queue) || self.ending().is_some_and(has_moved) {
             rows.push(("see also", format!("dwell attempts {}", handle_text(&self.handle))));

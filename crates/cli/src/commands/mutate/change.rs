@@ -1,11 +1,11 @@
 //! The kinds of mutation, and the calls that perform them.
 
-use std::time::Duration;
-
-use dwell_client::{BulkMutation, Client, Error, Mutation, NewTime, Selection, Target};
+use dwell_client::{BulkMutation, Client, Error, Mutation, Selection, Target};
 
 use super::due_time::Requested;
+use super::verb::Verb;
 use crate::output;
+use crate::time::{format_duration_ms, format_time_ms};
 
 /// The mutation to apply to the selected messages.
 #[derive(Debug, Clone, Copy)]
@@ -21,7 +21,7 @@ impl Change {
         match self {
             Change::Recall => client.recall(target).await,
             Change::Reschedule(time) => client.reschedule(target, time.into()).await,
-            Change::Retry => client.reschedule(target, NewTime::delay(Duration::ZERO)).await,
+            Change::Retry => client.retry(target).await,
             Change::Expire => client.expire_now(target).await,
         }
     }
@@ -30,7 +30,7 @@ impl Change {
         match self {
             Change::Recall => client.recall_matching(selection).await,
             Change::Reschedule(time) => client.reschedule_matching(selection, time.into()).await,
-            Change::Retry => client.reschedule_matching(selection, NewTime::delay(Duration::ZERO)).await,
+            Change::Retry => client.retry_matching(selection).await,
             Change::Expire => client.expire_matching(selection).await,
         }
     }
@@ -42,24 +42,35 @@ impl Change {
             Err(Error::PermissionDenied(_)) => "the selected messages".to_owned(),
             steps => {
                 let counted = steps?.finish().await?;
-                output::plural(counted.matched.saturating_sub(counted.leased), "message")
+                output::plural(counted.matched.saturating_sub(counted.skipped), "message")
             }
         };
         let action = match self {
             Change::Recall => "permanently removes",
-            Change::Reschedule(_) | Change::Retry => "overwrites the due time of",
+            Change::Reschedule(_) => "overwrites the due time of",
+            Change::Retry => "retries",
             Change::Expire => "expires",
         };
         Ok(format!("{action} {messages}"))
     }
 
-    /// Returns the past participle that reports the change.
-    pub fn done(self) -> &'static str {
+    pub fn verb(self) -> Verb {
         match self {
-            Change::Recall => "recalled",
-            Change::Reschedule(_) => "rescheduled",
-            Change::Retry => "retried",
-            Change::Expire => "expired",
+            Change::Recall => Verb::Recall,
+            Change::Reschedule(_) => Verb::Reschedule,
+            Change::Retry => Verb::Retry,
+            Change::Expire => Verb::Expire,
+        }
+    }
+
+    /// Returns the command-line words that describe the change, other than its verb.
+    pub fn words(self) -> Vec<String> {
+        match self {
+            Change::Reschedule(Requested::Delay(delay)) => {
+                vec!["--delay".to_owned(), format_duration_ms(delay.as_millis().try_into().unwrap_or(i64::MAX))]
+            }
+            Change::Reschedule(Requested::DueAt(at_ms)) => vec!["--due-at".to_owned(), format_time_ms(at_ms)],
+            Change::Recall | Change::Retry | Change::Expire => Vec::new(),
         }
     }
 }

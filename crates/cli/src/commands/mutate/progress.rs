@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use dwell_client::{BulkMutation, MutationProgress};
 use futures::StreamExt as _;
 use serde_json::Value;
 
 use super::due_time::DueTime;
+use super::remedy::Invocation;
+use super::verb::Verb;
+use crate::errors::received::Received;
 use crate::output::{self, OutputFormat, json_fields};
-
-/// The value of `done` for `dwell redrive`.
-pub const REDRIVEN: &str = "redriven";
 
 /// The time between two lines of progress in text output.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn report(
     format: OutputFormat,
     mut steps: BulkMutation,
-    done: &'static str,
+    verb: Verb,
     dry_run: bool,
     due: Option<DueTime>,
 ) -> anyhow::Result<MutationProgress> {
@@ -31,7 +31,7 @@ pub async fn report(
             output::line(text)?;
         }
         last = progress?;
-        let mut text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
+        let mut text = if dry_run { counted_text(&last, verb) } else { progress_text(&last, verb) };
         let mut value = progress_json(&last, dry_run);
         if let Some(due) = due.filter(|_| last.done && last.mutated > 0) {
             due.add_to(&mut text, &mut value);
@@ -49,71 +49,84 @@ pub async fn report(
     Ok(last)
 }
 
-/// Fails if a finished operation did not reach some of the selected queues or messages.
-pub fn check_complete(progress: &MutationProgress) -> anyhow::Result<()> {
-    let MutationProgress { queues_denied, not_found, .. } = *progress;
+/// Fails if a finished operation skipped messages, or did not reach some of the selected queues or messages.
+pub fn check_complete(progress: &MutationProgress, invocation: &Invocation) -> anyhow::Result<()> {
+    let MutationProgress { skipped, queues_denied, not_found, .. } = *progress;
+    if skipped > 0 {
+        let messages = output::plural(skipped, if skipped == progress.leased { "leased message" } else { "message" });
+        let advice = invocation.for_holding_queues(&progress.holding_queues);
+        bail!("{messages} could not be {}{advice}", invocation.verb.done());
+    }
     ensure!(queues_denied == 0, "skipped {} from which you may not recall", output::plural(queues_denied, "queue"));
     ensure!(!progress.may_be_incomplete, "messages that moved between queues may have been missed; run `dwell search`");
     ensure!(not_found == 0, "{} could not be found; run `dwell get` to see why", output::plural(not_found, "message"));
     Ok(())
 }
 
-fn progress_text(progress: &MutationProgress, done: &str) -> String {
-    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
-    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
-    let end = if progress.done { "; done" } else { " ..." };
-    let revoked = match progress.revoked {
-        0 => String::new(),
-        leases => format!(" ({} revoked)", output::plural(leases, "lease")),
+/// Returns the changed messages that a handler has or may have received.
+pub fn received(progress: &MutationProgress) -> Received {
+    Received {
+        revoked: progress.revoked,
+        retries_cancelled: progress.retries_cancelled,
+        failed: progress.failed_removed,
+    }
+}
+
+/// Returns `true` if the operation has ended, and has reached every selected message.
+fn is_complete(progress: &MutationProgress) -> bool {
+    progress.done && progress.skipped + progress.queues_denied + progress.not_found == 0 && !progress.may_be_incomplete
+}
+
+fn progress_text(progress: &MutationProgress, verb: Verb) -> String {
+    let end = match (progress.done, is_complete(progress)) {
+        (false, _) => " ...",
+        (true, true) => "; done",
+        (true, false) => "; incomplete",
     };
-    format!("{examined} checked, {} {done}{revoked}{unchanged}{leased}{not_redriven}{end}", progress.mutated)
+    let examined = output::plural(progress.examined, "message");
+    format!("{examined} checked, {} {}{}{end}", progress.mutated, verb.done(), details(progress, verb))
 }
 
-fn counted_text(progress: &MutationProgress, done: &str) -> String {
-    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
-    let not_redriven = progress.leased + progress.without_origin + progress.queue_missing + progress.superseded;
-    let would_be = progress.matched.saturating_sub(not_redriven);
-    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
+fn counted_text(progress: &MutationProgress, verb: Verb) -> String {
     let end = if progress.done { "; nothing was changed" } else { " ..." };
-    format!("{examined} checked, {would_be} would be {done}{unchanged}{leased}{not_redriven}{end}")
+    let examined = output::plural(progress.examined, "message");
+    let would_be = progress.matched.saturating_sub(progress.skipped);
+    format!("{examined} checked, {would_be} would be {}{}{end}", verb.done(), details(progress, verb))
 }
 
-/// Describes how many messages already had the requested due time. The count is not final until the operation finishes.
-fn unchanged_text(progress: &MutationProgress) -> String {
-    match progress.unchanged {
-        0 => String::new(),
-        unchanged => format!(", {unchanged} already had that due time"),
-    }
-}
-
-/// Describes how many messages were skipped because they are leased. Suggests `--revoke`, except for `dwell redrive`,
-/// which does not have that flag.
-fn leased_text(progress: &MutationProgress, done: &str) -> String {
-    match progress.leased {
-        0 => String::new(),
-        leased if done == REDRIVEN => format!(", {leased} skipped (leased)"),
-        leased => format!(", {leased} skipped (leased; use --revoke to include)"),
-    }
-}
-
-/// Describes the messages that were skipped or dropped, grouped by reason.
-fn not_redriven_text(progress: &MutationProgress) -> String {
+/// Describes the changed messages that a handler had received, and then the other messages by reason.
+fn details(progress: &MutationProgress, verb: Verb) -> String {
+    let leased = if verb.can_revoke() { "skipped (leased; use --revoke to include)" } else { "skipped (leased)" };
+    let held = format!("skipped (held by a delayed exchange in {})", progress.holding_queues.join(", "));
+    let superseded = match verb {
+        Verb::Reschedule => "dropped (a newer message has the same ID)",
+        _ => "skipped (a newer message has the same ID)",
+    };
     let reasons = [
-        (progress.without_origin, "skipped (no original queue; use --to-queue)"),
-        (progress.queue_missing, "skipped (original queue no longer exists; use --to-queue)"),
-        (progress.queue_full, "skipped (destination queue is full)"),
-        (progress.superseded, "superseded (dropped in favor of a newer message with the same ID)"),
+        (progress.unchanged, "already had that due time"),
+        (progress.leased, leased),
+        (progress.held, &held),
+        (progress.failed, "skipped (failed; use `dwell retry` or `dwell recall`)"),
+        (progress.expired, "skipped (deadline has passed)"),
+        (progress.queue_missing, "skipped (original queue no longer exists; use `dwell move`)"),
+        (progress.queue_full, "skipped (destination queue is full; repeat when it has room)"),
+        (progress.superseded, superseded),
         (progress.not_found, "not found"),
         (progress.queues_denied, "of the queues skipped (no recall permission)"),
     ];
+    let received = received(progress).counts();
+    let mut text = if received.is_empty() { received } else { format!(" ({received})") };
     let counted = reasons.into_iter().filter(|(messages, _)| *messages > 0);
-    counted.map(|(messages, reason)| format!(", {messages} {reason}")).collect()
+    text.extend(counted.map(|(messages, reason)| format!(", {messages} {reason}")));
+    text
 }
 
 fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
     json_fields! {
-        progress => examined, matched, mutated, revoked, leased, unchanged, without_origin, queue_missing, queue_full,
-            superseded, not_found, queues_denied, may_be_incomplete, done;
+        progress => examined, matched, mutated, revoked, retries_cancelled, failed_removed, unchanged, skipped, leased,
+            held, holding_queues, failed, expired, queue_missing, queue_full, superseded, not_found, queues_denied,
+            may_be_incomplete, done;
+        "complete": is_complete(progress),
         "dry_run": dry_run,
     }
 }
@@ -124,11 +137,15 @@ mod tests {
 
     use super::*;
 
+    fn finished() -> MutationProgress {
+        MutationProgress { examined: 10, done: true, ..Default::default() }
+    }
+
     #[test]
     fn a_dry_run_reports_what_would_change() {
-        let counted = MutationProgress { examined: 10, leased: 2, matched: 5, done: true, ..Default::default() };
-        let text = counted_text(&counted, "recalled");
-        assert!(text.starts_with("10 messages checked, 3 would be recalled, 2 skipped"), "{text}");
+        let counted = MutationProgress { leased: 1, queue_full: 1, skipped: 2, matched: 5, ..finished() };
+        let text = counted_text(&counted, Verb::Retry);
+        assert!(text.starts_with("10 messages checked, 3 would be retried, 1 skipped (leased), 1 skipped"), "{text}");
         assert!(text.ends_with("; nothing was changed"), "{text}");
         let value = progress_json(&counted, true);
         assert_eq!((&value["dry_run"], &value["matched"], &value["mutated"]), (&json!(true), &json!(5), &json!(0)));
@@ -136,36 +153,35 @@ mod tests {
 
     #[test]
     fn progress_reports_completion() {
-        let progress = MutationProgress { examined: 4000, mutated: 10, leased: 2, matched: 12, ..Default::default() };
-        let text = progress_text(&progress, "recalled");
-        assert!(text.starts_with("4000 messages checked, 10 recalled, 2 skipped"), "{text}");
-        assert!(text.ends_with("..."));
-        assert!(progress_text(&MutationProgress { done: true, ..progress }, "expired").ends_with("done"));
-        assert_eq!(progress_json(&progress, false)["mutated"], 10);
+        let progress = MutationProgress { mutated: 3, revoked: 1, failed_removed: 1, ..finished() };
+        assert_eq!(
+            progress_text(&progress, Verb::Recall),
+            "10 messages checked, 3 recalled (1 revoked, 1 failed); done"
+        );
+        assert_eq!(progress_json(&progress, false)["complete"], true);
+        assert!(progress_text(&MutationProgress { done: false, ..progress }, Verb::Recall).ends_with("..."));
     }
 
     #[test]
-    fn superseded_messages_are_not_counted_as_redriven() {
-        let progress = MutationProgress { matched: 1, superseded: 1, ..Default::default() };
-        assert!(progress_text(&progress, REDRIVEN).contains("0 redriven, 1 superseded"));
-        assert!(counted_text(&progress, REDRIVEN).contains("0 would be redriven, 1 superseded"));
-    }
-
-    #[test]
-    fn redrive_explains_skipped_messages() {
-        let progress = MutationProgress {
-            examined: 9,
-            mutated: 3,
-            leased: 1,
-            without_origin: 2,
-            queue_full: 3,
-            matched: 9,
-            done: true,
-            ..Default::default()
-        };
-        let text = progress_text(&progress, REDRIVEN);
-        assert!(text.contains("3 redriven, 1 skipped (leased), 2 skipped (no original queue"), "{text}");
-        assert!(text.ends_with("3 skipped (destination queue is full); done"), "{text}");
-        assert!(counted_text(&progress, REDRIVEN).contains("6 would be redriven"));
+    fn a_partial_result_is_never_done() {
+        let invocation =
+            Invocation { verb: Verb::Move, namespace: "default".into(), selectors: Vec::new(), options: Vec::new() };
+        let skipped = || MutationProgress { skipped: 1, ..finished() };
+        for (progress, reason) in [
+            (MutationProgress { leased: 1, ..skipped() }, "leased"),
+            (MutationProgress { held: 1, holding_queues: vec!["x@delayed".into()], ..skipped() }, "x@delayed"),
+            (MutationProgress { failed: 1, ..skipped() }, "dwell retry"),
+            (MutationProgress { expired: 1, ..skipped() }, "deadline"),
+            (MutationProgress { queue_missing: 1, ..skipped() }, "dwell move"),
+            (MutationProgress { queue_full: 1, ..skipped() }, "full"),
+            (MutationProgress { superseded: 1, ..skipped() }, "newer message"),
+            (MutationProgress { not_found: 1, ..finished() }, "not found"),
+            (MutationProgress { queues_denied: 1, ..finished() }, "permission"),
+            (MutationProgress { may_be_incomplete: true, ..finished() }, ""),
+        ] {
+            let text = progress_text(&progress, Verb::Move);
+            assert!(text.contains(reason) && text.ends_with("; incomplete"), "{text}");
+            assert!(check_complete(&progress, &invocation).is_err(), "{text}");
+        }
     }
 }

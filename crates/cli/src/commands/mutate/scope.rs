@@ -3,7 +3,8 @@
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use dwell_client::{Filter, MessageState, Selection};
+use dwell_client::{Filter, Handle, MessageState, Selection};
+use dwell_proto::enums::ApiEnum as _;
 
 use crate::arguments::filter::ConditionArguments;
 use crate::arguments::{LocalZone, one_of, target};
@@ -42,14 +43,14 @@ impl ScopeArguments {
         }
     }
 
-    /// Selects the messages whose handles or sequence numbers were given, if they match `filter`.
-    pub fn listed(&self, namespace: &str, filter: Filter) -> anyhow::Result<Selection> {
+    /// Returns the messages whose handles or sequence numbers were given.
+    pub fn listed(&self, namespace: &str) -> anyhow::Result<Vec<Handle>> {
         let first = self.first()?;
         ensure!(
             !self.sequences.is_empty() || target::parse_handle(first).is_some(),
             "no messages selected; pass --message-id, --all, or a filter such as --header KEY=VALUE"
         );
-        Ok(Selection::handles(target::handles(namespace, first, &self.sequences)?, filter))
+        target::handles(namespace, first, &self.sequences)
     }
 
     /// Describes where the messages are, such as "all queues".
@@ -67,8 +68,8 @@ pub struct FilterArguments {
     pub all: bool,
     /// Select messages in this state (repeatable)
     ///
-    /// Without this option, retained and failed messages are included only by `dwell recall`, with --error-group, and by
-    /// `dwell redrive` with --message-id or --all-queues.
+    /// Without this option, retained and failed messages are included only by `dwell recall` and `dwell retry`, and with
+    /// --error-group.
     #[arg(long = "state", value_parser = one_of::<MessageState>(), conflicts_with_all = ["sequences", "message_id"])]
     pub states: Vec<MessageState>,
     #[command(flatten)]
@@ -85,5 +86,22 @@ impl FilterArguments {
         let is_given = !self.states.is_empty() || self.conditions.are_given() || scope.message_id.is_some();
         let filter = self.states.iter().fold(self.conditions.filter(zone)?, |filter, state| filter.state(*state));
         Ok(is_given.then(|| scope.matching(filter)))
+    }
+
+    /// Returns the command-line words that select the same messages in another queue.
+    pub fn words(&self, scope: &ScopeArguments, zone: LocalZone<'_>) -> anyhow::Result<Vec<String>> {
+        let mut words = Vec::from_iter(self.all.then_some("--all"));
+        words.extend(scope.message_id.iter().flat_map(|id| ["--message-id", id]));
+        words.extend(self.states.iter().filter_map(|state| state.public_name()).flat_map(|name| ["--state", name]));
+        Ok(words.into_iter().map(str::to_owned).chain(self.conditions.words(zone)?).collect())
+    }
+
+    /// Returns `true` if the options ask for jobs that have already run: everything, or failures in particular.
+    pub fn asks_for_failures(&self) -> bool {
+        let names_failure = |state: &MessageState| matches!(state, MessageState::Failed | MessageState::Retained);
+        self.all
+            || self.states.iter().any(names_failure)
+            || self.conditions.retrying
+            || self.conditions.error_group.is_some()
     }
 }

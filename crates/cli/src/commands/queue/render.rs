@@ -93,7 +93,7 @@ fn rows(queue: &Queue) -> Vec<(String, String)> {
         ("dead letters lost", totals.dead_letters_lost),
         ("failed dropped", totals.failed_dropped),
         ("requeued", totals.requeued),
-        ("redriven", totals.redriven),
+        ("moved", totals.moved),
         ("routed", totals.routed),
         ("unroutable", totals.unroutable),
         ("delays ignored", totals.delays_ignored),

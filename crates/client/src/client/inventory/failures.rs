@@ -8,7 +8,7 @@ use crate::types::error::Error;
 
 /// Failures.
 impl Client {
-    /// Returns the history of a job in every queue that it was dead-lettered or redriven through.
+    /// Returns the history of a job in every queue that it was dead-lettered or moved through.
     ///
     /// # Errors
     ///

@@ -1,8 +1,7 @@
-//! Mutations: recalling, rescheduling and expiring stored messages.
+//! Mutations: recalling, rescheduling, expiring, retrying and moving stored messages.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use dwell_api::{MessageStream, Operation};
 use dwell_proto::v1::{self, ErrorReason, MutationOutcome};
@@ -15,7 +14,7 @@ use crate::client::producers::new_producer;
 use crate::connection::retry::{Outcome, Policy};
 use crate::types::error::{Error, is_transient};
 
-/// The result of a recall, reschedule or expire call.
+/// The result of a recall, reschedule, expire or retry call.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Mutation {
@@ -33,18 +32,27 @@ pub struct Mutation {
 impl Mutation {
     /// Summarizes the results. The summary is [`MutationOutcome::Done`] only if every result is.
     ///
-    /// Otherwise, it is [`MutationOutcome::Leased`] if a message was skipped, or else the last outcome other than
-    /// `Done`. For a message ID that was reused, that is the outcome of the newest message.
+    /// Otherwise, it is [`MutationOutcome::Leased`] or else [`MutationOutcome::Held`] if a message was skipped for that
+    /// reason, or else the last outcome other than `Done`. For a message ID that was reused, that is the outcome of the
+    /// newest message.
     pub fn outcome(&self) -> MutationOutcome {
+        let precedence = |outcome: &MutationOutcome| match outcome {
+            MutationOutcome::Leased => 3,
+            MutationOutcome::Held => 2,
+            MutationOutcome::Done => 0,
+            _ => 1,
+        };
         // Of several equal maxima, `max_by_key` returns the last.
-        let outcomes = self.mutated.iter().map(|mutated| mutated.outcome);
-        outcomes
-            .max_by_key(|outcome| (*outcome == MutationOutcome::Leased, *outcome != MutationOutcome::Done))
-            .unwrap_or(MutationOutcome::Unknown)
+        self.mutated.iter().map(|mutated| mutated.outcome).max_by_key(precedence).unwrap_or(MutationOutcome::Unknown)
+    }
+
+    /// Returns the holding queue of the first message with the outcome [`MutationOutcome::Held`].
+    pub fn holding_queue(&self) -> Option<&str> {
+        self.mutated.iter().find_map(|mutated| mutated.holding_queue.as_deref())
     }
 }
 
-/// The result of recalling, rescheduling or expiring one message.
+/// The result of recalling, rescheduling, expiring or retrying one message.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct MutationResult {
@@ -52,14 +60,21 @@ pub struct MutationResult {
     pub handle: v1::Handle,
     /// The outcome for this message.
     pub outcome: MutationOutcome,
+    /// With [`MutationOutcome::Held`], the queue in which to repeat the call. The message has the same sequence number
+    /// there, and a change there affects all its destinations.
+    pub holding_queue: Option<String>,
 }
 
-/// Methods for recalling, rescheduling and expiring unleased messages.
+/// Methods for recalling, rescheduling, expiring, retrying and moving stored messages.
 ///
 /// If a response is lost, the client retries the call. The server recognizes the retry by its sequence number and
 /// returns the original result.
 impl Client {
-    /// Recalls messages. Those with the outcome [`MutationOutcome::Done`] will not be delivered.
+    /// Recalls messages, so that they are not delivered afterward.
+    ///
+    /// Only [`MutationOutcome::Done`] means that no handler ever received the job. With [`MutationOutcome::Revoked`],
+    /// [`MutationOutcome::RetryCancelled`] and [`MutationOutcome::Failed`], the message is also removed, but a handler
+    /// has or may have received it. With [`MutationOutcome::Leased`] and [`MutationOutcome::Held`], it remains.
     ///
     /// # Errors
     ///
@@ -72,11 +87,12 @@ impl Client {
         self.mutate(|producer| v1::RecallRequest { producer, ..message.clone() }).await
     }
 
-    /// Changes the due time of messages.
+    /// Changes the due time of messages. A failed job is left unchanged, with the outcome [`MutationOutcome::Failed`].
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Client::recall`].
+    /// Returns the same errors as [`Client::recall`]. Also fails with the reason [`ErrorReason::InDelayQueue`] for a
+    /// message that only waits to expire in a delay queue.
     pub async fn reschedule(&self, target: Target, time: NewTime) -> Result<Mutation, Error> {
         let message = v1::RescheduleRequest {
             target: Some(target.into_proto(&self.core.scope)?),
@@ -86,16 +102,19 @@ impl Client {
         self.mutate(|producer| v1::RescheduleRequest { producer, ..message.clone() }).await
     }
 
-    /// Makes the failed messages with this ID ready again, with all their attempts.
+    /// Runs failed jobs again, with all their attempts. The target names the queue in which they are kept: a failed or
+    /// retained message becomes ready there, and a dead letter returns to the queue that last dead-lettered it.
     ///
-    /// The outcome is [`MutationOutcome::Unknown`] if no failed message has the ID, and [`MutationOutcome::Replaced`]
-    /// for a message that was dropped because a newer one replaces it.
+    /// The outcome is [`MutationOutcome::Unknown`] if the target is no failed job. A job stays where it is if its deadline
+    /// has passed ([`MutationOutcome::Expired`]) or a newer message takes its place ([`MutationOutcome::Replaced`]).
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Client::recall`].
-    pub async fn retry(&self, queue: impl Into<String>, message_id: impl Into<String>) -> Result<Mutation, Error> {
-        self.reschedule(Target::message_id(queue, message_id).only_failed(), NewTime::delay(Duration::ZERO)).await
+    /// Returns the same errors as [`Client::recall`]. Also fails, without changing anything, if the queue to which a job
+    /// would return is full or does not exist.
+    pub async fn retry(&self, target: Target) -> Result<Mutation, Error> {
+        let message = v1::RetryRequest { target: Some(target.into_proto(&self.core.scope)?), producer: None };
+        self.mutate(|producer| v1::RetryRequest { producer, ..message.clone() }).await
     }
 
     /// Expires messages immediately.
@@ -108,8 +127,7 @@ impl Client {
         self.mutate(|producer| v1::ExpireNowRequest { producer, ..message.clone() }).await
     }
 
-    /// Sends a recall, reschedule or expire request. The request carries a producer sequence number, so that the server
-    /// can deduplicate retries.
+    /// Sends a request with a producer sequence number, so that the server can deduplicate retries.
     async fn mutate<O>(&self, request: impl Fn(Option<v1::ProducerSequence>) -> O) -> Result<Mutation, Error>
     where
         O: Operation<Response = v1::MutationResponse> + Clone,
@@ -137,6 +155,7 @@ impl Client {
     /// Recalls all selected messages in batches, and returns a stream that reports progress after each batch.
     ///
     /// Dropping the stream stops the operation after the current batch. Use [`Selection::dry_run`] for a dry run.
+    /// Check [`MutationProgress::skipped`](crate::MutationProgress::skipped) even if the call succeeds.
     ///
     /// # Errors
     ///
@@ -159,25 +178,28 @@ impl Client {
         let message = v1::ExpireMatchingRequest { selection: Some(selection.into_proto()) };
         BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
-}
 
-/// Methods that move dead-lettered messages back to a queue for another attempt.
-impl Client {
-    /// Moves each selected message back to the queue that last dead-lettered it, or to the queue `to` if given.
+    /// Retries all selected failed jobs, as [`Client::retry`] does. Other messages do not match. See
+    /// [`Client::recall_matching`] for progress and errors.
+    pub async fn retry_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
+        let message = v1::RetryMatchingRequest { selection: Some(selection.into_proto()) };
+        BulkMutation::new(self.core.call(Policy::WRITE, message).await)
+    }
+
+    /// Moves the selected messages to `to_queue`, in batches like [`Client::recall_matching`].
     ///
-    /// Unless the filter specifies states, ready messages are selected. A selection by message ID, or in all queues,
-    /// also includes failed and retained ones. Messages keep their content, priority,
-    /// group and history, and their attempt count is reset. Messages that cannot be moved stay in place and are counted
-    /// by reason in [`MutationProgress`](crate::MutationProgress).
-    ///
-    /// Runs in batches like [`Client::recall_matching`]. Use [`Selection::dry_run`] for a dry run.
+    /// Messages keep their content, priority, group, history, due time and deadline, and get all their attempts. Those
+    /// that cannot be moved stay in place and are counted by reason in [`MutationProgress`](crate::MutationProgress).
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Client::recall_matching`], and [`Error::NotFound`] if `to` does not exist.
-    pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<BulkMutation, Error> {
-        let to_queue = to.unwrap_or_default().to_owned();
-        let message = v1::RedriveMatchingRequest { selection: Some(selection.into_proto()), to_queue };
+    /// Returns the same errors as [`Client::recall_matching`], and [`Error::NotFound`] if `to_queue` does not exist.
+    pub async fn move_matching(
+        &self,
+        selection: Selection,
+        to_queue: impl Into<String>,
+    ) -> Result<BulkMutation, Error> {
+        let message = v1::MoveMatchingRequest { selection: Some(selection.into_proto()), to_queue: to_queue.into() };
         BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
 }
@@ -189,13 +211,16 @@ fn rejects_sequence(error: &Error) -> bool {
 
 impl From<v1::MutationResponse> for Mutation {
     fn from(response: v1::MutationResponse) -> Mutation {
-        let result =
-            |it: v1::MutationResult| MutationResult { outcome: it.outcome(), handle: it.handle.unwrap_or_default() };
+        let result = |it: v1::MutationResult| MutationResult {
+            outcome: it.outcome(),
+            handle: it.handle.unwrap_or_default(),
+            holding_queue: Some(it.holding_queue).filter(|name| !name.is_empty()),
+        };
         Mutation { mutated: response.mutated.into_iter().map(result).collect(), has_more: response.has_more }
     }
 }
 
-/// A bulk recall, reschedule, expiry or redrive that is in progress.
+/// A bulk recall, reschedule, expiry, retry or move that is in progress.
 ///
 /// This stream yields the cumulative progress after each batch, and ends after an item with `done` set or after an
 /// error. Completed batches are not rolled back; repeat the call to process the remaining messages.
@@ -257,16 +282,20 @@ mod tests {
     use super::*;
 
     fn summary(outcomes: &[MutationOutcome]) -> MutationOutcome {
-        let mutated = outcomes.iter().map(|&outcome| v1::MutationResult { handle: None, outcome: outcome.into() });
+        let mutated =
+            outcomes.iter().map(|&outcome| v1::MutationResult { outcome: outcome.into(), ..Default::default() });
         Mutation::from(v1::MutationResponse { mutated: mutated.collect(), ..Default::default() }).outcome()
     }
 
     #[test]
-    fn the_summary_is_the_newest_ending_and_never_hides_a_lease() {
-        use MutationOutcome::{Acknowledged, Done, Leased, Recalled, Replaced, Revoked};
+    fn the_summary_is_the_newest_ending_and_never_hides_a_skipped_message() {
+        use MutationOutcome::{Acknowledged, Done, Failed, Held, Leased, Recalled, Replaced, RetryCancelled, Revoked};
         assert_eq!(summary(&[Recalled, Revoked, Replaced, Acknowledged]), MutationOutcome::Acknowledged);
         assert_eq!(summary(&[Revoked, Done]), MutationOutcome::Revoked);
         assert_eq!(summary(&[Leased, Done, Acknowledged]), MutationOutcome::Leased);
+        assert_eq!(summary(&[Leased, Held]), MutationOutcome::Leased);
+        assert_eq!(summary(&[Held, Revoked, Done]), MutationOutcome::Held);
+        assert_eq!(summary(&[Failed, RetryCancelled, Done]), MutationOutcome::RetryCancelled);
         assert_eq!(summary(&[Done, Done]), MutationOutcome::Done);
         assert_eq!(summary(&[]), MutationOutcome::Unknown);
     }

@@ -1,4 +1,4 @@
-//! Types that select the messages to recall, reschedule or expire.
+//! Types that select the messages to recall, reschedule, expire, retry or move.
 
 use std::time::{Duration, SystemTime};
 
@@ -37,22 +37,13 @@ impl Target {
     }
 
     fn new(queue: String, by: By) -> Target {
-        Target {
-            target: v1::Target { queue, by: Some(by), revoke: false, after: 0, only_failed: false },
-            namespace: String::new(),
-        }
+        Target { target: v1::Target { queue, by: Some(by), revoke: false, after: 0 }, namespace: String::new() }
     }
 
     /// Also targets leased messages, and revokes their leases. Their outcome is
     /// [`Revoked`](crate::MutationOutcome::Revoked), and their deliveries are [cancelled](crate::Delivery::cancelled).
     pub fn revoke(mut self) -> Target {
         self.target.revoke = true;
-        self
-    }
-
-    /// Targets only failed messages. The target must be a message ID.
-    pub fn only_failed(mut self) -> Target {
-        self.target.only_failed = true;
         self
     }
 
@@ -83,7 +74,7 @@ impl Filter {
 
     /// Matches messages in `state`. Call this repeatedly to match any of several states.
     ///
-    /// Bulk mutations other than a recall skip retained and failed messages unless their state is named.
+    /// A bulk reschedule, expiry or move skips retained and failed messages unless their state is named.
     pub fn state(mut self, state: v1::MessageState) -> Filter {
         self.0.states.push(state.into());
         self

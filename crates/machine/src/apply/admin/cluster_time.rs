@@ -5,7 +5,7 @@
 //! timers to a separate table. In the meantime, the state machine behaves as if this work were already complete.
 
 use crate::apply::error::ApplyResult;
-use crate::apply::step::Step;
+use crate::apply::step::{Step, System};
 use crate::command::SetClusterTime;
 use crate::effect::Effect;
 use crate::limits::{DEDUPE_WINDOW_MS_MAX, REPLAN_STEP_MAX, SCHEDULE_KEPT_MS, SET_TIME_MS_MAX, SET_TIME_TOLERANCE_MS};
@@ -16,10 +16,10 @@ use crate::store::{Store, StoreResult, Timer, TimerKind};
 
 /// Sets cluster time at an administrator's request.
 #[cold]
-pub fn set(step: &mut Step<'_, impl Store>, command: SetClusterTime) -> ApplyResult {
+pub fn set(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: SetClusterTime) -> ApplyResult {
     check(step.clock, step.timers, command)?;
     let (before_ms, after_ms) = (step.clock.now_ms(), command.at_ms);
-    change(step, after_ms, command.expected_epoch.saturating_add(1));
+    change(step, system, after_ms, command.expected_epoch.saturating_add(1));
     Ok(Reply::ClusterTimeSet(TimeSet {
         before_ms,
         after_ms,
@@ -62,7 +62,7 @@ pub fn is_in_progress(clock: &Clock, timers: &Timers) -> bool {
 /// its own time. The second case occurs only in namespace groups, because they take their timestamps from the system
 /// group, where the administrator sets the time.
 #[cold]
-pub fn follow(step: &mut Step<'_, impl Store>, at_ms: u64, changes: u64) {
+pub fn follow(step: &mut Step<'_, impl Store>, system: &mut System<'_>, at_ms: u64, changes: u64) {
     if changes < step.clock.changes() || !(1..=SET_TIME_MS_MAX).contains(&at_ms) {
         return;
     }
@@ -71,10 +71,10 @@ pub fn follow(step: &mut Step<'_, impl Store>, at_ms: u64, changes: u64) {
         // "never".
         step.clock.advance(at_ms);
     }
-    change(step, at_ms, changes);
+    change(step, system, at_ms, changes);
 }
 
-fn change(step: &mut Step<'_, impl Store>, after_ms: u64, changes: u64) {
+fn change(step: &mut Step<'_, impl Store>, system: &mut System<'_>, after_ms: u64, changes: u64) {
     let before_ms = step.clock.now_ms();
     if !step.timers.has_window_table() {
         let longest_ms = before_ms.saturating_add(DEDUPE_WINDOW_MS_MAX.max(SCHEDULE_KEPT_MS));
@@ -86,7 +86,7 @@ fn change(step: &mut Step<'_, impl Store>, after_ms: u64, changes: u64) {
         step.clock.replan_from((!step.schedules.by_id().is_empty()).then_some(1));
         step.timers.rewind(after_ms);
         // Otherwise, expired console sessions would become valid again.
-        if !step.console_sessions.end(step.store, |_| true).is_empty() {
+        if !system.console_sessions.end(step.store, |_| true).is_empty() {
             step.emit(Effect::UsersChanged);
         }
     }

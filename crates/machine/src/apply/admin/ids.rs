@@ -1,17 +1,17 @@
 //! Keeps the IDs that clients hold from matching anything new after committed entries were lost.
 
-use crate::apply::step::Step;
+use crate::apply::step::{Step, System};
 use crate::command::AdvanceIds;
 use crate::reply::Reply;
 use crate::store::Store;
 
 /// Advances the ID counters. After an accepted data loss, also does what a restore does offline.
-pub fn advance(step: &mut Step<'_, impl Store>, command: &AdvanceIds) -> Reply {
+pub fn advance(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: &AdvanceIds) -> Reply {
     let is_loss = step.meta.record_loss(command);
     step.meta.advance_ids(command, step.clock);
     if is_loss {
         // A restore needs no such step, because files of the old cluster have another cluster ID.
-        step.catalog.skip_groups(step.store, step.meta.row().last_queue);
+        system.catalog.skip_groups(step.store, step.meta.row().last_queue);
         let queue_ids: Vec<u64> = step.queues.names().values().copied().collect();
         for queue_id in queue_ids {
             step.lease_handler(queue_id).invalidate_all();

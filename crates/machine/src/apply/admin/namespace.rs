@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::apply::step::Step;
+use crate::apply::step::{Step, System};
 use crate::command::{
     BootstrapNode, CreateNamespace, DEFAULT_NAMESPACE, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace,
     Quotas, SettleNamespace, UpdateNamespace,
@@ -29,8 +29,9 @@ pub(crate) struct NamespaceHandler<'a, S> {
 }
 
 impl<'a, S: Store> NamespaceHandler<'a, S> {
-    pub fn new(step: &'a mut Step<'_, S>) -> Self {
-        let Step { store, catalog, users, applied, clock, .. } = step;
+    pub fn new(step: &'a mut Step<'_, S>, system: &'a mut System<'_>) -> Self {
+        let Step { store, applied, clock, .. } = step;
+        let System { catalog, users, .. } = system;
         NamespaceHandler { store, catalog, users, effects: &mut applied.effects, now_ms: clock.now_ms() }
     }
 

@@ -44,7 +44,7 @@ pub fn receive(step: &mut Step<'_, impl Store>, command: &Receive) -> ApplyResul
     // Isolation can cut a batch short, which leaves messages for other receivers.
     let is_isolated = deliveries.first().and_then(|it| queue.leases.get(it.sequence)).is_some_and(|it| it.ticket.alone);
     if is_isolated || queue.ready.has_suspect() {
-        step.unblocked.insert(queue_id);
+        step.scratch.unblocked.insert(queue_id);
     }
     throttle::set_timer(step, queue_id)?;
     Ok(Reply::Received { queue: queue_id, deliveries })

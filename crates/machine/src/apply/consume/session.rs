@@ -74,7 +74,7 @@ fn reconcile(
                 Requeue::Uncounted(0),
                 HistoryEventKind::Returned.into(),
             )?;
-            step.unblocked.insert(queue_id);
+            step.scratch.unblocked.insert(queue_id);
         }
     }
     Ok(command.holding.iter().copied().filter(|lease| claimed.contains(lease)).collect())

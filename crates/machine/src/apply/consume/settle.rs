@@ -46,6 +46,7 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
         // requeue proves nothing, because clients use it for messages that no handler has seen.
         // A client can collect several suspects with separate requests. It is then taken to have failed on the oldest.
         row.ticket.alone &= command.abandoned > 0 && Some(lease.token) == oldest || mode == Requeue::Uncounted(0);
+        row.ticket.lease_lost |= command.may_be_running || command.abandoned > 0;
         row.is_shared = command.abandoned > 1;
         let kind = if command.abandoned > 0 { HistoryEventKind::ConsumerLost } else { HistoryEventKind::Failed };
         let holder = step.consumers.get(row.consumer).filter(|_| command.worker.is_empty());
@@ -64,7 +65,7 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
             requeue(step, queue_id, lease.sequence, row, mode, failure)?;
         }
     }
-    for departure in step.departures.iter_mut().filter(|departure| departure.row.reason().is_verdict()) {
+    for departure in step.scratch.departures.iter_mut().filter(|departure| departure.row.reason().is_verdict()) {
         departure.row.error.clone_from(&command.error);
         departure.row.stack_trace.clone_from(&command.stack_trace);
         departure.row.worker.clone_from(&command.worker);

@@ -7,7 +7,6 @@
 //! A message displaces others only in the queues that its publisher's recall pattern covers. Elsewhere, it loses any
 //! action other than *keep*, and [`find`] hides from it whatever it would remove.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,9 +16,8 @@ use super::removal::Removal;
 use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{ConflictAction, Due, OnConflict, PublishMessage};
-use crate::limits::ROUTING_COST_MAX;
 use crate::record::{ConflictOutcome, ConflictResult, MessageRecord, Ticket};
-use crate::state::{Load, Located, exclusions, held, message_records, messages, shared_bodies};
+use crate::state::{Load, Located, message_records, messages, shared_bodies};
 use crate::store::{Position, Store, StoreResult, Table, Value, decode, key};
 
 /// The size above which a conflicting message is read only once per log entry.
@@ -69,8 +67,6 @@ pub(super) struct Conflicts {
     /// Whether any of `waiting` can be delivered before it expires.
     pub has_viable_waiting: bool,
     leased: Vec<u64>,
-    /// The held messages from which some queues are excluded. They can be kept only for the other queues.
-    partial: Vec<Located>,
     /// The time from which the maximum wait of the newest waiting message is measured.
     first_published_at_ms: u64,
     /// The absolute expiry time of the newest waiting message, or 0.
@@ -86,7 +82,8 @@ pub fn store(
 ) -> StoreResult<(u64, Option<ConflictResult>)> {
     let Some(options) = draft.on_conflict else { return Ok((enqueue::insert(step, queue_id, draft)?, None)) };
     let identity = Identity::of(&draft.row, draft.row.version);
-    let (conflicts, now_ms) = (find_for(step, queue_id, identity, options)?, step.clock.now_ms());
+    let conflicts = find(step, queue_id, identity)?;
+    let now_ms = step.clock.now_ms();
     let requested_ms = draft.due.resolve(now_ms, step.queues[queue_id].settings().default_delay_ms);
     let result = conflicts.resolve(conflicts.waiting.last(), options, requested_ms, now_ms);
     // A message that arrives from another queue is not the current user's.
@@ -94,22 +91,19 @@ pub fn store(
         step.actor.user().clone_into(&mut draft.row.publisher);
     }
     conflicts.attribute_to(step, &draft.row.publisher);
-    let (kept, served) = match conflicts.waiting.last() {
-        Some(old) => {
-            (conflicts.keep(step, queue_id, old, result)?.then_some((old.position.sequence, result)), BTreeSet::new())
-        }
-        None => conflicts.keep_partial(step, queue_id, &draft.row, options, requested_ms)?,
-    };
-    if let Some((sequence, result)) = kept {
+    if let Some(old) = conflicts.waiting.last()
+        && conflicts.keep(step, queue_id, old, result)?
+    {
         shared_bodies::release(step.store, draft.row.shared_body)?;
         step.queues.modify(queue_id).totals.deduplicated += 1;
-        return Ok((sequence, Some(result)));
+        return Ok((old.position.sequence, Some(result)));
     }
     let sequence = step.meta.row().last_sequence + 1;
     if let Some(old) = conflicts.waiting.last() {
         inherit_place(step, queue_id, old, Position { due_at_ms: result.due_at_ms, sequence }, &mut draft.row)?;
     }
     draft.lease_lost |= conflicts.has_lost_lease();
+    draft.received_earlier |= conflicts.was_received();
     conflicts.replace_with(step, queue_id, sequence)?;
     let queue = step.queues.modify(queue_id);
     queue.record_version(draft.row.version_or(sequence));
@@ -122,9 +116,6 @@ pub fn store(
     draft.row.conflict_action = Some(options.action);
     enqueue::insert(step, queue_id, draft)?;
     step.queues.modify(queue_id).ready.inherited_number = 0;
-    if !served.is_empty() && message_records::find(step.store, queue_id, sequence)?.is_some() {
-        exclusions::add(step.store, step.meta, step.queues, queue_id, sequence, served)?;
-    }
     Ok((sequence, Some(result)))
 }
 
@@ -158,7 +149,7 @@ pub fn growth(
     size: Load,
 ) -> StoreResult<Option<Load>> {
     let Some(options) = options else { return Ok(None) };
-    Ok(find_for(step, queue_id, identity, options)?.waiting.last().map(|old| match options.action() {
+    Ok(find(step, queue_id, identity)?.waiting.last().map(|old| match options.action() {
         ConflictAction::Keep | ConflictAction::ReplaceDueTime if old.ticket.expires_at_ms == 0 => Load::default(),
         _ => Load {
             messages: 0,
@@ -168,13 +159,10 @@ pub fn growth(
     }))
 }
 
-/// The sequence number of a message that was kept instead of a new one, and the result of the publish.
-type Kept = (u64, ConflictResult);
-
 impl Conflicts {
     /// Makes the history name `publisher` for the messages that are about to be replaced or rescheduled.
     pub fn attribute_to(&self, step: &mut Step<'_, impl Store>, publisher: &str) {
-        for old in self.waiting.iter().chain(&self.partial) {
+        for old in &self.waiting {
             step.actor.attribute_conflict(old.position.sequence, publisher);
         }
     }
@@ -197,36 +185,9 @@ impl Conflicts {
         Ok(is_kept)
     }
 
-    /// Keeps the partial messages for the queues that still await them, and returns those queues. Also returns one of
-    /// the messages if no queue is left for the new message `row`.
-    fn keep_partial(
-        &self,
-        step: &mut Step<'_, impl Store>,
-        holding: u64,
-        row: &MessageRecord,
-        options: OnConflict,
-        requested_ms: u64,
-    ) -> StoreResult<(Option<Kept>, BTreeSet<u64>)> {
-        let (mut kept, mut served) = (None, BTreeSet::new());
-        if self.partial.is_empty() {
-            return Ok((kept, served));
-        }
-        let (exchange, mut budget) = (held::exchange_of(&step.queues[holding]), ROUTING_COST_MAX);
-        let targets = step
-            .topology
-            .route(exchange, &[&row.routing_key], (&row.content).into(), &mut budget, |_| None)
-            .unwrap_or_default();
-        step.budget.routing += ROUTING_COST_MAX - budget;
-        for old in &self.partial {
-            let excluded =
-                BTreeSet::from_iter(exclusions::read(step.store, step.meta, holding, old.position.sequence)?);
-            let result = self.resolve(Some(old), options, requested_ms, step.clock.now_ms());
-            if !targets.is_subset(&excluded) && self.keep(step, holding, old, result)? {
-                served.extend(targets.difference(&excluded));
-                kept = kept.or(Some((old.position.sequence, result)));
-            }
-        }
-        Ok((kept.filter(|_| served == targets), served))
+    /// Returns whether a handler has received one of the waiting messages.
+    pub fn was_received(&self) -> bool {
+        self.waiting.iter().any(|old| old.ticket.was_received())
     }
 
     /// Returns whether a handler may still be running one of the waiting messages.
@@ -278,25 +239,6 @@ impl Conflicts {
             _ => result(ConflictOutcome::Replaced, due_ms, capped),
         }
     }
-}
-
-/// Like [`find`], but never offers to keep a held message from which a queue is excluded. That queue would receive
-/// neither message.
-fn find_for(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    identity: Identity<'_>,
-    options: OnConflict,
-) -> StoreResult<Conflicts> {
-    let mut conflicts = find(step, queue_id, identity)?;
-    if matches!(options.action(), ConflictAction::Keep | ConflictAction::ReplaceDueTime) {
-        while let Some(old) = conflicts.waiting.last().filter(|old| old.ticket.routes_due)
-            && !exclusions::read(step.store, step.meta, queue_id, old.position.sequence)?.is_empty()
-        {
-            conflicts.partial.extend(conflicts.waiting.pop());
-        }
-    }
-    Ok(conflicts)
 }
 
 pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
@@ -366,13 +308,13 @@ fn read_metadata(
     if id_row.size() > 0 {
         return Ok(Some(Arc::new(decode(Table::MessageIds, id_row)?)));
     }
-    if let Some(row) = step.large_messages.get(&(queue_id, sequence)) {
+    if let Some(row) = step.scratch.large_messages.get(&(queue_id, sequence)) {
         return Ok(Some(Arc::clone(row)));
     }
     let row = message_records::find(step.store, queue_id, sequence)?;
     if let Some(row) = row.as_deref().filter(|row| row.content.size() > LARGE_BYTES) {
         step.budget.charge_copies(0, row.content.size());
-        step.large_messages.insert((queue_id, sequence), Arc::new(row.conflict_fields()));
+        step.scratch.large_messages.insert((queue_id, sequence), Arc::new(row.conflict_fields()));
     }
     Ok(row)
 }

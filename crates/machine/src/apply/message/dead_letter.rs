@@ -7,7 +7,7 @@ use super::fan_out::Progress;
 use super::targets::Targets;
 use super::{fan_out, removal};
 use crate::apply::step::{Departure, Step};
-use crate::command::{DeadLetter, DeadLetterStrategy, Due};
+use crate::command::{DeadLetter, Due};
 use crate::limits::{CASCADE_COPIES_MAX, DEATHS_MAX};
 use crate::record::{Death, DeathReason, Disposition, MessageRecord};
 use crate::store::{Store, StoreResult};
@@ -24,10 +24,8 @@ pub fn send(
         // The target was removed while the dead letter was deferred or retained.
         return Ok(if row.reached == 0 { Progress::Blocked } else { Progress::Done });
     };
-    // Only an explicit strategy drops a dead letter that is already retained.
-    let stays_retained =
-        row.retained_at_ms != 0 && queue.settings().dead_letter_strategy() != DeadLetterStrategy::AtMostOnce;
-    let retains = queue.settings().retains_dead_letters() || stays_retained;
+    // A change of the strategy must not drop a dead letter that is already retained.
+    let retains = queue.settings().retains_dead_letters() || row.retained_at_ms != 0;
     let is_amqp = queue.settings().amqp.is_some();
     // Such a queue dead-letters a message on arrival, which may be before its due time.
     let is_early = queue.settings().dead_letters_rejected()
@@ -59,6 +57,7 @@ pub fn send(
     // Only AMQP clients need delay queues. Any other queue may just lack its workers, unless it feeds a work queue.
     let was_only_delayed = has_waited && (is_amqp || targets.queues.iter().any(|id| step.queues[*id].is_consumed()));
     let routing_key = if exchange.is_empty() && message.additional_keys.is_empty() { String::new() } else { key };
+    message.leave(*queue_id, departure.sequence, &row.ticket, was_only_delayed);
     let published_at_ms = step.clock.now_ms();
     let letter = MessageRecord {
         exchange,
@@ -71,7 +70,6 @@ pub fn send(
     };
     let mut draft = Draft::moved(letter, &row.ticket, due);
     draft.row.preserve_version(departure.sequence);
-    draft.row.leave(*queue_id, departure.sequence, &row.ticket, was_only_delayed);
     draft.row.confine_action(*queue_id);
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();
@@ -100,7 +98,7 @@ fn declarer_may_write(step: &Step<'_, impl Store>, queue_id: u64, targets: &Targ
 }
 
 /// Returns whether dead-lettering a message to `queue` would form a cycle, because the message was already
-/// dead-lettered from that queue. A rejection or a redrive in between makes it a retry instead. So does exceeding a
+/// dead-lettered from that queue. A rejection or a move in between makes it a retry instead. So does exceeding a
 /// delivery limit, except under RabbitMQ's rules.
 fn is_cycle(queue: &str, deaths: &[Death], is_amqp: bool) -> bool {
     let Some(last) = deaths.iter().position(|death| death.queue == queue) else {
@@ -108,11 +106,11 @@ fn is_cycle(queue: &str, deaths: &[Death], is_amqp: bool) -> bool {
         let is_instant =
             |death: &Death| death.reason() == DeathReason::Expired && death.last_at_ms == deaths[0].last_at_ms;
         let is_passed_on =
-            |death: &Death| (death.reason() == DeathReason::Overflow || is_instant(death)) && !death.redriven;
+            |death: &Death| (death.reason() == DeathReason::Overflow || is_instant(death)) && !death.moved;
         return is_amqp && deaths.len() == DEATHS_MAX && deaths.iter().all(is_passed_on);
     };
     let is_retry = |reason: DeathReason| if is_amqp { reason == DeathReason::Rejected } else { reason.is_verdict() };
-    !deaths[..=last].iter().any(|death| death.redriven || is_retry(death.reason()))
+    !deaths[..=last].iter().any(|death| death.moved || is_retry(death.reason()))
 }
 
 /// Adds an entry to the front of a message's dead-letter history, and updates the `x-death` headers.
@@ -134,12 +132,12 @@ fn record_death(message: &mut MessageRecord, mut death: Death, is_amqp: bool) {
             (death.exchange, death.routing_key) = (before.exchange, before.routing_key);
             death.had_additional_keys = before.had_additional_keys;
         }
-        // The removed history entry may have marked the point at which the message was redriven. If so, preserve that
+        // The removed history entry may have marked the point at which the message was moved. If so, preserve that
         // marker by moving it to the next older entry.
-        if before.redriven
+        if before.moved
             && let Some(older) = message.deaths.get_mut(known)
         {
-            older.redriven = true;
+            older.moved = true;
         }
     }
     message.push_death(death);

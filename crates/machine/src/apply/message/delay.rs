@@ -4,8 +4,7 @@ use super::dispatch::Origin;
 use super::removal::Removal;
 use super::{dispatch, removal};
 use crate::apply::step::Step;
-use crate::command::HOLDING_QUEUE_SUFFIX;
-use crate::record::Ticket;
+use crate::record::{QueueKind, Ticket};
 use crate::reply::Released;
 use crate::store::{Position, Store, StoreResult, Timer};
 
@@ -30,7 +29,7 @@ pub fn must_follow_release(
     ticket: &Ticket,
 ) -> StoreResult<bool> {
     Ok(ticket.group != 0
-        && !step.queues[queue_id].name.ends_with(HOLDING_QUEUE_SUFFIX)
+        && step.queues[queue_id].kind() == QueueKind::Ordinary
         && step.due.has_release_before(step.store, &step.queues[queue_id], position.ranked(ticket.rank_offset))?)
 }
 

@@ -41,7 +41,7 @@ pub fn admit(
     let queue = step.queues.modify(queue_id);
     let is_next = !queue.ready.has_deliverable()
         && queue.may_deliver(step.clock)
-        && !step.suspended.contains(&queue_id)
+        && !step.scratch.suspended.contains(&queue_id)
         && !step.meta.is_paused();
     if ticket.is_group_member() || queue.leases.is_successor(position.sequence) {
         if is_next
@@ -106,7 +106,7 @@ pub fn run_and_wake(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResu
 }
 
 fn wake(step: &mut Step<'_, impl Store>, queue_id: u64) {
-    if step.queues[queue_id].has_deliverable() && !step.meta.is_paused() && step.woken.insert(queue_id) {
+    if step.queues[queue_id].has_deliverable() && !step.meta.is_paused() && step.scratch.woken.insert(queue_id) {
         step.emit(Effect::Wake { queue: queue_id });
     }
 }
@@ -170,7 +170,7 @@ pub fn take_next(
     for _ in 0..RELEASE_STEP_MAX {
         let queue = step.queues.modify(queue_id);
         let is_open = |_: &Suspects| {
-            queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id) && !step.meta.is_paused()
+            queue.may_deliver(step.clock) && !step.scratch.suspended.contains(&queue_id) && !step.meta.is_paused()
         };
         let Some(suspects) = demand(queue).filter(is_open) else { break };
         match queue.next(step.store, suspects)? {
@@ -205,13 +205,13 @@ pub fn take_next(
                 }
                 // A lowered limit can block any number of groups. The ticks that apply it also continue dispatch.
                 None if step.budget.is_half_used() => {
-                    step.unblocked.remove(&queue_id);
+                    step.scratch.unblocked.remove(&queue_id);
                     wake(step, queue_id);
                     break;
                 }
                 None => {
                     step.budget.charge_background(0, 1, 0);
-                    step.unblocked.insert(queue_id);
+                    step.scratch.unblocked.insert(queue_id);
                 }
             },
         }
@@ -228,6 +228,8 @@ fn deliver(
     message: Option<Arc<MessageRecord>>,
 ) {
     let Some(Consumer { row, held, .. }) = step.consumers.get(consumer) else { return };
+    debug_assert!(held.len() < row.credit as usize && row.demand != Some(0), "a delivery needs credit and demand");
+    debug_assert!(!ticket.alone || held.is_empty(), "a suspect needs an idle consumer");
     let (attachment, demand) = (row.attachment, row.demand);
     // A prefetched message waits in the client for the earlier ones.
     let terms = Terms { consumer, timeout_ms: 0, is_shared: demand.is_none() && !held.is_empty() };

@@ -28,7 +28,7 @@ pub fn stop(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     let Some(drain) = step.queues.modify(queue_id).throttle.drain.take() else { return Ok(()) };
     if drain.consumer != 0 {
         step.consumer_handler(queue_id).set_draining(drain.consumer, false);
-        step.unblocked.insert(queue_id);
+        step.scratch.unblocked.insert(queue_id);
     }
     Timers::cancel_window(step.store, timer(queue_id, drain.timer_ms))
 }

@@ -14,7 +14,7 @@ use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
 use crate::record::{
     DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, Ticket, encode, min_nonzero,
 };
-use crate::state::{Counter, Load, Located, MessageState, Meta, message_records, shared_bodies, versions};
+use crate::state::{Counter, Load, Meta, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// A message that is about to be stored.
@@ -34,6 +34,8 @@ pub(crate) struct Draft {
     pub on_conflict: Option<OnConflict>,
     /// Whether a handler may still be running this message, or one that it replaces.
     pub lease_lost: bool,
+    /// See [`Ticket::received_earlier`].
+    pub received_earlier: bool,
 }
 
 impl Draft {
@@ -77,7 +79,16 @@ impl Draft {
             publisher: String::new(),
             rank_offset: 0,
         };
-        Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict, lease_lost: false }
+        Draft {
+            row,
+            body_bytes,
+            due,
+            dedupe,
+            routes_due: false,
+            on_conflict: message.on_conflict,
+            lease_lost: false,
+            received_earlier: false,
+        }
     }
 
     /// Prepares a message that is being moved from another queue. The message is not deduplicated again.
@@ -102,6 +113,7 @@ impl Draft {
             routes_due: false,
             on_conflict: None,
             lease_lost: ticket.lease_lost,
+            received_earlier: ticket.was_received(),
         }
     }
 
@@ -151,20 +163,6 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
     Ok(sequence)
 }
 
-/// Stores a message as scheduled, even if it is due or the queue is full. The queue must never have used `sequence`.
-pub fn insert_scheduled(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    sequence: u64,
-    mut draft: Draft,
-) -> StoreResult<Located> {
-    let (ticket, _) = register(step, queue_id, sequence, &mut draft)?;
-    let position = Position { due_at_ms: draft.row.due_at_ms, sequence };
-    write(step, queue_id, sequence, Arc::new(draft.row), &ticket)?;
-    delay::schedule(step, queue_id, position, ticket);
-    Ok(Located { state: MessageState::Scheduled, position, ticket })
-}
-
 /// Applies a queue's settings to a new message and counts it. Returns its ticket, and whether it overflows the queue.
 #[inline]
 fn register(
@@ -206,6 +204,8 @@ fn register(
         key_due_ms: message_records::key_due_ms(row, now_ms),
         rank_offset: row.rank_offset,
         lease_lost: draft.lease_lost,
+        received_earlier: draft.received_earlier,
+        is_dead_letter: !row.deaths.is_empty() && row.is_dead_letter_in(&queue.name),
         is_tracked: row.is_tracked,
         has_failed: row.earlier_attempts() > 0,
         ..Ticket::default()

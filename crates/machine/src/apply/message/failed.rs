@@ -5,7 +5,7 @@
 use super::removal;
 use crate::apply::step::{Departure, Step};
 use crate::record::{DeathRecord, Disposition, HistoryEventKind, Ticket};
-use crate::state::versions;
+use crate::state::{id_index, versions};
 use crate::store::{Store, StoreResult, Table, key, malformed};
 
 /// The maximum number of messages that one timer drops.
@@ -17,9 +17,14 @@ pub fn insert(step: &mut Step<'_, impl Store>, departure: Departure) -> StoreRes
     let Departure { queue_id, sequence, row } = departure;
     let ticket = Ticket { expires_at_ms: 0, ..row.ticket };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
-    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
+    step.ids.reindex(step.store, queue_id, sequence, ticket.message_id, id_index::failed_hash(ticket.message_id));
     versions::track(step.store, step.meta, ticket.message_id)?;
-    step.queues.modify(queue_id).park(step.store, step.clock, sequence, &row);
+    let queue = step.queues.modify(queue_id);
+    queue.park(step.store, step.clock, sequence, &row);
+    // Dropping the older messages would not make room for this one.
+    if queue.failed.is_oversized(queue.settings().failed, &row) {
+        return drop_message(step, queue_id, sequence);
+    }
     // Dropping two for each new message keeps a burst of failures from outpacing the timer.
     drop_oldest(step, queue_id, 2)
 }
@@ -27,7 +32,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, departure: Departure) -> StoreRes
 /// Takes a message out of the failed state, and returns its ticket. It still counts toward the queue's size.
 pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<Ticket> {
     let ticket = step.queues.modify(queue_id).unpark(step.store, Table::Failed, sequence)?;
-    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, false);
+    step.ids.reindex(step.store, queue_id, sequence, id_index::failed_hash(ticket.message_id), ticket.message_id);
     versions::untrack(step.store, step.meta, ticket.message_id)?;
     Ok(ticket)
 }
@@ -41,7 +46,7 @@ pub fn trim(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
 
 fn drop_oldest(step: &mut Step<'_, impl Store>, queue_id: u64, limit: usize) -> StoreResult<()> {
     let (queue, now_ms) = (&step.queues[queue_id], step.clock.elapsed_ms());
-    let settings = queue.settings().failed.unwrap_or_default();
+    let settings = queue.settings().failed;
     let from = key::message(queue_id, queue.failed.row().oldest_ms);
     let is_due = queue.failed.wait_ms(settings, now_ms) == Some(0) && !step.meta.is_paused();
     let rows =
@@ -52,17 +57,21 @@ fn drop_oldest(step: &mut Step<'_, impl Store>, queue_id: u64, limit: usize) -> 
         if step.queues[queue_id].failed.wait_ms(settings, now_ms) != Some(0) {
             break;
         }
-        let ticket = remove(step, queue_id, sequence)?;
-        let queue = step.queues.modify(queue_id);
-        queue.refund(&ticket);
-        queue.totals.failed_dropped += 1;
-        queue.record_event(sequence, &ticket, || HistoryEventKind::Dropped.into());
-        step.budget.charge_background(0, 1, 0);
-        removal::erase(step, queue_id, sequence, &ticket)?;
+        drop_message(step, queue_id, sequence)?;
     }
     let queue = step.queues.modify(queue_id);
     if let Some(wait_ms) = queue.failed.wait_ms(settings, now_ms) {
         queue.failed.wake(step.store, step.timers, step.clock, wait_ms)?;
     }
     Ok(())
+}
+
+fn drop_message(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<()> {
+    let ticket = remove(step, queue_id, sequence)?;
+    let queue = step.queues.modify(queue_id);
+    queue.refund(&ticket);
+    queue.totals.failed_dropped += 1;
+    queue.record_event(sequence, &ticket, || HistoryEventKind::Dropped.into());
+    step.budget.charge_background(0, 1, 0);
+    removal::erase(step, queue_id, sequence, &ticket)
 }

@@ -77,7 +77,7 @@ pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: 
 
 /// Returns the copy of a message for one queue, with the conflict action that applies there. A delayed message loses
 /// its action in a queue on which its publisher lacked the recall permission.
-pub fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, mut copy: Draft) -> Draft {
+fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, mut copy: Draft) -> Draft {
     copy.on_conflict = copy.row.on_conflict_in(queue_id);
     if copy.on_conflict.is_some_and(OnConflict::needs_recall)
         && !step.recall_patterns.allows(copy.row.recall_pattern.as_deref(), &step.queues[queue_id].name)
@@ -118,7 +118,7 @@ pub fn store_batch(
             batch[done..].iter().try_for_each(|_| shared_bodies::release(step.store, draft.row.shared_body))?;
             return Ok(Progress::Reached(batch[done - 1]));
         }
-        let copy = copy_for(step, *target, draft);
+        let mut copy = copy_for(step, *target, draft);
         if let Some(user) = version::superseded_by(step, *target, &copy.row, copy.row.version)? {
             shared_bodies::release(step.store, copy.row.shared_body)?;
             let queue = step.queues.modify(*target);
@@ -129,6 +129,7 @@ pub fn store_batch(
             queue.record_event(copy.row.version, &ticket, event);
             continue;
         }
+        version::apply_newer_actions(step, *target, &mut copy)?;
         let lookups_before = step.budget.command_cost();
         if needs_room(step, *target, &copy)? {
             overflow::admit_forced(step, *target, size, copy.row.priority)?;

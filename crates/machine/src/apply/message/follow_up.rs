@@ -18,7 +18,7 @@ use crate::store::{Store, StoreResult, Timer, TimerKind};
 /// loop so that such chains do not cause deep recursion.
 pub fn run(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
     loop {
-        if let Some(departure) = step.departures.pop_front() {
+        if let Some(departure) = step.scratch.departures.pop_front() {
             if departure.row.failed_at_ms.is_some() {
                 failed::insert(step, departure)?;
             } else if step.budget.is_exhausted() {
@@ -26,7 +26,7 @@ pub fn run(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
             } else {
                 send(step, departure)?;
             }
-        } else if let Some(queue_id) = step.unblocked.pop_first() {
+        } else if let Some(queue_id) = step.scratch.unblocked.pop_first() {
             if step.queues.live(queue_id).is_some() {
                 dispatch::run_and_wake(step, queue_id)?;
             }
@@ -84,7 +84,7 @@ fn route(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<
         return Ok(Progress::Blocked);
     }
     let Departure { queue_id, sequence, row } = departure;
-    let message = step.read_ahead.read(step.store, *queue_id, *sequence, &row.ticket, step.clock.now_ms())?;
+    let message = step.scratch.read_ahead.read(step.store, *queue_id, *sequence, &row.ticket, step.clock.now_ms())?;
     match message.map(Arc::unwrap_or_clone) {
         Some(message) if departure.row.is_routed => delayed_routing::send(step, departure, message),
         Some(message) => dead_letter::send(step, departure, message),

@@ -53,7 +53,7 @@ fn release_successor(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u
     if state == MessageState::Ready {
         queue.ready.remove_waiting(step.store, position, &ticket);
         ready::insert(step, queue_id, position, ticket)?;
-        step.unblocked.insert(queue_id);
+        step.scratch.unblocked.insert(queue_id);
     }
     if state.is_parked() || ticket.is_expired(position.due_at_ms.max(step.clock.now_ms())) {
         return Ok(false);

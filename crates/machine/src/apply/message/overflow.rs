@@ -87,9 +87,9 @@ pub fn admit_forced(step: &mut Step<'_, impl Store>, queue_id: u64, size: Load, 
     // eviction limit or work budget is reached. Do not defer the remaining evictions to later log entries, because the
     // cascade could then continue forever.
     if step.budget.displaced < DEAD_LETTER_EVICTIONS_MAX && !step.budget.is_exhausted() {
-        let before = step.departures.len();
+        let before = step.scratch.departures.len();
         evict_for(step, queue_id, size, priority)?;
-        step.budget.displaced += step.departures.len() - before;
+        step.budget.displaced += step.scratch.departures.len() - before;
     }
     Ok(())
 }
@@ -104,7 +104,7 @@ pub fn rejects_publish(queue: &Queue, size: Load) -> bool {
 pub fn trim(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     let is_over = |queue: &Queue| queue.settings().trims_front() && !queue.fits(Load::default(), Load::default());
     // In a transaction or a paused namespace, a queue is trimmed later, after its consumers have taken what they can.
-    while is_over(&step.queues[queue_id]) && !step.suspended.contains(&queue_id) && !step.meta.is_paused() {
+    while is_over(&step.queues[queue_id]) && !step.scratch.suspended.contains(&queue_id) && !step.meta.is_paused() {
         if step.budget.trimmed >= TRIMMED_MAX {
             step.queues.set_behind(queue_id, true);
             break;

@@ -5,27 +5,24 @@ use crate::record::{
     DeathReason, DeathRecord, DedupeKind, Disposition, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind,
     Ticket, Totals,
 };
-use crate::state::{exclusions, last_failures, message_records, versions};
+use crate::state::{last_failures, message_records, versions};
 use crate::store::{Store, StoreResult};
 
 /// The reason that a message is removed from its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Removal {
     Acknowledged,
-    Recalled,
-    /// The message was recalled while it was leased, or after a handler lost its lease.
-    Revoked,
+    /// The message was recalled. Later requests learn this outcome, which tells whether a handler had received it.
+    Recalled(EndingKind),
     /// A newer message with the same ID takes its place.
     Replaced,
     /// The message was dropped from a full queue without being dead-lettered.
     Evicted,
     /// The message is dead-lettered, kept as failed, or dropped.
     Died(DeathReason),
-    Redriven,
+    Moved,
     /// The message became due in an exchange's holding queue, and is now routed to its target queues.
     Routed,
-    /// The held message is not due yet, but no queue waits for it any more.
-    RoutedEarly,
 }
 
 impl Removal {
@@ -33,14 +30,13 @@ impl Removal {
     fn kind(self) -> Option<EndingKind> {
         match self {
             Removal::Acknowledged => Some(EndingKind::Acknowledged),
-            Removal::Recalled => Some(EndingKind::Recalled),
-            Removal::Revoked => Some(EndingKind::Revoked),
+            Removal::Recalled(kind) => Some(kind),
             Removal::Replaced => Some(EndingKind::Replaced),
             Removal::Died(DeathReason::Expired) => Some(EndingKind::Expired),
             Removal::Evicted | Removal::Died(_) => Some(EndingKind::Discarded),
             // Record no outcome for a message that moved to another queue. Later lookups report it as gone.
-            Removal::Redriven => None,
-            Removal::Routed | Removal::RoutedEarly => Some(EndingKind::Routed),
+            Removal::Moved => None,
+            Removal::Routed => Some(EndingKind::Routed),
         }
     }
 
@@ -56,14 +52,14 @@ impl Removal {
         }
     }
 
-    fn event(self) -> HistoryEventKind {
+    pub fn event(self) -> HistoryEventKind {
         match self {
             Removal::Acknowledged => HistoryEventKind::Acknowledged,
-            Removal::Recalled => HistoryEventKind::Recalled,
-            Removal::Revoked => HistoryEventKind::Revoked,
+            Removal::Recalled(EndingKind::Revoked) => HistoryEventKind::Revoked,
+            Removal::Recalled(_) => HistoryEventKind::Recalled,
             Removal::Replaced => HistoryEventKind::Replaced,
-            Removal::Redriven => HistoryEventKind::Redriven,
-            Removal::Routed | Removal::RoutedEarly => HistoryEventKind::Routed,
+            Removal::Moved => HistoryEventKind::Moved,
+            Removal::Routed => HistoryEventKind::Routed,
             Removal::Evicted | Removal::Died(DeathReason::Overflow) => HistoryEventKind::Evicted,
             Removal::Died(DeathReason::Expired) => HistoryEventKind::Expired,
             Removal::Died(DeathReason::Rejected) => HistoryEventKind::Rejected,
@@ -105,18 +101,10 @@ pub fn end(
             &row.publisher,
         )?;
     }
+    record_outcome(step, queue_id, sequence, ticket, removal)?;
     let queue = step.queues.modify(queue_id);
-    if let Some(kind) = removal.kind() {
-        let lease_lost =
-            ticket.lease_lost && ticket.message_id != 0 && matches!(kind, EndingKind::Expired | EndingKind::Discarded);
-        let outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id, lease_lost };
-        step.outcomes.append(queue_id, &queue.outcomes, outcome);
-        queue.record_ending(step.store, outcome)?;
-    }
-    let frees_id = matches!(
-        (ticket.dedupe(), removal),
-        (DedupeKind::Unique, _) | (DedupeKind::Window, Removal::Recalled | Removal::Revoked)
-    );
+    let frees_id =
+        matches!((ticket.dedupe(), removal), (DedupeKind::Unique, _) | (DedupeKind::Window, Removal::Recalled(_)));
     if frees_id && let Some(message) = message_records::read(step.store, queue_id, sequence, ticket)? {
         queue.dedupe.remove(step.store, &message.dedupe_id, sequence)?;
     }
@@ -144,8 +132,26 @@ pub fn end(
             return erase(step, queue_id, sequence, ticket);
         }
     };
-    step.departures.push_back(Departure { queue_id, sequence, row });
+    step.scratch.departures.push_back(Departure { queue_id, sequence, row });
     Ok(())
+}
+
+/// Adds a message's final outcome to a queue's log.
+#[inline]
+pub fn record_outcome(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    ticket: &Ticket,
+    removal: Removal,
+) -> StoreResult<()> {
+    let Some(kind) = removal.kind() else { return Ok(()) };
+    let queue = step.queues.modify(queue_id);
+    let lease_lost =
+        ticket.lease_lost && ticket.message_id != 0 && matches!(kind, EndingKind::Expired | EndingKind::Discarded);
+    let outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id, lease_lost };
+    step.scratch.outcomes.append(queue_id, &queue.outcomes, outcome);
+    queue.record_ending(step.store, outcome)
 }
 
 /// Adds a departure to the message's history, now that its result is known.
@@ -166,9 +172,6 @@ pub fn erase(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, tick
     if ticket.is_tracked {
         versions::untrack(step.store, step.meta, ticket.message_id)?;
     }
-    if ticket.routes_due {
-        exclusions::erase(step.store, step.meta, queue_id, sequence)?;
-    }
     message_records::erase(step.store, step.ids, queue_id, sequence, ticket)
 }
 
@@ -180,15 +183,14 @@ pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, tic
 fn count(totals: &mut Totals, removal: Removal) {
     match removal {
         Removal::Acknowledged => totals.acknowledged += 1,
-        Removal::Recalled | Removal::Revoked => totals.recalled += 1,
+        Removal::Recalled(_) => totals.recalled += 1,
         Removal::Replaced => totals.replaced += 1,
         Removal::Evicted | Removal::Died(DeathReason::Overflow) => totals.overflowed += 1,
         Removal::Died(DeathReason::Expired) => totals.expired += 1,
         Removal::Died(DeathReason::Rejected) => totals.rejected += 1,
         Removal::Died(DeathReason::Exhausted) => totals.exhausted += 1,
-        Removal::Redriven => totals.redriven += 1,
+        Removal::Moved => totals.moved += 1,
         // The statistics are updated later, when routing determines whether the message matches any queue.
         Removal::Routed => {}
-        Removal::RoutedEarly => totals.routed += 1,
     }
 }

@@ -39,10 +39,6 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         && let Some(message) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
     {
         ticket.expires_at_ms = message.expiry_if_ready_at(to.due_at_ms);
-        // A deadline that has passed must not turn a retry into a deletion.
-        if found.state == MessageState::Failed && ticket.is_expired(to.due_at_ms) {
-            ticket.expires_at_ms = 0;
-        }
     }
     if found.state.is_parked() && ticket.dedupe() == DedupeKind::Unique {
         reserve_unique_id(step, queue_id, to.sequence, &ticket)?;
@@ -56,11 +52,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     let disarmed = Ticket { expires_at_ms: 0, ..ticket };
     if ticket.is_expired(step.clock.now_ms()) {
         removal::expire(step, queue_id, to.sequence, &disarmed)?;
-    } else if !is_due
-        || awaits_release
-        || ticket.is_early_copy
-        || delay::must_follow_release(step, queue_id, to, &ticket)?
-    {
+    } else if !is_due || awaits_release || delay::must_follow_release(step, queue_id, to, &ticket)? {
         delay::schedule(step, queue_id, to, ticket);
     } else if ticket.routes_due {
         removal::end(step, queue_id, to.sequence, &disarmed, Removal::Routed)?;
@@ -68,7 +60,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         step.timers.arm_expiry(step.store, queue_id, to, ticket);
         ready::insert(step, queue_id, to, ticket)?;
         // Defer delivery until the command has finished examining the other messages.
-        step.unblocked.insert(queue_id);
+        step.scratch.unblocked.insert(queue_id);
     }
     Ok(())
 }
@@ -105,6 +97,7 @@ pub fn yield_to_successor(
         withdraw(step, queue_id, &found)?;
         step.timers.disarm_expiry(step.store, queue_id, successor, heir.expires_at_ms)?;
         heir.lease_lost |= ticket.lease_lost;
+        heir.received_earlier = true;
         if ticket.group != 0 && ticket.group == heir.group && position.due_at_ms <= step.clock.now_ms() {
             step.ordering_groups(queue_id).hand_over(ticket.group, sequence, successor)?;
         }

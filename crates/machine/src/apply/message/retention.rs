@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::apply::step::{Departure, Step};
 use crate::record::{DeathRecord, RetryScanRecord, Ticket};
-use crate::state::{Clock, Meta, exclusions, versions};
+use crate::state::{Clock, Meta, id_index, versions};
 use crate::store::{Store, StoreResult, Table, decode, key, malformed};
 
 /// The pause after a batch that routed nothing. It limits the cost of scanning a large backlog while clients keep
@@ -16,14 +16,11 @@ const SCAN_PAUSE_MS: u64 = 100;
 
 /// Retains a dead letter in the queue that it was removed from.
 pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, row }: Departure) -> StoreResult<()> {
-    if row.ticket.routes_due && !row.is_routed {
-        exclusions::erase(step.store, step.meta, queue_id, sequence)?;
-    }
     // The attempts explain the failure, so they are reset only when the message leaves this state.
     let ticket = Ticket { expires_at_ms: 0, routes_due: row.is_routed, ..row.ticket };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
     step.queues.modify(queue_id).park(step.store, step.clock, sequence, &row);
-    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, true);
+    step.ids.reindex(step.store, queue_id, sequence, ticket.message_id, id_index::retained_hash(ticket.message_id));
     step.meta.retention().messages += 1;
     versions::track(step.store, step.meta, ticket.message_id)
 }
@@ -31,7 +28,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
 /// Takes a message out of the retained state. It still counts toward the queue's size.
 pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<()> {
     let ticket = step.queues.modify(queue_id).unpark(step.store, Table::Retained, sequence)?;
-    step.ids.set_parked(step.store, queue_id, ticket.message_id, sequence, false);
+    step.ids.reindex(step.store, queue_id, sequence, id_index::retained_hash(ticket.message_id), ticket.message_id);
     let retention = step.meta.retention();
     retention.messages -= 1;
     retention.awaits_space &= retention.messages > 0;

@@ -23,7 +23,7 @@ pub fn set_timer(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<
 pub fn on_queue_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
     if let Some(queue) = step.queues.try_modify(queue_id) {
         queue.throttle.timer_ms = 0;
-        step.unblocked.insert(queue_id);
+        step.scratch.unblocked.insert(queue_id);
     }
 }
 

@@ -25,7 +25,7 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
         // The message must be ready by now, because its due time precedes its expiry time and timers fire in order.
         ready::remove(step, timer.queue, position, &row.ticket)?;
         // Dispatch stops after a limited number of expired messages, so it may have more to do.
-        step.unblocked.insert(timer.queue);
+        step.scratch.unblocked.insert(timer.queue);
     }
     removal::expire(step, timer.queue, timer.sequence, &row.ticket)
 }

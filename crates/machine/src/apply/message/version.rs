@@ -1,13 +1,16 @@
 //! Keeps messages with the same ID in publish order when they move between queues or are revived.
 
 use super::conflict::Identity;
+use super::enqueue::Draft;
 use super::removal::Removal;
-use super::{conflict, delay, removal, reschedule};
+use super::{conflict, removal, reschedule};
 use crate::apply::step::Step;
+use crate::command::{ConflictAction, Due};
+use crate::limits::CONFLICTS_MAX;
 use crate::record::{MessageRecord, Ticket};
 use crate::state::versions::Arrival;
-use crate::state::{Located, MessageState, message_records};
-use crate::store::{Position, Store, StoreResult, Timer};
+use crate::state::{Located, MessageState, id_index, message_records, messages};
+use crate::store::{Position, Store, StoreResult, key};
 
 /// Returns the publisher of a newer message that keeps the given version out of a queue, if there is one.
 pub fn superseded_by(
@@ -32,35 +35,46 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         MessageState::Retained | MessageState::Failed => false,
         _ => !found.ticket.is_expired(found.position.due_at_ms.max(step.clock.now_ms())),
     };
-    let arrives = if found.ticket.is_early_copy { to.due_at_ms <= step.clock.now_ms() } else { !could_run };
-    let ticket = if arrives { resolve(step, queue_id, found.ticket, found.state, to)? } else { Some(found.ticket) };
+    let ticket = if could_run { Some(found.ticket) } else { resolve(step, queue_id, found.ticket, to)? };
     if let Some(ticket) = ticket {
         reschedule::reinsert(step, queue_id, &Located { ticket, ..*found }, to)?;
     }
     Ok(ticket.is_some())
 }
 
-/// Resolves the conflicts of an [early copy](Ticket::is_early_copy) that has become due. If it remains, it is left
-/// scheduled for an ordinary release.
-pub fn resolve_early_copy(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<()> {
-    let position = Position { due_at_ms: timer.at_ms, sequence: timer.sequence };
-    delay::unschedule(step, timer.queue, position, &ticket);
-    if let Some(ticket) = resolve(step, timer.queue, ticket, MessageState::Scheduled, position)? {
-        step.timers.disarm_expiry(step.store, timer.queue, timer.sequence, ticket.expires_at_ms)?;
-        delay::schedule(step, timer.queue, position, ticket);
+/// Applies the conflict actions of the newer messages that would have kept `copy`, had it been in the queue when they
+/// were published. Those that no handler has received end as replaced, and *replace due time* passes on its time.
+pub fn apply_newer_actions(step: &mut Step<'_, impl Store>, queue_id: u64, copy: &mut Draft) -> StoreResult<()> {
+    let now_ms = step.clock.now_ms();
+    let version = copy.row.version;
+    let queue = &step.queues[queue_id];
+    if queue.newest_version() <= version || copy.on_conflict.is_some() || !copy.row.deaths.is_empty() {
+        return Ok(());
+    }
+    let hash = key::hash(&copy.row.content.message_id);
+    for sequence in id_index::scan(step.store, queue, hash, version, CONFLICTS_MAX)? {
+        let queue = &step.queues[queue_id];
+        let Some(newer) = message_records::find(step.store, queue_id, sequence)? else { continue };
+        step.budget.charge_background(0, 1, newer.size());
+        if !(Arrival { queue, row: &copy.row, version, now_ms }).is_kept_by(sequence, &newer) {
+            continue;
+        }
+        let Some(found) = messages::locate_unleased(step.store, queue, sequence, &newer)? else { continue };
+        let moves_due_time = newer.conflict_action == Some(ConflictAction::ReplaceDueTime.into());
+        let due_at_ms = if moves_due_time { found.position.due_at_ms.max(now_ms) } else { now_ms };
+        // A message that would expire is never kept, because neither message would then be delivered.
+        let expires = (1..=due_at_ms).contains(&copy.row.published_expiry_ms) || copy.row.zero_ttl;
+        if found.ticket.was_received() || queue.leases.is_successor(sequence) || expires {
+            continue;
+        }
+        if moves_due_time {
+            copy.due = Due::At(due_at_ms);
+        }
+        step.actor.attribute_conflict(sequence, &newer.publisher);
+        reschedule::withdraw(step, queue_id, &found)?;
+        removal::end(step, queue_id, sequence, &found.ticket, Removal::Replaced)?;
     }
     Ok(())
-}
-
-/// Returns the publisher of a message in a delayed exchange that would have replaced an early copy there.
-fn held_replacement_by(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    row: &MessageRecord,
-) -> StoreResult<Option<String>> {
-    let page = step.upstream(queue_id).find_by_id(step.store, &row.content.message_id, row.version)?;
-    step.budget.charge_background(0, 1 + page.sequences.len(), page.bytes_read as usize);
-    Ok(page.replaced_by(&step.queues[queue_id], row, step.recall_patterns))
 }
 
 /// Applies the conflict rules to a withdrawn message. Returns its new ticket, or `None` if it has ended as replaced.
@@ -68,23 +82,18 @@ fn resolve(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     mut ticket: Ticket,
-    state: MessageState,
     to: Position,
 ) -> StoreResult<Option<Ticket>> {
-    let is_early_copy = std::mem::take(&mut ticket.is_early_copy);
-    if (is_early_copy || step.queues[queue_id].newest_version() != 0)
+    if step.queues[queue_id].newest_version() != 0
         && let Some(row) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
-        && (state == MessageState::Failed || !(1..=to.due_at_ms).contains(&row.published_expiry_ms))
+        && !(1..=to.due_at_ms).contains(&row.published_expiry_ms)
     {
         let has_action = row.on_conflict_in(queue_id).is_some();
         let version = row.version_or(to.sequence);
         let conflicts = has_action.then(|| conflict::find(step, queue_id, Identity::of(&row, version))).transpose()?;
         let keeps_other = conflicts.as_ref().is_some_and(|it| it.has_viable_waiting) && !row.replaces_in(queue_id);
-        let mut replaced_by =
+        let replaced_by =
             if keeps_other { Some(row.publisher.clone()) } else { superseded_by(step, queue_id, &row, version)? };
-        if replaced_by.is_none() && is_early_copy {
-            replaced_by = held_replacement_by(step, queue_id, &row)?;
-        }
         if let Some(publisher) = replaced_by {
             step.actor.attribute_conflict(to.sequence, &publisher);
             removal::end(step, queue_id, to.sequence, &ticket, Removal::Replaced)?;
@@ -92,6 +101,7 @@ fn resolve(
         }
         if let Some(conflicts) = conflicts {
             ticket.lease_lost |= conflicts.has_lost_lease();
+            ticket.received_earlier |= conflicts.was_received();
             conflicts.attribute_to(step, &row.publisher);
             conflicts.replace_with(step, queue_id, to.sequence)?;
         }

@@ -1,136 +1,167 @@
-//! Recalls, reschedules, expires or redrives a single message.
+//! Applies a [`Change`] to a single message.
 
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::removal::Removal;
 use crate::apply::message::{conflict, lease, removal, reschedule, version};
 use crate::apply::step::Step;
-use crate::command::{Due, Mutation};
+use crate::command::Due;
 use crate::effect::RevokeReason;
 use crate::record::{
-    ConflictOutcome, DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MutationOutcome, Ticket,
+    ConflictOutcome, DeathReason, DedupeKind, EndingKind, HistoryEvent, HistoryEventKind, MessageRecord,
+    MutationOutcome, Ticket,
 };
-use crate::state::versions::Arrival;
-use crate::state::{FilterScan, Load, Located, MessageState, shared_bodies, versions};
+use crate::state::mutation_rules::{Action, Change, Request};
+use crate::state::{Counter, Located, MessageState, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult};
 
-/// Recalls, reschedules or expires a message. If the message is leased, the lease is revoked.
-pub fn mutate(
+/// The place of a rescheduled member of a group among the members with the same due time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rank {
+    Keep,
+    /// The message follows those that were published or rescheduled before. A message that has been delivered keeps its
+    /// rank, because its group was waiting for it.
+    Last,
+}
+
+/// Applies a change that `request` has just decided on. If the message is leased, the lease is revoked.
+pub fn apply(
     step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    found: &Located,
-    mutation: Mutation,
+    request: &Request<'_>,
+    change: Change,
+    rank: Rank,
 ) -> StoreResult<MutationOutcome> {
-    step.actor.select(found.position.sequence);
-    // Withdrawing a parked message must not delete the finished versions of its ID before they are checked.
-    let tracked_id = if found.state.is_parked() { found.ticket.message_id } else { 0 };
+    step.actor.select(change.found.position.sequence);
+    if change.queue_id != request.queue_id && matches!(change.action, Action::Recall) {
+        record_in_destination(step, request.queue_id, &change)?;
+    }
+    // Withdrawing the message must not delete the finished versions of its ID while it may still arrive.
+    let may_arrive = change.found.state.is_parked() || matches!(change.action, Action::Move(..));
+    let tracked_id = if may_arrive { change.found.ticket.message_id } else { 0 };
     versions::track(step.store, step.meta, tracked_id)?;
-    let outcome = withdraw_and_mutate(step, queue_id, found, mutation)?;
+    let outcome = withdraw_and_apply(step, change, rank)?;
     versions::untrack(step.store, step.meta, tracked_id)?;
     Ok(outcome)
 }
 
-fn withdraw_and_mutate(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    found: &Located,
-    mutation: Mutation,
-) -> StoreResult<MutationOutcome> {
-    let (sequence, mut successor) = (found.position.sequence, 0);
-    let is_revocation = found.state == MessageState::Leased;
-    if is_revocation {
-        let reason = match mutation {
-            Mutation::Recall(_) => RevokeReason::Recalled,
-            Mutation::Reschedule(_) => RevokeReason::Rescheduled,
-            Mutation::ExpireNow(_) => RevokeReason::Expired,
-        };
-        successor = lease::revoke(step, queue_id, sequence, reason)?.successor;
-        step.queues.modify(queue_id).totals.revoked += u64::from(is_revocation);
-        // Revoking the lease frees up the consumer to receive another message.
-        step.unblocked.insert(queue_id);
-    } else {
-        reschedule::withdraw(step, queue_id, found)?;
-    }
-    let is_recall = matches!(mutation, Mutation::Recall(_));
-    if is_revocation && !is_recall {
-        let event = || HistoryEvent { attempt: found.ticket.attempt(), ..HistoryEventKind::Revoked.into() };
-        step.actor.record(step.queues.modify(queue_id), sequence, &found.ticket, event);
-    }
-    let lease_lost = is_revocation || found.ticket.lease_lost;
-    let ticket = Ticket { lease_lost, ..found.ticket };
-    let mut end = |removal| removal::end(step, queue_id, sequence, &ticket, removal);
-    match mutation {
-        Mutation::Recall(_) => end(if lease_lost { Removal::Revoked } else { Removal::Recalled })?,
-        Mutation::ExpireNow(_) => end(Removal::Died(DeathReason::Expired))?,
-        Mutation::Reschedule(_) if successor != 0 => {
-            reschedule::yield_to_successor(step, queue_id, sequence, &ticket, successor)?
+fn withdraw_and_apply(step: &mut Step<'_, impl Store>, change: Change, rank: Rank) -> StoreResult<MutationOutcome> {
+    let outcome = change.outcome();
+    let successor = withdraw(step, &change)?;
+    let Change { queue_id, mut found, action } = change;
+    found.ticket.lease_lost |= found.state == MessageState::Leased;
+    let sequence = found.position.sequence;
+    let now_ms = step.clock.now_ms();
+    match action {
+        Action::Recall => removal::end(step, queue_id, sequence, &found.ticket, Removal::Recalled(ending_of(outcome)))?,
+        Action::Expire => removal::end(step, queue_id, sequence, &found.ticket, Removal::Died(DeathReason::Expired))?,
+        Action::Reschedule(_) if successor != 0 => {
+            reschedule::yield_to_successor(step, queue_id, sequence, &found.ticket, successor)?;
         }
-        Mutation::Reschedule(to) => {
-            let now_ms = step.clock.now_ms();
+        Action::Reschedule(to) => {
+            let is_waited_for = found.ticket.was_delivered() || found.state == MessageState::Leased;
+            if rank == Rank::Last && found.ticket.group != 0 && !is_waited_for {
+                found.ticket.rank_offset = sequence.wrapping_sub(step.meta.next(Counter::Sequence));
+            }
             let to = Position { due_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
-            let found = Located { ticket, ..*found };
             if !version::reinsert(step, queue_id, &found, to)? {
                 return Ok(MutationOutcome::Replaced);
             }
         }
+        Action::Revive => {
+            let is_stored = version::reinsert(step, queue_id, &found, Position { due_at_ms: now_ms, sequence })?;
+            debug_assert!(is_stored, "a superseded job must stay failed");
+        }
+        Action::Move(target, row) => move_to(step, queue_id, &found, target, *row)?,
     }
-    Ok(if is_revocation || is_recall && lease_lost { MutationOutcome::Revoked } else { MutationOutcome::Done })
+    Ok(outcome)
 }
 
-/// Moves a message to the queue `to`, keeping its due time. If `to` is `None`, the message returns to the queue that
-/// last dead-lettered it. The outcome is added to the counters in `scan`.
-pub fn redrive(
+/// Takes a message out of its state. Returns the sequence number of a successor that takes its place, or 0.
+fn withdraw(step: &mut Step<'_, impl Store>, change: &Change) -> StoreResult<u64> {
+    let Change { queue_id, found, action } = change;
+    if found.state != MessageState::Leased {
+        reschedule::withdraw(step, *queue_id, found)?;
+        return Ok(0);
+    }
+    debug_assert!(!matches!(action, Action::Revive | Action::Move(..)), "a leased message cannot be retried or moved");
+    let reason = match action {
+        Action::Recall => RevokeReason::Recalled,
+        Action::Expire => RevokeReason::Expired,
+        Action::Reschedule(_) | Action::Revive | Action::Move(..) => RevokeReason::Rescheduled,
+    };
+    let sequence = found.position.sequence;
+    let successor = lease::revoke(step, *queue_id, sequence, reason)?.successor;
+    let queue = step.queues.modify(*queue_id);
+    queue.totals.revoked += 1;
+    if reason != RevokeReason::Recalled {
+        let event = || HistoryEvent { attempt: found.ticket.attempt(), ..HistoryEventKind::Revoked.into() };
+        step.actor.record(queue, sequence, &found.ticket, event);
+    }
+    // Revoking the lease frees up the consumer to receive another message.
+    step.scratch.unblocked.insert(*queue_id);
+    Ok(successor)
+}
+
+/// Returns what later requests learn about a message whose recall had the given outcome.
+fn ending_of(outcome: MutationOutcome) -> EndingKind {
+    match outcome {
+        MutationOutcome::Revoked => EndingKind::Revoked,
+        MutationOutcome::RetryCancelled => EndingKind::RetryCancelled,
+        MutationOutcome::Failed => EndingKind::Discarded,
+        _ => EndingKind::Recalled,
+    }
+}
+
+/// Records the recall of a message that another queue stores in the queue that was asked, where the caller will look.
+fn record_in_destination(step: &mut Step<'_, impl Store>, destination: u64, change: &Change) -> StoreResult<()> {
+    let Located { position, ticket, .. } = &change.found;
+    let removal = Removal::Recalled(ending_of(change.outcome()));
+    removal::record_outcome(step, destination, position.sequence, ticket, removal)?;
+    let row = message_records::read(step.store, change.queue_id, position.sequence, ticket)?;
+    let message_id = row.map(|row| row.content.message_id.clone()).unwrap_or_default();
+    let event = || HistoryEvent { message_id, ..removal.event().into() };
+    step.actor.record(step.queues.modify(destination), position.sequence, ticket, event);
+    Ok(())
+}
+
+/// Stores a withdrawn message in the queue `target`, with its due time and all its attempts.
+fn move_to(
     step: &mut Step<'_, impl Store>,
-    scan: &mut FilterScan<'_>,
+    queue_id: u64,
     found: &Located,
-    to: Option<u64>,
+    target: u64,
+    mut row: MessageRecord,
 ) -> StoreResult<()> {
-    let Some((target, mut row)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
-    step.actor.select(found.position.sequence);
-    let arrival = Arrival { queue: &step.queues[target], row: &row, version: row.version, now_ms: step.clock.now_ms() };
-    if scan.is_superseded(step.store, step.recall_patterns, &arrival)? {
-        reschedule::withdraw(step, scan.queue_id, found)?;
-        return removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Replaced);
-    }
-    // A parked message that is redriven to its own queue keeps its route.
-    let changes_queue = target != scan.queue_id;
-    if changes_queue {
-        (row.exchange, row.routing_key, row.additional_keys) = Default::default();
-    }
-    (row.published_at_ms, row.ttl_ms) = (step.clock.now_ms(), row.published_ttl_ms);
+    let Located { position, ticket, .. } = found;
+    row.exchange.clear();
+    row.routing_key.clear();
+    row.additional_keys.clear();
+    row.published_at_ms = step.clock.now_ms();
+    row.ttl_ms = row.published_ttl_ms;
     row.zero_ttl = false;
-    if found.state.is_parked() {
-        (row.published_expiry_ms, row.ttl_ms, row.published_ttl_ms) = (0, 0, 0);
-    }
     if let Some(death) = row.deaths.first_mut() {
-        death.redriven = true;
+        death.moved = true;
         // Restore the original exchange and routing key, in case the message is dead-lettered again.
-        if to.is_none() && changes_queue && !death.exchange.is_empty() {
-            (row.exchange, row.routing_key) = (death.exchange.clone(), death.routing_key.clone());
+        if death.queue == step.queues[target].name && !death.exchange.is_empty() {
+            row.exchange.clone_from(&death.exchange);
+            row.routing_key.clone_from(&death.routing_key);
         }
     }
-    row.leave(scan.queue_id, found.position.sequence, &found.ticket, false);
+    row.leave(queue_id, position.sequence, &Ticket { zero_ttl: false, ..*ticket }, false);
     let dedupe_id = std::mem::take(&mut row.dedupe_id);
-    let mut draft = Draft::moved(row, &found.ticket, Due::At(found.position.due_at_ms));
-    let is_unique = found.ticket.dedupe() == DedupeKind::Unique;
+    let mut draft = Draft::moved(row, ticket, Due::At(position.due_at_ms));
+    let is_unique = ticket.dedupe() == DedupeKind::Unique;
     if is_unique && step.queues[target].dedupe.find(step.store, step.clock, &dedupe_id)?.is_none() {
-        (draft.dedupe, draft.row.dedupe_id) = (DedupeKind::Unique, dedupe_id);
+        draft.dedupe = DedupeKind::Unique;
+        draft.row.dedupe_id = dedupe_id;
     }
-    // Skip the message if the target queue is full. Making room could evict messages that this redrive has just moved.
-    if (changes_queue || found.state == MessageState::Failed)
-        && !step.queues[target].fits(draft.load(), Load::default())
-    {
-        scan.progress.not_redriven.queue_full += 1;
-        return Ok(());
-    }
-    // Removing the original message must delete neither a shared body nor the finished versions of its ID.
-    versions::track(step.store, step.meta, found.ticket.message_id)?;
+    // Removing the original message must not delete a shared body.
     shared_bodies::retain(step.store, draft.row.shared_body, 1)?;
-    reschedule::withdraw(step, scan.queue_id, found)?;
-    removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Redriven)?;
-    let (_, conflict) =
-        conflict::store(step, target, Draft { on_conflict: draft.row.on_conflict_in(target), ..draft })?;
-    let is_dropped =
-        conflict.is_some_and(|it| matches!(it.outcome(), ConflictOutcome::Kept | ConflictOutcome::Rescheduled));
-    scan.progress.count(if is_dropped { MutationOutcome::Replaced } else { MutationOutcome::Done });
-    versions::untrack(step.store, step.meta, found.ticket.message_id)
+    removal::end(step, queue_id, position.sequence, ticket, Removal::Moved)?;
+    draft.on_conflict = draft.row.on_conflict_in(target);
+    let (_, conflict) = conflict::store(step, target, draft)?;
+    debug_assert!(
+        conflict.is_none_or(|it| !matches!(it.outcome(), ConflictOutcome::Kept | ConflictOutcome::Rescheduled)),
+        "a message that its target would discard must stay where it is"
+    );
+    Ok(())
 }

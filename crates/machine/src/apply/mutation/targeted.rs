@@ -1,111 +1,260 @@
-//! Recalls, reschedules or expires specific messages, identified by sequence number or by message ID.
+//! Recalls, reschedules, expires or retries specific messages, identified by sequence number or by message ID.
 
 use std::collections::BTreeMap;
 
-use super::{action, held_copy};
+use super::action::{self, Rank};
 use crate::apply::error::ApplyResult;
 use crate::apply::publish::idempotence;
 use crate::apply::step::Step;
 use crate::command::{Mutate, MutateById, Mutation};
-use crate::limits::{COPIED_BYTES_MAX, ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, HOLDING_QUEUES_MAX, MUTATE_HANDLES_MAX};
-use crate::record::{EndingKind, EndingRecord, MutationOutcome};
+use crate::limits::{
+    COPIED_BYTES_MAX, ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, HOLDING_QUEUES_MAX, MUTATE_BYTES_MAX, MUTATE_HANDLES_MAX,
+};
+use crate::record::{EndingKind, EndingRecord, HeldMessages, MutationOutcome};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::state::held::IdPage;
-use crate::state::{Load, MessageState, exclusions, id_index, message_records, messages, versions};
+use crate::state::mutation_rules::{Operation, Request, Skip};
+use crate::state::{IdPage, MessageState, id_index, message_records, messages};
 use crate::store::{Store, StoreResult, key};
 
-/// Recalls, reschedules or expires the messages with the given sequence numbers.
+/// The results of a request.
+#[derive(Default)]
+struct Results {
+    outcomes: Vec<(u64, MutationOutcome)>,
+    /// By holding queue, the messages with the outcome [`MutationOutcome::Held`].
+    held: BTreeMap<String, Vec<u64>>,
+}
+
+impl Results {
+    fn into_reply(self, has_more: bool) -> Reply {
+        let held = self.held.into_iter().map(|(holding_queue, sequences)| HeldMessages { holding_queue, sequences });
+        Reply::Mutated { outcomes: self.outcomes, held: held.collect(), has_more, duplicate: false }
+    }
+}
+
+/// Changes the messages with the given sequence numbers.
 pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResult {
     idempotence::once(step, command.producer, is_publish_reply, |step| {
-        let queue_id = step.queues.resolve(&command.queue)?;
-        let mutation = command.mutation.ok_or(Refusal::NothingToDo)?;
-        let mut outcomes = Vec::with_capacity(command.sequences.len());
-        let (upstream, mut held, mut bytes_read) = (step.upstream(queue_id), BTreeMap::new(), 0);
-        check_room(step, queue_id, &command.sequences, mutation)?;
-        let holdings = upstream.holding_queues();
-        for &sequence in &command.sequences {
-            if bytes_read > COPIED_BYTES_MAX as u64 {
-                return Err(Refusal::TooMuchHeld { bytes: bytes_read, limit: COPIED_BYTES_MAX }.into());
-            }
-            held.extend(upstream.find(step.store, &holdings, sequence, &mut bytes_read)?.map(|it| (sequence, it)));
+        let request = request(step, &command.queue, command.mutation, command.revoke, &command.recall_pattern)?;
+        let holdings = step.contents(request.queue_id).holding_queues();
+        if !holdings.is_empty() || can_be_refused(step, &request) {
+            check(step, &request, &holdings, &command.sequences, COPIED_BYTES_MAX as u64)?;
         }
-        for sequence in command.sequences {
-            let outcome = match held.remove(&sequence) {
-                Some(held) => held_copy::mutate(step, queue_id, held, mutation, command.recall_pattern.as_deref())?,
-                None => mutate_one(step, queue_id, sequence, mutation, command.revoke)?,
-            };
-            outcomes.push((sequence, outcome));
-        }
-        report_routed(step, queue_id, &mut outcomes)?;
-        Ok(Reply::Mutated { outcomes, has_more: false, duplicate: false })
+        let mut results = mutate(step, &request, &holdings, &command.sequences)?;
+        report_routed(step, request.queue_id, &mut results.outcomes)?;
+        Ok(results.into_reply(false))
     })
 }
 
-/// Recalls, reschedules or expires the messages with the given message ID. If no such message is still in the queue,
-/// reports what happened to earlier messages with that ID.
+/// Changes the messages with the given message ID. If no such message is still in the queue, reports what happened to
+/// earlier messages with that ID.
 pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResult {
     idempotence::once(step, command.producer, is_publish_reply, |step| {
-        let queue_id = step.queues.resolve(&command.queue)?;
-        let (mutation, hash) = (command.mutation.ok_or(Refusal::NothingToDo)?, key::hash(&command.message_id));
-        let IdPage { mut sequences, mut held, has_more, is_truncated, bytes_read } = if command.only_failed {
-            find_failed(step, queue_id, hash, command.after)?
-        } else {
-            step.upstream(queue_id).find_by_id(step.store, &command.message_id, command.after)?
+        let request = request(step, &command.queue, command.mutation, command.revoke, &command.recall_pattern)?;
+        let queue_id = request.queue_id;
+        let hash = key::hash(&command.message_id);
+        let mut page = match request.is_retry() {
+            true => find_failed_jobs(step, queue_id, hash, command.after)?,
+            false => find_current(step, queue_id, &command.message_id, command.after)?,
         };
-        step.budget.charge_matches(sequences.len(), usize::try_from(bytes_read).unwrap_or(usize::MAX));
-        let mut outcomes = Vec::with_capacity(sequences.len());
-        if is_truncated && sequences.is_empty() {
+        step.budget.charge_matches(page.sequences.len(), usize::try_from(page.bytes_read).unwrap_or(usize::MAX));
+        if page.is_truncated && page.sequences.is_empty() {
             return Err(Refusal::TooManyHeldWithId { queue: command.queue.clone() }.into());
         }
-        if matches!(mutation, Mutation::Reschedule(_))
-            && !command.only_failed
-            && step.queues[queue_id].counts().failed > 0
-        {
-            // Postponing a job must not also revive its earlier failures.
-            let (failed, others) = partition_failed(step, queue_id, sequences)?;
-            let has_only_failed = others.is_empty() && command.after == 0 && !has_more;
-            if others.is_empty() && !has_only_failed {
-                // The client resumes after the last result.
-                outcomes.extend(failed.last().map(|last| (*last, MutationOutcome::Discarded)));
-            }
-            sequences = if has_only_failed { failed } else { others };
+        let holdings = if page.entries.is_empty() { Vec::new() } else { step.contents(queue_id).holding_queues() };
+        remove_collisions(step, queue_id, &command.message_id, &mut page)?;
+        if can_be_refused(step, &request) {
+            check(step, &request, &holdings, &page.sequences, u64::MAX)?;
         }
-        check_room(step, queue_id, &sequences, mutation)?;
-        for sequence in sequences {
-            if let Some(held) = held.remove(&sequence) {
-                let pattern = command.recall_pattern.as_deref();
-                outcomes.push((sequence, held_copy::mutate(step, queue_id, held, mutation, pattern)?));
-                continue;
-            }
-            let message = message_records::find(step.store, queue_id, sequence)?;
-            step.budget.charge_matches(0, message.as_ref().map_or(0, |message| message.content.size()));
-            if message.is_some_and(|message| message.content.message_id == command.message_id) {
-                outcomes.push((sequence, mutate_one(step, queue_id, sequence, mutation, command.revoke)?));
-            }
+        let mut results = mutate(step, &request, &holdings, &page.sequences)?;
+        let outcomes = &mut results.outcomes;
+        if matches!(command.mutation, Some(Mutation::Recall(_))) {
+            report_lost_leases(step, queue_id, hash, outcomes)?;
         }
-        if matches!(mutation, Mutation::Recall(_)) && !command.only_failed {
-            recall_older_versions(step, queue_id, hash, &mut outcomes)?;
-        }
-        if outcomes.is_empty() && !has_more && !command.only_failed {
-            let log = step.outcomes.read(step.store, queue_id, &step.queues[queue_id].outcomes)?;
-            let matching = log.iter().filter(|removal| removal.message_id == hash && removal.sequence > command.after);
-            // A message that was retained can have several outcomes. Only the last one is final.
-            let mut latest = BTreeMap::new();
-            latest.extend(matching.map(|removal| (removal.sequence, to_outcome(removal))));
-            // A replaced message lives on in its replacement, so only the newest message can end that way.
-            let newest = latest.keys().next_back().copied();
-            latest.retain(|sequence, outcome| *outcome != MutationOutcome::Replaced || Some(*sequence) == newest);
-            let skipped = latest.len().saturating_sub(MUTATE_HANDLES_MAX);
-            outcomes.extend(latest.into_iter().skip(skipped));
+        if outcomes.is_empty() && !page.has_more && !request.is_retry() {
+            *outcomes = past_outcomes(step, queue_id, hash, command.after)?;
         }
         if outcomes.is_empty() {
             // The client could mistake an empty list of outcomes for success.
-            let may_be_forgotten = step.queues[queue_id].outcomes.has_evicted() && !command.only_failed;
+            let may_be_forgotten = step.queues[queue_id].outcomes.has_evicted() && !request.is_retry();
             outcomes.push((0, if may_be_forgotten { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
-        Ok(Reply::Mutated { outcomes, has_more, duplicate: false })
+        Ok(results.into_reply(page.has_more))
     })
+}
+
+fn request<'a>(
+    step: &Step<'_, impl Store>,
+    queue: &str,
+    mutation: Option<Mutation>,
+    revoke: bool,
+    recall_pattern: &'a Option<String>,
+) -> Result<Request<'a>, Refusal> {
+    let queue_id = step.queues.resolve(queue)?;
+    let operation = Operation::Mutate(mutation.ok_or(Refusal::NothingToDo)?);
+    Ok(Request { queue_id, operation, revoke, recall_pattern: recall_pattern.as_deref() })
+}
+
+/// Returns a page of the messages that answer for an ID. An ID need not be unique, so a failed message no longer does
+/// once the ID has been used again, unless that message has failed too.
+fn find_current(step: &mut Step<'_, impl Store>, queue_id: u64, message_id: &str, after: u64) -> StoreResult<IdPage> {
+    let mut page = step.contents(queue_id).with_id(step.store, message_id, after)?;
+    let queue = &step.queues[queue_id];
+    if queue.counts().failed > 0 && !page.has_more {
+        let hash = key::hash(message_id);
+        let log = step.scratch.outcomes.read(step.store, queue_id, &queue.outcomes)?;
+        let ended = log.iter().filter(|it| it.message_id == hash && it.kind() != EndingKind::Discarded);
+        let newest = ended.map(|it| it.sequence).chain(page.sequences.last().copied()).fold(after, u64::max);
+        page.merge(step.contents(queue_id).parked_with_id(step.store, MessageState::Failed, hash, newest)?);
+    }
+    Ok(page)
+}
+
+/// Returns a page of the failed jobs with an ID. Their size is bounded, because a retry rewrites dead letters.
+fn find_failed_jobs(step: &Step<'_, impl Store>, queue_id: u64, hash: u64, after: u64) -> StoreResult<IdPage> {
+    let contents = step.contents(queue_id);
+    let queue = contents.queue();
+    let mut page = IdPage::default();
+    if queue.has_dead_letters() {
+        let candidates = id_index::scan(step.store, queue, hash, after, MUTATE_HANDLES_MAX + 1)?;
+        for &sequence in candidates.iter().take(MUTATE_HANDLES_MAX) {
+            let found = messages::locate(step.store, queue, sequence)?;
+            page.sequences.extend(found.filter(|found| found.can_retry()).map(|_| sequence));
+        }
+        // A client resumes after the last result, so it would request an empty page forever.
+        page.has_more = candidates.len() > MUTATE_HANDLES_MAX && !page.sequences.is_empty();
+    }
+    page.merge(contents.parked_with_id(step.store, MessageState::Failed, hash, after)?);
+    page.merge(contents.parked_with_id(step.store, MessageState::Retained, hash, after)?);
+    let mut bytes = 0;
+    for (index, &sequence) in page.sequences.iter().enumerate() {
+        if bytes >= MUTATE_BYTES_MAX {
+            page.sequences.truncate(index);
+            page.has_more = true;
+            break;
+        }
+        bytes += messages::locate(step.store, queue, sequence)?.map_or(0, |found| found.ticket.read_bytes());
+    }
+    Ok(page)
+}
+
+/// Removes the messages from a page that share only the hash of their ID.
+fn remove_collisions(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    message_id: &str,
+    page: &mut IdPage,
+) -> StoreResult<()> {
+    for sequence in std::mem::take(&mut page.sequences) {
+        let has_id = page.entries.remove(&sequence).is_some() || {
+            let message = message_records::find(step.store, queue_id, sequence)?;
+            step.budget.charge_matches(0, message.as_ref().map_or(0, |message| message.content.size()));
+            message.is_some_and(|message| message.content.message_id == message_id)
+        };
+        page.sequences.extend(has_id.then_some(sequence));
+    }
+    Ok(())
+}
+
+/// Returns whether one message can cause [`check`] to refuse a request.
+fn can_be_refused(step: &Step<'_, impl Store>, request: &Request<'_>) -> bool {
+    let settings = step.queues[request.queue_id].settings();
+    request.is_retry() || request.reschedule().is_some() && settings.amqp.is_some() && settings.dead_letter.is_some()
+}
+
+/// Refuses a request before it changes anything, if it cannot be applied as a whole or would read over `bytes_max`.
+fn check(
+    step: &mut Step<'_, impl Store>,
+    request: &Request<'_>,
+    holdings: &[u64],
+    sequences: &[u64],
+    bytes_max: u64,
+) -> ApplyResult<()> {
+    let mut reserved = BTreeMap::new();
+    let mut bytes_read = 0;
+    for (index, &sequence) in sequences.iter().enumerate() {
+        if bytes_read > bytes_max {
+            return Err(Refusal::HandlesTooLarge { bytes: bytes_read, limit: COPIED_BYTES_MAX }.into());
+        }
+        let (contents, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
+        let Some(entry) = contents.get(context.store, holdings, sequence, context.bytes_read)? else { continue };
+        let name = |queue_id: u64| contents.queues[queue_id].name.clone();
+        match request.decide(&mut context, &entry)? {
+            Ok(change) if !sequences[..index].contains(&sequence) => change.reserve(&mut reserved),
+            Err(Skip::QueueFull(id)) if !sequences[..index].contains(&sequence) => {
+                return Err(Refusal::NoRoomToRetry { queue: name(id) }.into());
+            }
+            Err(Skip::QueueMissing(queue)) => return Err(Refusal::QueueNotFound { queue }.into()),
+            Err(Skip::InDelayQueue) => return Err(Refusal::InDelayQueue { queue: name(request.queue_id) }.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Applies a request to each message in turn. It looks each one up again, because one change can affect the next.
+fn mutate(
+    step: &mut Step<'_, impl Store>,
+    request: &Request<'_>,
+    holdings: &[u64],
+    sequences: &[u64],
+) -> StoreResult<Results> {
+    let mut results = Results::default();
+    let reserved = BTreeMap::new();
+    for &sequence in sequences {
+        let mut bytes_read = 0;
+        let (contents, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
+        let decision = match contents.get(context.store, holdings, sequence, context.bytes_read)? {
+            Some(entry) => Some(request.decide(&mut context, &entry)?),
+            None => None,
+        };
+        let outcome = match decision {
+            None => past_outcome(step, request.queue_id, sequence)?,
+            Some(Ok(change)) => action::apply(step, request, change, Rank::Keep)?,
+            Some(Err(Skip::Held(holding))) => {
+                results.held.entry(step.queues[holding].name.clone()).or_default().push(sequence);
+                MutationOutcome::Held
+            }
+            Some(Err(Skip::Leased)) => MutationOutcome::Leased,
+            Some(Err(Skip::NotFailed)) => MutationOutcome::Unknown,
+            Some(Err(Skip::Expired)) => MutationOutcome::Expired,
+            Some(Err(Skip::Superseded)) => MutationOutcome::Replaced,
+            // After `check`, only an earlier change of this request can have filled a queue. The job stays failed.
+            Some(Err(Skip::Failed | Skip::QueueFull(_) | Skip::QueueMissing(_) | Skip::InDelayQueue)) => {
+                MutationOutcome::Failed
+            }
+        };
+        results.outcomes.push((sequence, outcome));
+    }
+    Ok(results)
+}
+
+/// Returns what happened to a message that the queue no longer shows.
+fn past_outcome(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<MutationOutcome> {
+    if sequence <= step.meta.row().sequence_floor || sequence > step.meta.row().last_sequence {
+        return Ok(MutationOutcome::Unknown);
+    }
+    let log = step.scratch.outcomes.read(step.store, queue_id, &step.queues[queue_id].outcomes)?;
+    Ok(log.iter().rfind(|ending| ending.sequence == sequence).map_or(MutationOutcome::Gone, to_outcome))
+}
+
+/// Returns what happened to the messages with an ID's hash and a sequence number above `after`, oldest first.
+fn past_outcomes(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    hash: u64,
+    after: u64,
+) -> StoreResult<Vec<(u64, MutationOutcome)>> {
+    let log = step.scratch.outcomes.read(step.store, queue_id, &step.queues[queue_id].outcomes)?;
+    let matching = log.iter().filter(|ending| ending.message_id == hash && ending.sequence > after);
+    // A message that was retained can have several outcomes. Only the last one is final.
+    let mut latest = BTreeMap::new();
+    latest.extend(matching.map(|ending| (ending.sequence, to_outcome(ending))));
+    // A replaced message lives on in its replacement, so only the newest message can end that way.
+    let newest = latest.keys().next_back().copied();
+    latest.retain(|sequence, outcome| *outcome != MutationOutcome::Replaced || Some(*sequence) == newest);
+    let skipped = latest.len().saturating_sub(MUTATE_HANDLES_MAX);
+    Ok(latest.into_iter().skip(skipped).collect())
 }
 
 /// Corrects the outcomes for the handles of held messages that have been routed, and so have new sequence numbers.
@@ -117,7 +266,7 @@ fn report_routed(
     if outcomes.iter().all(|it| it.1 != MutationOutcome::Gone) {
         return Ok(());
     }
-    for holding in step.upstream(queue_id).all_holding_queues().take(HOLDING_QUEUES_MAX) {
+    for holding in step.contents(queue_id).all_holding_queues().take(HOLDING_QUEUES_MAX) {
         let log = step.queues[holding].outcomes.read(step.store, holding)?;
         let latest: BTreeMap<u64, EndingKind> = log.iter().map(|it| (it.sequence, it.kind())).collect();
         for (sequence, outcome) in outcomes.iter_mut().filter(|it| it.1 == MutationOutcome::Gone) {
@@ -129,132 +278,33 @@ fn report_routed(
     Ok(())
 }
 
-/// Returns a page of the failed messages with an ID, however many waiting messages share it.
-fn find_failed(step: &Step<'_, impl Store>, queue_id: u64, hash: u64, after: u64) -> StoreResult<IdPage> {
-    let parked = id_index::scan(step.store, &step.queues[queue_id], !hash, after, MUTATE_HANDLES_MAX + 1)?;
-    let mut sequences = Vec::new();
-    for &sequence in parked.iter().take(MUTATE_HANDLES_MAX) {
-        sequences.extend(is_failed(step, queue_id, sequence)?.then_some(sequence));
-    }
-    // A client resumes after the last result, so it would request an empty page forever.
-    let has_more = parked.len() > MUTATE_HANDLES_MAX && !sequences.is_empty();
-    Ok(IdPage { sequences, has_more, ..IdPage::default() })
-}
-
-fn is_failed(step: &Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<bool> {
-    let found = messages::locate_parked(step.store, &step.queues[queue_id], sequence)?;
-    Ok(found.is_some_and(|it| it.state == MessageState::Failed))
-}
-
-/// Refuses a reschedule if the failed messages among `sequences` do not fit into their queue.
-fn check_room(step: &Step<'_, impl Store>, queue_id: u64, sequences: &[u64], mutation: Mutation) -> ApplyResult<()> {
-    let (queue, mut load) = (&step.queues[queue_id], Load::default());
-    if matches!(mutation, Mutation::Reschedule(_)) && queue.settings().has_limit() {
-        for &sequence in sequences {
-            let found = messages::locate_parked(step.store, queue, sequence)?;
-            load.add(
-                found
-                    .filter(|it| it.state == MessageState::Failed)
-                    .map(|it| Load::from(&it.ticket))
-                    .unwrap_or_default(),
-            );
-        }
-    }
-    if load.messages > 0 && !queue.fits(load, Load::default()) {
-        return Err(Refusal::NoRoomToRetry { queue: queue.name.clone() }.into());
-    }
-    Ok(())
-}
-
-/// Splits messages into the failed ones and the others.
-fn partition_failed(
-    step: &Step<'_, impl Store>,
-    queue_id: u64,
-    sequences: Vec<u64>,
-) -> StoreResult<(Vec<u64>, Vec<u64>)> {
-    let (mut failed, mut others) = (Vec::new(), Vec::new());
-    for sequence in sequences {
-        if is_failed(step, queue_id, sequence)? { &mut failed } else { &mut others }.push(sequence);
-    }
-    Ok((failed, others))
-}
-
-/// Extends a successful recall to the messages with its ID that have left the queue. They cannot return, and the
-/// outcome admits it if a handler may still be running one.
-fn recall_older_versions(
+/// Makes a recall by ID admit that a handler may still be running an earlier message with that ID.
+fn report_lost_leases(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     hash: u64,
     outcomes: &mut [(u64, MutationOutcome)],
 ) -> StoreResult<()> {
-    if !outcomes.iter().any(|(_, outcome)| matches!(outcome, MutationOutcome::Done | MutationOutcome::Revoked)) {
-        return Ok(());
-    }
-    if step.meta.row().tracked_ids > 0 {
-        versions::finish(
-            step.store,
-            step.queues,
-            queue_id,
-            hash,
-            step.meta.row().last_sequence + 1,
-            step.actor.user(),
-        )?;
-    }
+    use MutationOutcome::{Done, Failed, RetryCancelled};
     let queue = &step.queues[queue_id];
     let forgotten = queue.outcomes.appended().saturating_sub(ENDINGS_KEPT_MIN + ENDINGS_PER_ROW);
-    if queue.last_lost_ending() > forgotten
-        && step
-            .outcomes
-            .read(step.store, queue_id, &queue.outcomes)?
-            .iter()
-            .any(|it| it.lease_lost && it.message_id == hash)
-    {
-        outcomes.iter_mut().filter(|it| it.1 == MutationOutcome::Done).for_each(|it| it.1 = MutationOutcome::Revoked);
+    if outcomes.is_empty() || queue.last_lost_ending() <= forgotten {
+        return Ok(());
+    }
+    let log = step.scratch.outcomes.read(step.store, queue_id, &queue.outcomes)?;
+    if log.iter().any(|ending| ending.lease_lost && ending.message_id == hash) {
+        for (_, outcome) in outcomes.iter_mut().filter(|it| matches!(it.1, Done | RetryCancelled | Failed)) {
+            *outcome = MutationOutcome::Revoked;
+        }
     }
     Ok(())
 }
 
-fn mutate_one(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    sequence: u64,
-    mutation: Mutation,
-    revoke: bool,
-) -> StoreResult<MutationOutcome> {
-    if sequence <= step.meta.row().sequence_floor || sequence > step.meta.row().last_sequence {
-        return Ok(MutationOutcome::Unknown);
-    }
-    let queue = &step.queues[queue_id];
-    match messages::locate(step.store, queue, sequence)? {
-        Some(found) if found.state == MessageState::Leased && !revoke => Ok(MutationOutcome::Leased),
-        // The remaining copies are mutated, but the caller must learn that one is out of reach.
-        Some(found) if found.ticket.routes_due && has_early_copy(step, queue_id, sequence)? => {
-            action::mutate(step, queue_id, &found, mutation).map(|_| MutationOutcome::Routed)
-        }
-        Some(found) => action::mutate(step, queue_id, &found, mutation),
-        None => {
-            let log = step.outcomes.read(step.store, queue_id, &queue.outcomes)?;
-            Ok(log.iter().rfind(|removal| removal.sequence == sequence).map_or(MutationOutcome::Gone, to_outcome))
-        }
-    }
-}
-
-/// Returns whether a queue has rescheduled its copy of a held message, and still stores it.
-fn has_early_copy(step: &Step<'_, impl Store>, holding: u64, sequence: u64) -> StoreResult<bool> {
-    for id in exclusions::read(step.store, step.meta, holding, sequence)? {
-        if let Some(queue) = step.queues.live(id)
-            && messages::locate(step.store, queue, sequence)?.is_some()
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn to_outcome(removal: &EndingRecord) -> MutationOutcome {
-    match removal.kind() {
+fn to_outcome(ending: &EndingRecord) -> MutationOutcome {
+    match ending.kind() {
         EndingKind::Acknowledged => MutationOutcome::Acknowledged,
         EndingKind::Recalled => MutationOutcome::Recalled,
+        EndingKind::RetryCancelled => MutationOutcome::RetryCancelled,
         EndingKind::Expired => MutationOutcome::Expired,
         EndingKind::Discarded => MutationOutcome::Discarded,
         EndingKind::Revoked => MutationOutcome::Revoked,

@@ -43,7 +43,7 @@ pub fn all(
     step.budget.long_previews = 0;
     for (message, route) in messages.into_iter().zip(routes) {
         // An earlier message of this request may be leaving a delayed exchange. This one must find it in its queue.
-        if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
+        if message.on_conflict.is_some() && step.scratch.departures.iter().any(|departure| departure.row.is_routed) {
             follow_up::run(step)?;
         }
         results.push(match route {

@@ -52,10 +52,10 @@ pub fn run(
         }
     }
     // If an ack let a waiting message be delivered, its replacement would become a successor and need more room.
-    step.suspended = conflicting;
+    step.scratch.suspended = conflicting;
     let acked = acks.iter().try_for_each(|ack| settle::ack(step, ack).map(drop));
     let results = acked.and_then(|()| accept::all(step, messages, Limits::Checked));
-    step.unblocked.append(&mut step.suspended);
+    step.scratch.unblocked.append(&mut step.scratch.suspended);
     results
 }
 

@@ -3,8 +3,8 @@
 use crate::apply::message::{drain, reschedule};
 use crate::apply::step::Step;
 use crate::command::HistorySettings;
-use crate::record::{MessageRecord, encoded_len};
-use crate::state::{Queue, Timers, exclusions, last_failures, messages, shared_bodies, versions};
+use crate::record::{MessageRecord, PlaceRecord, encoded_len};
+use crate::state::{Queue, Timers, last_failures, messages, shared_bodies, versions};
 use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, WriteExt, decode, key};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
@@ -75,13 +75,12 @@ fn clean_up_message(
     if let Some(parked) = &parked {
         reschedule::withdraw(step, queue_id, parked)?;
     }
-    exclusions::erase(step.store, step.meta, queue_id, sequence)?;
     last_failures::erase(step.store, queue_id, sequence)?;
     if message.is_tracked {
         versions::untrack(step.store, step.meta, key::hash(&message.content.message_id))?;
     }
     let (store, message_key) = (&mut *step.store, key::message(queue_id, sequence));
-    let place = store.get_record(Table::Places, &message_key)?;
+    let place: Option<PlaceRecord> = store.get_record(Table::Places, &message_key)?;
     if place.is_some() {
         store.delete(Table::Places, &message_key);
     }
@@ -92,7 +91,7 @@ fn clean_up_message(
     if parked.is_none() {
         step.timers.disarm_expiry(store, queue_id, sequence, expires_at_ms)?;
     }
-    let ranked = position.ranked(message.rank_offset);
+    let ranked = position.ranked(place.map_or(message.rank_offset, |place| place.rank_offset));
     match step.queues[queue_id].due.get(store, message.priority, ranked)? {
         Some(ticket) => step.due.remove(store, step.queues.modify(queue_id), position, &ticket),
         None => drop(store.delete_if_present(Table::Due, &key::ready(queue_id, priority, position))?),

@@ -7,19 +7,22 @@ use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
 use crate::apply::message::{failed, throttle};
 use crate::apply::step::Step;
-use crate::command::{DeclareAction, DeclareQueue, QueueSettings, UpdateQueue};
+use crate::command::{DeclareAction, DeclareQueue, HOLDING_QUEUE_SUFFIX, QueueSettings, UpdateQueue};
 use crate::effect::Effect;
-use crate::record::{HistoryRecord, QueueRecord};
+use crate::record::{HistoryRecord, QueueKind, QueueRecord};
 use crate::refusal::Refusal;
 use crate::reply::{Reply, SettingDifference};
-use crate::state::{Counter, HOLDING_QUEUE_MARKER, Queue, Resource};
+use crate::state::{Counter, Queue, Resource};
 use crate::store::Store;
 
 /// Creates a queue, or compares the declaration with the queue's latest one.
 pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> ApplyResult {
+    if command.queue.ends_with(HOLDING_QUEUE_SUFFIX) {
+        return Err(Refusal::QueueNameReserved { queue: command.queue }.into());
+    }
     queue_type::apply_default(step, &mut command);
+    let Some(queue) = step.queues.find(&command.queue) else { return create(step, command, QueueKind::Ordinary) };
     let credentials = Credentials::take(&mut command.settings);
-    let Some(queue) = step.queues.find(&command.queue) else { return create(step, command, credentials) };
     if declarations_conflict(&queue.declared_with, &command.declared_with) {
         return Err(other_kind(queue, &command.declared_with).into());
     }
@@ -40,7 +43,9 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
     Ok(reply)
 }
 
-fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue, credentials: Credentials) -> ApplyResult {
+/// Creates a queue whose name is unused.
+pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue, kind: QueueKind) -> ApplyResult {
+    let credentials = Credentials::take(&mut command.settings);
     if command.forbidden().any(|action| action == DeclareAction::Create) {
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
@@ -52,8 +57,17 @@ fn create(step: &mut Step<'_, impl Store>, command: DeclareQueue, credentials: C
     }
     let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
     let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
-    let row =
-        QueueRecord { name, settings, owner, declared_with, version, created_at_ms, history, ..QueueRecord::default() };
+    let row = QueueRecord {
+        name,
+        settings,
+        owner,
+        declared_with,
+        version,
+        created_at_ms,
+        history,
+        kind: kind.into(),
+        ..QueueRecord::default()
+    };
     step.queues.insert(step.quotas, id, row);
     push::update(step, id, None, credentials);
     refresh(step, id);
@@ -89,9 +103,6 @@ fn raise_version(
     mut credentials: Credentials,
 ) -> ApplyResult {
     let queue = &step.queues[id];
-    if queue.declared_with == HOLDING_QUEUE_MARKER {
-        return Err(other_kind(queue, &command.declared_with).into());
-    }
     let mut declared = queue.declared_settings().clone();
     let settings = with_explicit_failed(queue, command.settings.clone());
     let has_amqp_default = queue.version() == 0 && queue.own_settings().failed.is_none();
@@ -152,7 +163,7 @@ fn compare(current: &QueueSettings, requested: &QueueSettings) -> Vec<SettingDif
 }
 
 /// Returns the refusal for a declaration whose `declared_with` does not fit the existing queue.
-pub fn other_kind(queue: &Queue, declared_with: &str) -> Refusal {
+fn other_kind(queue: &Queue, declared_with: &str) -> Refusal {
     conflict(queue, "declared_with", format!("{:?}", queue.declared_with), format!("{declared_with:?}"))
 }
 
@@ -202,6 +213,9 @@ fn replace_settings(
     credentials: Credentials,
 ) -> ApplyResult {
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
+    if settings.paused && step.queues[id].kind() == QueueKind::Holding {
+        return Err(Refusal::HoldingQueuePaused { queue: step.queues[id].name.clone() }.into());
+    }
     if settings.push.is_some() && step.queues[id].push_record().is_none() {
         step.quotas.check(&step.queues[id].owner, Resource::PushQueues, 1)?;
     }
@@ -216,6 +230,9 @@ fn replace_settings(
     throttle::rescan_groups(step, id)?;
     let queue = step.queues.modify(id);
     queue.touch(step.store, step.timers, step.clock);
+    if queue.settings().failed != before.failed {
+        queue.failed.on_settings_changed(step.clock, before.failed);
+    }
     let (old, new) = (before.history.unwrap_or_default(), queue.history_settings());
     if old.disabled != new.disabled || new.all_messages && !old.all_messages {
         queue.history.mark_incomplete(step.clock.now_ms());
@@ -225,7 +242,7 @@ fn replace_settings(
     }
     failed::trim(step, id)?;
     // The update may have resumed a paused queue.
-    step.unblocked.insert(id);
+    step.scratch.unblocked.insert(id);
     Ok(Reply::Done)
 }
 

@@ -29,6 +29,12 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyRes
     if command.if_unused && consumers > 0 {
         return Err(Refusal::QueueInUse { queue: command.queue, consumers }.into());
     }
+    if command.if_empty
+        && let Some((holding, is_certain)) = step.contents(id).find_holder(step.store)?
+    {
+        let holding_queue = step.queues[holding].name.clone();
+        return Err(Refusal::QueueAwaitsHeld { queue: command.queue, holding_queue, is_certain }.into());
+    }
     remove(step, id);
     Ok(Reply::QueueDeleted { messages })
 }

@@ -12,11 +12,11 @@ use crate::command::{
     Binding, DeclareExchange, DeclareQueue, DeleteExchange, ExchangeKind, QueueSettings, holding_queue,
 };
 use crate::limits::{DEDUPE_WINDOW_MS_DEFAULT, HOLDING_QUEUE_IDLE_MS, LEASE_TIMEOUT_MS_DEFAULT};
-use crate::record::ExchangeRecord;
+use crate::record::{ExchangeRecord, QueueKind};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::routing::{Destination, parse_weight};
-use crate::state::{Counter, Exchange, HOLDING_QUEUE_MARKER, Resource};
+use crate::state::{Counter, Exchange, Resource};
 use crate::store::{Store, Table, WriteExt, key};
 
 /// Creates an exchange. If the exchange already exists, checks that its settings match.
@@ -60,16 +60,13 @@ fn ensure_holding_queue(step: &mut Step<'_, impl Store>, exchange: &DeclareExcha
         return Ok(());
     }
     let queue = holding_queue(&exchange.exchange);
-    if let Some(existing) = step.queues.find(&queue) {
-        return Err(declare_queue::other_kind(existing, HOLDING_QUEUE_MARKER).into());
-    }
     let settings = QueueSettings {
         lease_timeout_ms: LEASE_TIMEOUT_MS_DEFAULT,
         dedupe_window_ms: DEDUPE_WINDOW_MS_DEFAULT,
         ..QueueSettings::default()
     };
-    let (owner, declared_with) = (exchange.owner.clone(), HOLDING_QUEUE_MARKER.to_owned());
-    declare_queue::declare(step, DeclareQueue { queue, settings, owner, declared_with, ..Default::default() }).map(drop)
+    let command = DeclareQueue { queue, settings, owner: exchange.owner.clone(), ..Default::default() };
+    declare_queue::create(step, command, QueueKind::Holding).map(drop)
 }
 
 /// Deletes an exchange and all of its incoming and outgoing bindings.

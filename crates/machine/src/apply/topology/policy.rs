@@ -12,9 +12,9 @@ use crate::apply::step::Step;
 use crate::command::{DeletePolicy, Policy, REPLY_QUEUE_PREFIX, SetDefaultQueueType};
 use crate::effect::Effect;
 use crate::limits::{COST_PER_COPY, POLICY_BATCH_COST_MAX};
+use crate::record::QueueKind;
 use crate::record::{AppliedPolicies, PolicyCursor};
 use crate::reply::Reply;
-use crate::state::HOLDING_QUEUE_MARKER;
 use crate::store::Store;
 
 /// The estimated work to match a name against one pattern, in cost units.
@@ -80,7 +80,7 @@ pub fn resume(step: &mut Step<'_, impl Store>) {
 pub fn apply_to_queue(step: &mut Step<'_, impl Store>, id: u64) {
     let queue = &step.queues[id];
     // RabbitMQ has no such queues, so policies skip them.
-    if queue.declared_with == HOLDING_QUEUE_MARKER || queue.name.starts_with(REPLY_QUEUE_PREFIX) {
+    if queue.kind() != QueueKind::Ordinary || queue.name.starts_with(REPLY_QUEUE_PREFIX) {
         return;
     }
     let (own, kind) = (queue.own_settings(), queue_type::of(queue));
@@ -108,7 +108,7 @@ pub fn apply_to_queue(step: &mut Step<'_, impl Store>, id: u64) {
         step.emit(Effect::QueueChanged { queue: id });
     }
     // The queue may now exceed its length limit.
-    step.unblocked.insert(id);
+    step.scratch.unblocked.insert(id);
 }
 
 /// Selects an exchange's policy from the current policies.

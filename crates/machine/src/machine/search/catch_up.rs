@@ -3,8 +3,8 @@
 use super::counted::Verdict;
 use super::{RESOLVE_BYTES_MAX, Search, SearchPurpose, may_match, sequence_range};
 use crate::machine::core::Machine;
-use crate::record::MessageRecord;
-use crate::state::{Queue, held};
+use crate::record::{MessageRecord, QueueKind};
+use crate::state::Queue;
 use crate::store::{RecordKey, StoreRead, StoreResult, Table};
 
 /// The number of steps for which the catch-up pass waits for messages that are between two queues.
@@ -27,7 +27,7 @@ impl Search {
         match self.purpose {
             SearchPurpose::Remove => true,
             // A mutation does not route held messages, so it cannot have changed a routed message before.
-            SearchPurpose::Mutate | SearchPurpose::Reschedule if record.moved_from.is_none() => true,
+            SearchPurpose::Mutate | SearchPurpose::Retry if record.moved_from.is_none() => true,
             _ => {
                 let verdict = self.counted.trace(at, record, self.last_sequence);
                 self.has_moved_match |= matches!(verdict, Verdict::Counted);
@@ -57,7 +57,7 @@ impl Search {
         let is_settled = self.is_catching_up() && self.watched.iter().all(|(id, before)| departures(*id) == *before);
         let is_outpaced = self.is_catching_up() && self.examined > self.total + self.total.max(CATCH_UP_RECORDS_MAX);
         if is_settled || is_outpaced || self.catch_up_passes == CATCH_UP_PASSES_MAX {
-            self.may_be_incomplete |= !is_settled || self.has_foreign_early_copies(machine);
+            self.may_be_incomplete |= !is_settled;
             self.is_done = true;
             return Ok(());
         }
@@ -67,7 +67,7 @@ impl Search {
         let (mut grown, mut added) = (Vec::new(), 0);
         for (&id, published) in &mut self.published {
             let Some(queue) = queues.live(id) else { continue };
-            if queue.totals.published > *published && may_match(&self.filter, queue) {
+            if queue.totals.published > *published && may_match(&self.filter, self.purpose, queue) {
                 self.ranges.push_back(sequence_range(id, self.covered_sequence + 1, last_sequence));
                 grown.push(id);
                 added += queue.totals.published - *published;
@@ -87,21 +87,14 @@ impl Search {
         let known = std::mem::replace(&mut self.last_queue, machine.state.meta.row().last_queue);
         for &id in machine.state.queues.names().values().filter(|id| **id > known) {
             let queue = &machine.state.queues[id];
-            let is_in_scope = self.spans_queues && allows(&queue.name, may_match(&self.filter, queue));
+            let is_in_scope = self.spans_queues && allows(&queue.name, may_match(&self.filter, self.purpose, queue));
             if is_in_scope {
-                self.scope.insert(id, 0);
+                self.scope.insert(id);
             }
-            if is_in_scope || !held::exchange_of(queue).is_empty() {
+            if is_in_scope || queue.kind() == QueueKind::Holding {
                 self.published.insert(id, 0);
             }
         }
-    }
-
-    /// Returns whether someone else has rescheduled a held message. It keeps its sequence number, so no pass finds it.
-    fn has_foreign_early_copies(&self, machine: &Machine) -> bool {
-        let queues = &machine.state.queues;
-        let added = self.scope.iter().filter_map(|(id, before)| Some(queues.live(*id)?.early_copies.abs_diff(*before)));
-        added.sum::<u64>() > self.own_early_copies
     }
 
     /// Reads as many bytes of the pass as one step may. Returns whether it has reached the end.

@@ -70,7 +70,7 @@ impl Counted {
     }
 }
 
-/// Returns the sequence number from which a message was last dead-lettered or redriven, or 0 if there is none.
+/// Returns the sequence number from which a message was last dead-lettered or moved, or 0 if there is none.
 pub(super) fn parent_of(record: &MessageRecord) -> u64 {
     record.moved_from.as_ref().map_or(0, |from| from.sequence)
 }

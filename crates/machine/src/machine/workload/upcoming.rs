@@ -93,7 +93,7 @@ impl Job {
 impl<S: StoreRead> Upcoming<'_, '_, S> {
     fn sample_held(&mut self) -> StoreResult<Sample> {
         let Tally { state, store, queue, .. } = *self.tally;
-        let (upstream, until_ms, mut sample) = (state.upstream(queue.id), self.tally.until_ms(), Sample::default());
+        let (upstream, until_ms, mut sample) = (state.contents(queue.id), self.tally.until_ms(), Sample::default());
         let needs_sample =
             |holding: &Queue| queue.newest_version() != 0 || holding.newest_version() != 0 || holding.conditional() > 0;
         let count = HeldCount::visiting(store, upstream, 0..until_ms, needs_sample, |held, bytes_read| {
@@ -117,10 +117,10 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
     fn sample_scheduled(&mut self) -> StoreResult<Sample> {
         let Tally { state, store, queue, .. } = *self.tally;
         let filter = Filter { due_before_ms: self.tally.until_ms(), ..Filter::default() };
-        let ((total, _), mut sample, mut bytes_read) =
-            (due_before(store, queue, filter.due_before_ms)?, Sample::default(), 0);
+        let (total, _) = due_before(store, queue, filter.due_before_ms)?;
+        let mut sample = Sample::default();
         let may_conflict = state.meta.row().tracked_ids > 0
-            && (queue.newest_version() != 0 || !state.upstream(queue.id).holding_queues().is_empty());
+            && (queue.newest_version() != 0 || !state.contents(queue.id).holding_queues().is_empty());
         if queue.conditional() == 0 && !queue.leases.has_successors() && !may_conflict {
             return self.tally.add(0, total).map(|_| sample);
         }
@@ -130,13 +130,7 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             let job = Job::scheduled(queue, position.unranked(ticket.rank_offset), ticket);
             sample.sequences.push(job.sequence);
             self.schedule(job);
-            if ticket.is_early_copy
-                && let Some(row) = message_records::read(store, queue.id, job.sequence, &ticket)?
-            {
-                bytes_read += LOOKUP_BYTES.max(row.size() as u64);
-                self.expect_arrival(job, row, &mut bytes_read)?;
-            }
-            if sample.sequences.len() == SCAN_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
+            if sample.sequences.len() == SCAN_MAX {
                 sample.rest = total.saturating_sub(sample.sequences.len() as u64);
                 break;
             }
@@ -153,14 +147,9 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
 
     /// Reads everything that [`Self::arrive`] will need.
     fn expect_arrival(&mut self, job: Job, row: Arc<MessageRecord>, bytes_read: &mut u64) -> StoreResult<()> {
-        let Tally { state, store, queue, now_ms, .. } = *self.tally;
+        let Tally { store, queue, now_ms, .. } = *self.tally;
         let arrival = Arrival { queue, row: &row, version: row.version_or(job.sequence), now_ms };
-        let mut is_superseded = arrival.has_finished_newer(store)?;
-        if job.ticket.is_early_copy {
-            let page = state.upstream(queue.id).find_by_id(store, &row.content.message_id, row.version)?;
-            *bytes_read += page.bytes_read + page.sequences.len() as u64 * ROW_BYTES;
-            is_superseded |= page.replaced_by(queue, &row, &mut self.patterns).is_some();
-        }
+        let is_superseded = arrival.has_finished_newer(store)?;
         let hash = job.ticket.message_id;
         if arrival.may_conflict() && !self.rivals.contains_key(&hash) {
             let sequences = id_index::scan(store, queue, hash, 0, CONFLICTS_MAX)?;
@@ -213,21 +202,28 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         }
         if let Some(options) = row.on_conflict_in(queue.id) {
             let (running, waiting): (Vec<Job>, Vec<Job>) = rivals.iter().partition(|it| it.stage == Stage::Running);
-            if let Some(old) = waiting.last().filter(|_| !job.ticket.is_early_copy) {
+            if let Some(old) = waiting.last() {
                 self.take_place(&mut job, old, options.action())?;
             }
-            let can_keep = if job.ticket.is_early_copy {
-                waiting.iter().any(Job::is_viable)
-            } else {
-                waiting.last().is_some_and(Job::is_viable)
-            };
-            if can_keep && !row.replaces_in(queue.id) {
+            if waiting.last().is_some_and(Job::is_viable) && !row.replaces_in(queue.id) {
                 return Ok(());
             }
             waiting.iter().try_for_each(|old| self.remove(old))?;
             job.is_successor = !running.is_empty();
+        } else if row.deaths.is_empty() && !row.zero_ttl {
+            for newer in rivals.iter().filter(|it| it.stage != Stage::Running && !it.is_successor) {
+                let Some(other) = self.rows.get(&newer.sequence) else { continue };
+                let moves_due_time = other.conflict_action == Some(ConflictAction::ReplaceDueTime.into());
+                let release = if moves_due_time { newer.release.max(job.release) } else { job.release };
+                let expires = (1..=release.at_ms).contains(&row.published_expiry_ms);
+                if arrival.is_kept_by(newer.sequence, other) && !newer.ticket.was_received() && !expires {
+                    job.release = release;
+                    job.ticket.expires_at_ms = row.expiry_if_ready_at(release.at_ms);
+                    self.remove(newer)?;
+                }
+            }
         }
-        if let Some(rivals) = self.rivals.get_mut(&job.ticket.message_id).filter(|_| !job.ticket.is_early_copy) {
+        if let Some(rivals) = self.rivals.get_mut(&job.ticket.message_id) {
             rivals.retain(|sequence| self.jobs.contains_key(sequence));
             rivals.truncate(CONFLICTS_MAX);
             rivals.push(job.sequence);

@@ -11,11 +11,11 @@ use crate::reply::{OriginalState, PublishResult, Reply, RoutedCopy};
 pub(crate) fn to_record(reply: &Reply) -> OutcomeRecord {
     match reply {
         Reply::Published { results, .. } => results_record(results),
-        Reply::Mutated { outcomes, has_more, .. } => {
+        Reply::Mutated { outcomes, held, has_more, .. } => {
             let messages = outcomes
                 .iter()
                 .map(|(sequence, outcome)| MutatedMessageRecord { sequence: *sequence, outcome: (*outcome).into() });
-            let mutated = MutatedRecord { messages: messages.collect(), has_more: *has_more };
+            let mutated = MutatedRecord { messages: messages.collect(), has_more: *has_more, held: held.clone() };
             OutcomeRecord { mutated: Some(mutated), ..OutcomeRecord::default() }
         }
         Reply::Refused(Refusal::QueueNotFound { queue }) => {
@@ -69,8 +69,9 @@ fn refusal_record(refusal: &Refusal) -> RefusalRecord {
         Refusal::LeaseLost { queue, sequence } => (RefusalKind::LeaseLost, queue.clone(), "", *sequence),
         Refusal::TooManyCopies { copies, .. } => (RefusalKind::TooManyCopies, String::new(), "", *copies as u64),
         Refusal::TooManyHeldWithId { queue } => (RefusalKind::TooManyHeldWithId, queue.clone(), "", 0),
+        Refusal::InDelayQueue { queue } => (RefusalKind::InDelayQueue, queue.clone(), "", 0),
         Refusal::NoRoomToRetry { queue } => (RefusalKind::NoRoomToRetry, queue.clone(), "", 0),
-        Refusal::TooMuchHeld { bytes, .. } => (RefusalKind::TooMuchHeld, String::new(), "", *bytes),
+        Refusal::HandlesTooLarge { bytes, .. } => (RefusalKind::HandlesTooLarge, String::new(), "", *bytes),
         Refusal::TooMuchCopying { bytes, .. } => (RefusalKind::TooMuchCopying, String::new(), "", *bytes as u64),
         Refusal::TooMuchRouting { .. } => (RefusalKind::TooMuchRouting, String::new(), "", 0),
         Refusal::NothingToDo => (RefusalKind::NothingToDo, String::new(), "", 0),
@@ -88,9 +89,9 @@ pub(crate) fn to_reply(row: OutcomeRecord) -> Reply {
     if let Some(refusal) = row.refusal {
         return Reply::Refused(to_refusal(refusal));
     }
-    if let Some(MutatedRecord { messages, has_more }) = row.mutated {
+    if let Some(MutatedRecord { messages, has_more, held }) = row.mutated {
         let outcomes = messages.into_iter().map(|message| (message.sequence, message.outcome())).collect();
-        return Reply::Mutated { outcomes, has_more, duplicate: true };
+        return Reply::Mutated { outcomes, held, has_more, duplicate: true };
     }
     let results = if row.results.is_empty() {
         row.sequences.into_iter().map(|sequence| PublishResult::Stored { sequence }).collect()
@@ -131,8 +132,9 @@ fn to_refusal(row: RefusalRecord) -> Refusal {
             Refusal::TooManyCopies { copies, limit: if copies > COPIES_MAX { COPIES_MAX } else { WIDE_COPIES_MAX } }
         }
         RefusalKind::TooManyHeldWithId => Refusal::TooManyHeldWithId { queue: row.name },
+        RefusalKind::InDelayQueue => Refusal::InDelayQueue { queue: row.name },
         RefusalKind::NoRoomToRetry => Refusal::NoRoomToRetry { queue: row.name },
-        RefusalKind::TooMuchHeld => Refusal::TooMuchHeld { bytes: row.number, limit: COPIED_BYTES_MAX },
+        RefusalKind::HandlesTooLarge => Refusal::HandlesTooLarge { bytes: row.number, limit: COPIED_BYTES_MAX },
         RefusalKind::TooMuchCopying => {
             let bytes = usize::try_from(row.number).unwrap_or(usize::MAX);
             Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX }

@@ -4,8 +4,7 @@
 //! of [`Table::Due`] from the scheduled ones. Most releases only advance it. It cannot move back while rows are behind it.
 //! A message that is scheduled behind it meanwhile, as after the clock has been set back, is stored in [`Table::Overdue`].
 
-use crate::command::HOLDING_QUEUE_SUFFIX;
-use crate::record::{DueRecord, QueueRecord, Ticket};
+use crate::record::{DueRecord, QueueKind, QueueRecord, Ticket};
 use crate::store::{Position, ReadExt, RowKey, Store, StoreRead, StoreResult, Table, Value, key};
 
 /// A queue's scheduled messages. All positions are [ranked](Position::ranked). Changes go through
@@ -22,7 +21,7 @@ impl DueRows {
         DueRows {
             queue_id,
             row: queue.due.as_deref().cloned().unwrap_or_default(),
-            is_holding: queue.name.ends_with(HOLDING_QUEUE_SUFFIX),
+            is_holding: queue.kind() == QueueKind::Holding,
         }
     }
 
@@ -50,6 +49,10 @@ impl DueRows {
     /// Returns the [priorities](Self::key_priority) that have scheduled messages.
     pub fn priorities(&self) -> impl Iterator<Item = u8> {
         self.row.counts.keys().copied().map(key::priority)
+    }
+
+    pub(super) fn count_rows(&self) -> u64 {
+        self.row.counts.values().sum()
     }
 
     /// Returns the ticket of the message that is scheduled at `position`.

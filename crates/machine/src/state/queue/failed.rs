@@ -54,10 +54,38 @@ impl FailedIndex {
         self.row.oldest_ms = at_ms;
     }
 
+    /// Returns the limits that apply to the oldest message. A limit that is no longer set falls back to its default, but
+    /// that must not drop the messages that were kept under the former limit.
+    pub fn limits(&self, settings: Option<FailedSettings>) -> FailedSettings {
+        let settings = settings.unwrap_or_default();
+        let former =
+            self.row.former_limits.filter(|_| self.row.oldest_ms <= self.row.changed_at_ms).unwrap_or_default();
+        let or_former = |set: u64, default: u64, former: u64| if set == 0 { default.max(former) } else { set };
+        FailedSettings {
+            retention_ms: or_former(settings.retention_ms, settings.effective_retention_ms(), former.retention_ms),
+            bytes_max: or_former(settings.bytes_max, settings.effective_bytes_max(), former.bytes_max),
+            ..settings
+        }
+    }
+
+    /// Records that the settings have just changed from `before`.
+    pub fn on_settings_changed(&mut self, clock: &Clock, before: Option<FailedSettings>) {
+        if self.row.count > 0 {
+            self.row.former_limits = Some(self.limits(before));
+            self.row.changed_at_ms = clock.elapsed_ms();
+        }
+    }
+
+    /// Returns whether a message alone exceeds the size limit.
+    pub fn is_oversized(&self, settings: Option<FailedSettings>, death: &DeathRecord) -> bool {
+        death.size() + FAILED_OVERHEAD_BYTES > self.limits(settings).bytes_max
+    }
+
     /// Returns a lower bound on the time until a message must be dropped, or `None` if there are none.
-    pub fn wait_ms(&self, settings: FailedSettings, now_ms: u64) -> Option<u64> {
-        let left_ms = self.row.oldest_ms.saturating_add(settings.effective_retention_ms()).saturating_sub(now_ms);
-        (self.row.count > 0).then_some(if self.row.stored_bytes > settings.effective_bytes_max() { 0 } else { left_ms })
+    pub fn wait_ms(&self, settings: Option<FailedSettings>, now_ms: u64) -> Option<u64> {
+        let limits = self.limits(settings);
+        let left_ms = self.row.oldest_ms.saturating_add(limits.retention_ms).saturating_sub(now_ms);
+        (self.row.count > 0).then_some(if self.row.stored_bytes > limits.bytes_max { 0 } else { left_ms })
     }
 
     pub fn wake(&mut self, store: &mut impl Store, timers: &mut Timers, clock: &Clock, in_ms: u64) -> StoreResult<()> {

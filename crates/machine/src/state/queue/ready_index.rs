@@ -232,6 +232,10 @@ impl ReadyIndex {
         self.messages().iter().find_map(|it| it.get(store, key::priority(priority), position).transpose()).transpose()
     }
 
+    pub(super) fn count_rows(&self) -> u64 {
+        self.messages().into_iter().map(Lanes::count).sum()
+    }
+
     fn messages(&self) -> [&Lanes<Ticket>; 3] {
         [&self.ungrouped, &self.released, &self.waiting]
     }
@@ -335,6 +339,11 @@ impl ReadyIndex {
         rows.sort_by(|one, other| one.0.cmp(&other.0));
         rows.truncate(limit);
         Ok(rows)
+    }
+
+    /// Like [`Self::scan`], for the members of groups and the successors.
+    pub fn scan_waiting(&self, store: &impl StoreRead, from: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>> {
+        self.waiting.scan(store, from, limit)
     }
 
     /// Fills the lanes' caches while `reads`, the remaining budget of store reads, lasts.

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
     Ack, Applied, Attach, Command, ControlSchedule, DeclareQueue, DeclareSchedule, DeleteExchange, DeleteQueue,
-    DeleteSchedule, Demand, Detach, DetachAll, Effect, Extend, Lease, Mutate, MutateById, MutateMatching, Nack,
-    ProducerSequence, Publish, PublishResult, QueueSettings, Receive, RedriveMatching, Release, Reply, SetCredit,
-    SetWriteGrants, Transact, Unbind, UpdateQueue,
+    DeleteSchedule, Demand, Detach, DetachAll, Effect, Extend, Lease, MoveMatching, Mutate, MutateById, MutateMatching,
+    Nack, ProducerSequence, Publish, PublishResult, QueueSettings, Receive, Release, Reply, SetCredit, SetWriteGrants,
+    Transact, Unbind, UpdateQueue,
 };
 
 use super::message::{definition, filter, flood_message, mutation, publish_message};
 use super::{
     CONSUMERS, DECLARER, DURABLE_PRODUCER, EXCHANGES, LeasePick, LeasePicks, MessagePick, NewMessage,
-    ON_DEMAND_CONSUMER, Op, PRODUCERS, QUEUES, SCHEDULES, SequencePick,
+    ON_DEMAND_CONSUMER, Op, PRODUCERS, QUEUES, Rights, SCHEDULES, SequencePick,
 };
 
 /// A simulated client that builds commands based on earlier replies.
@@ -59,6 +59,7 @@ impl Client {
                     .iter()
                     .copied()
                     .chain(fields.contains(&"dead_letter").then_some("failed"))
+                    .chain(fields.contains(&"failed").then_some("dead_letter"))
                     .map(str::to_owned)
                     .collect(),
             }),
@@ -125,7 +126,7 @@ impl Client {
                 self.forget(&leases);
                 Command::Ack(Ack { queue, leases })
             }
-            Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count } => {
+            Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count, may_be_running } => {
                 let (queue, leases) = self.leases(leases);
                 self.forget(&leases);
                 let (reject, immediate, reason) = (*reject, *immediate, (*reason).to_owned());
@@ -137,6 +138,7 @@ impl Client {
                     immediate,
                     error: reason,
                     skip_attempt_count: *skip_attempt_count,
+                    may_be_running: *may_be_running,
                     ..Nack::default()
                 })
             }
@@ -151,7 +153,7 @@ impl Client {
     }
 
     /// Builds the command for an operation that manages exchanges, schedules or users, or that requests, mutates
-    /// or redrives messages.
+    /// or moves messages.
     fn plan(&mut self, op: &Op, clock_ms: u64) -> Command {
         let queue_name = |queue: &usize| QUEUES[*queue].to_owned();
         let schedule_name = |schedule: &usize| SCHEDULES[*schedule].to_owned();
@@ -166,7 +168,7 @@ impl Client {
             }
             Op::Bind(binding) => Command::Bind(binding.clone()),
             Op::Unbind(binding) => Command::Unbind(Unbind { binding: binding.clone() }),
-            Op::Mutate { messages, mutation: new, revoke, producer } => {
+            Op::Mutate { messages, mutation: new, rights, producer } => {
                 let picked: Vec<(String, u64)> = messages.iter().map(|pick| self.message(*pick)).collect();
                 let queue = picked[0].0.clone();
                 let sequences = picked.into_iter().map(|(_, sequence)| sequence).collect();
@@ -174,44 +176,43 @@ impl Client {
                 let mutate = Mutate {
                     queue,
                     sequences,
-                    revoke: *revoke,
+                    revoke: rights.revoke,
                     mutation,
                     producer: number,
-                    recall_pattern: None,
+                    recall_pattern: recall_pattern(*rights),
                     ..Default::default()
                 };
                 self.numbered(Command::Mutate(mutate), *producer)
             }
-            Op::MutateById { queue, message_id, after, mutation: new, revoke, producer } => {
+            Op::MutateById { queue, message_id, after, mutation: new, rights, producer } => {
                 let mutate = MutateById {
-                    only_failed: false,
                     queue: queue_name(queue),
                     message_id: (*message_id).into(),
-                    revoke: *revoke,
+                    revoke: rights.revoke,
                     after: *after,
                     mutation: mutation(*new, clock_ms),
                     producer: self.number(*producer),
-                    recall_pattern: None,
+                    recall_pattern: recall_pattern(*rights),
                     ..Default::default()
                 };
                 self.numbered(Command::MutateById(mutate), *producer)
             }
-            Op::MutateMatching { queue, filter: new_filter, mutation: new, revoke } => {
+            Op::MutateMatching { queue, filter: new_filter, mutation: new, rights } => {
                 Command::MutateMatching(MutateMatching {
                     queue: queue_name(queue),
                     filter: filter(new_filter, clock_ms),
-                    revoke: *revoke,
+                    revoke: rights.revoke,
                     cursor: Default::default(),
                     mutation: mutation(*new, clock_ms),
-                    recall_pattern: None,
+                    recall_pattern: recall_pattern(*rights),
                     ..Default::default()
                 })
             }
-            Op::Redrive { queue, to, filter: new_filter } => Command::RedriveMatching(RedriveMatching {
+            Op::Move { queue, to, filter: new_filter } => Command::MoveMatching(MoveMatching {
                 queue: queue_name(queue),
                 filter: filter(new_filter, clock_ms),
                 cursor: Default::default(),
-                to: to.as_ref().map(queue_name).unwrap_or_default(),
+                to: queue_name(to),
                 ..Default::default()
             }),
             Op::DeclareSchedule { schedule, definition: new, replace } => {
@@ -309,7 +310,13 @@ impl Client {
             match result {
                 PublishResult::Stored { sequence } => self.stored.push((message.routing_key.clone(), *sequence)),
                 PublishResult::Routed(copies) => {
-                    self.stored.extend(copies.iter().map(|copy| (copy.queue.clone(), copy.sequence)));
+                    for copy in copies {
+                        self.stored.push((copy.queue.clone(), copy.sequence));
+                        // A held message also has a handle in each queue that it will reach.
+                        if !QUEUES.contains(&copy.queue.as_str()) {
+                            self.stored.extend(QUEUES[..2].iter().map(|queue| ((*queue).to_owned(), copy.sequence)));
+                        }
+                    }
                 }
                 PublishResult::Unroutable | PublishResult::Rejected { .. } => {}
             }
@@ -375,6 +382,10 @@ impl Client {
         self.open = open;
         self.settled.extend::<Vec<_>>(settled);
     }
+}
+
+fn recall_pattern(rights: Rights) -> Option<String> {
+    (!rights.may_recall_held).then(|| QUEUES.join("|"))
 }
 
 /// Unsets `failed` if the settings have a dead-letter target.

@@ -9,7 +9,7 @@ use super::{CONSUMERS, Clock, LeasePick, LeasePicks, Op, Step, clocks};
 /// Generates workloads that overflow a queue's cache and make more timers due than one log entry can process. Timers
 /// are processed only by [`Step::Settle`], because the reference model cannot represent a partially processed backlog.
 pub fn floods() -> impl Strategy<Value = Vec<Step>> {
-    let settings = QueueSettings { lease_timeout_ms: 150, attempts_max: 4, ..super::strategies::modeled_defaults() };
+    let settings = QueueSettings { lease_timeout_ms: 150, attempts_max: 4, ..super::strategies::discarding_defaults() };
     let declare = move |queue| Op::Declare { declared_with: "", queue, settings: settings.clone() };
     let begin = Step::Entry { clock: Clock::Forward(0), ops: vec![declare(0), declare(1)] };
     let newest = || (1_usize..200).prop_map(|count| LeasePicks { queue: None, picks: vec![LeasePick::Newest(count)] });
@@ -27,7 +27,7 @@ pub fn floods() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(consumer, close)| Op::Detach { consumer, stale: false, close, in_order: close, started: None }),
         3 => newest().prop_map(|leases| Op::Ack { leases }),
         3 => (newest(), times(100))
-            .prop_map(|(leases, delay_ms)| Op::Nack { leases, delay_ms, reject: false, immediate: false, reason: "", skip_attempt_count: false }),
+            .prop_map(|(leases, delay_ms)| Op::Nack { leases, delay_ms, reject: false, immediate: false, reason: "", skip_attempt_count: false, may_be_running: false }),
         1 => (0_usize..2).prop_map(|queue| Op::Delete { queue, if_empty: false, if_unused: false, if_none_waits: false }),
         1 => (0_usize..2).prop_map(declare),
     ];

@@ -24,7 +24,7 @@ const FIELDS: [&str; 7] = [
 pub enum Limits {
     /// Only the queue's concurrency limit, which the reference model implements.
     Modeled,
-    /// Also rate limits, group limits, round-robin delivery, failed messages and history settings.
+    /// Also rate limits, group limits, round-robin delivery and history settings.
     All,
 }
 
@@ -52,15 +52,7 @@ fn settings(limits: Limits) -> BoxedStrategy<QueueSettings> {
     ]));
     (modeled.boxed(), rate_limits(), rate_limits(), 0_u32..4, any::<bool>(), history)
         .prop_map(|(settings, rate_limit, group_rate_limit, group_concurrency_max, round_robin, history)| {
-            QueueSettings {
-                rate_limit,
-                group_rate_limit,
-                group_concurrency_max,
-                round_robin,
-                history,
-                failed: None,
-                ..settings
-            }
+            QueueSettings { rate_limit, group_rate_limit, group_concurrency_max, round_robin, history, ..settings }
         })
         .boxed()
 }
@@ -130,7 +122,7 @@ fn job_ops(limits: Limits) -> BoxedStrategy<Op> {
     .boxed()
 }
 
-/// Generates a workload that starts by binding two queues to a delayed exchange.
+/// Generates a workload that starts by declaring two queues, and binding one or both to a delayed exchange.
 pub fn jobs(limits: Limits) -> impl Strategy<Value = Vec<Step>> {
     let entry = (clocks(), prop::collection::vec(job_ops(limits), 1..6));
     let step = prop_oneof![
@@ -139,14 +131,16 @@ pub fn jobs(limits: Limits) -> impl Strategy<Value = Vec<Step>> {
         6 => clocks().prop_map(|clock| Step::Settle { clock }),
         1 => time_corrections(),
     ];
-    ([settings(limits), settings(limits)], prop::collection::vec(step, 1..50)).prop_map(|(queues, mut steps)| {
+    let queues = [settings(limits), settings(limits)];
+    (queues, any::<bool>(), prop::collection::vec(step, 1..50)).prop_map(|(queues, binds_both, mut steps)| {
         let (exchange, kind) = (EXCHANGES[0], ExchangeKind::Fanout.into());
         let delayed = DeclareExchange { exchange: exchange.into(), kind, routes_when_due: true, ..Default::default() };
         let mut ops = vec![Op::DeclareExchange(delayed)];
         for (queue, settings) in queues.into_iter().enumerate() {
             let (destination_kind, destination) = (DestinationKind::Queue.into(), QUEUES[queue].into());
             let binding = Binding { exchange: exchange.into(), destination_kind, destination, ..Binding::default() };
-            ops.extend([Op::Declare { declared_with: "", queue, settings }, Op::Bind(binding)]);
+            ops.push(Op::Declare { declared_with: "", queue, settings });
+            ops.extend((queue == 0 || binds_both).then_some(Op::Bind(binding)));
         }
         steps.insert(0, Step::Entry { clock: Clock::Forward(0), ops });
         steps

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dwell_machine::{
     Content, Dates, ExpireNow, Filter, HeaderType, Interval, Mutation, Pattern, PublishMessage, Recall, Recurrence,
-    Reschedule, RoutingOverride, ScheduleDefinition,
+    Reschedule, Retry, RoutingOverride, ScheduleDefinition,
 };
 
 use super::{NewFilter, NewMessage, NewMutation, NewSchedule, QUEUES};
@@ -72,6 +72,7 @@ pub fn mutation(mutation: NewMutation, clock_ms: u64) -> Option<Mutation> {
         NewMutation::Nothing => return None,
         NewMutation::Recall => Mutation::Recall(Recall {}),
         NewMutation::ExpireNow => Mutation::ExpireNow(ExpireNow {}),
+        NewMutation::Retry => Mutation::Retry(Retry {}),
         NewMutation::Delay(delay_ms) => Mutation::Reschedule(Reschedule { delay_ms, due_at_ms: 0 }),
         NewMutation::DeliverIn(offset_ms) => {
             Mutation::Reschedule(Reschedule { delay_ms: 0, due_at_ms: absolute(Some(offset_ms), clock_ms) })

@@ -7,7 +7,7 @@ use super::strategies::{
     bindings, declared_with, exchanges, fields, filters, lease_pick, lease_picks, message_picks, messages, mutations,
     producers, schedules, settings, times,
 };
-use super::{CONSUMERS, EXCHANGES, MESSAGE_IDS, Op, QUEUES, SCHEDULES};
+use super::{CONSUMERS, EXCHANGES, MESSAGE_IDS, NewMutation, Op, QUEUES, Rights, SCHEDULES};
 
 fn rarely() -> impl Strategy<Value = bool> {
     prop::bool::weighted(0.15)
@@ -15,7 +15,11 @@ fn rarely() -> impl Strategy<Value = bool> {
 
 /// Generates a nack's `reject` flag and reason.
 fn rejections() -> impl Strategy<Value = (bool, &'static str)> {
-    (rarely(), prop::sample::select(vec!["", "", "no order in it"]))
+    (prop::bool::weighted(0.3), prop::sample::select(vec!["", "", "no order in it"]))
+}
+
+fn rights() -> impl Strategy<Value = Rights> {
+    (any::<bool>(), prop::bool::weighted(0.85)).prop_map(|(revoke, may_recall_held)| Rights { revoke, may_recall_held })
 }
 
 fn queues() -> impl Strategy<Value = usize> {
@@ -62,9 +66,10 @@ pub fn consumer_ops() -> impl Strategy<Value = Op> {
     let company = (prop_oneof![3 => Just(0), 1 => -1..3], rarely(), prop::bool::weighted(0.08));
     let settling = prop_oneof![
         6 => lease_picks().prop_map(|leases| Op::Ack { leases }),
-        6 => (lease_picks(), times(150), rejections(), any::<bool>(), rarely())
-            .prop_map(|(leases, delay_ms, (reject, reason), immediate, skip_attempt_count)| {
-                Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count: skip_attempt_count && !reject }
+        6 => (lease_picks(), times(150), rejections(), any::<bool>(), rarely(), rarely())
+            .prop_map(|(leases, delay_ms, (reject, reason), immediate, is_uncounted, may_be_running)| {
+                let skip_attempt_count = is_uncounted && !reject;
+                Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count, may_be_running }
             }),
         2 => (lease_picks(), times(300)).prop_map(|(leases, lease_timeout_ms)| Op::Extend { leases, lease_timeout_ms }),
     ];
@@ -98,16 +103,17 @@ fn exchange_ops() -> impl Strategy<Value = Op> {
 
 pub fn mutation_ops() -> impl Strategy<Value = Op> {
     prop_oneof![
-        4 => (message_picks(), mutations(), any::<bool>(), producers())
-            .prop_map(|(messages, mutation, revoke, producer)| Op::Mutate { messages, mutation, revoke, producer }),
-        2 => (queues(), prop::sample::select(&MESSAGE_IDS[1..]), times(20), mutations(), any::<bool>(), producers())
-            .prop_map(|(queue, message_id, after, mutation, revoke, producer)| {
-                Op::MutateById { queue, message_id, after, mutation, revoke, producer }
+        4 => (message_picks(), mutations(), rights(), producers())
+            .prop_map(|(messages, mutation, rights, producer)| Op::Mutate { messages, mutation, rights, producer }),
+        2 => (queues(), prop::sample::select(&MESSAGE_IDS[1..]), times(20), mutations(), rights(), producers())
+            .prop_map(|(queue, message_id, after, mutation, rights, producer)| {
+                Op::MutateById { queue, message_id, after, mutation, rights, producer }
             }),
-        3 => (queues(), prop::option::weighted(0.3, queues()), filters())
-            .prop_map(|(queue, to, filter)| Op::Redrive { queue, to, filter }),
-        2 => (queues(), filters(), mutations(), any::<bool>())
-            .prop_map(|(queue, filter, mutation, revoke)| Op::MutateMatching { queue, filter, mutation, revoke }),
+        2 => (queues(), queues(), filters()).prop_map(|(queue, to, filter)| Op::Move { queue, to, filter }),
+        2 => (queues(), filters(), rights())
+            .prop_map(|(queue, filter, rights)| Op::MutateMatching { queue, filter, mutation: NewMutation::Retry, rights }),
+        2 => (queues(), filters(), mutations(), rights())
+            .prop_map(|(queue, filter, mutation, rights)| Op::MutateMatching { queue, filter, mutation, rights }),
     ]
 }
 

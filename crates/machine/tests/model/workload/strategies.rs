@@ -14,7 +14,7 @@ use super::{
 /// Routing keys and topic patterns. The patterns are also used as literal routing keys when publishing.
 const KEYS: [&str; 6] = ["a", "a.b", "b.a.b", "a.*", "#.b", "#"];
 /// Queue setting names, including immutable and unknown ones.
-const FIELDS: [&str; 21] = [
+const FIELDS: [&str; 22] = [
     "lease_timeout_ms",
     "attempts_max",
     "default_delay_ms",
@@ -25,6 +25,7 @@ const FIELDS: [&str; 21] = [
     "overflow",
     "dead_letter",
     "dead_letter_strategy",
+    "failed",
     "priority_max",
     "dedupe_window_ms",
     "single_active_consumer",
@@ -122,7 +123,14 @@ fn dead_letters() -> impl Strategy<Value = Option<DeadLetter>> {
         exchange: exchange.into(),
         routing_key: key.map(str::to_owned),
     });
-    prop::option::weighted(0.7, letter)
+    prop::option::weighted(0.6, letter)
+}
+
+/// Generates limits that keep all failed messages, those of a short period, one or two of them, or none.
+fn failed_settings() -> impl Strategy<Value = Option<FailedSettings>> {
+    let limits = (prop::bool::weighted(0.3), rarely(&[200]), rarely(&[270, 600]))
+        .prop_map(|(discard, retention_ms, bytes_max)| FailedSettings { discard, retention_ms, bytes_max });
+    limits.prop_map(|limits| Some(limits).filter(|limits| *limits != FailedSettings::default()))
 }
 
 fn backoffs() -> impl Strategy<Value = Option<Backoff>> {
@@ -149,7 +157,7 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
         1 => Just(DeadLetterStrategy::AtLeastOnce),
         3 => Just(DeadLetterStrategy::AtMostOnce),
     ];
-    let letters = (dead_letters(), backoffs(), strategy.boxed());
+    let letters = (dead_letters(), backoffs(), strategy.boxed(), failed_settings().boxed());
     let delivery = (prop::bool::weighted(0.15), prop::bool::weighted(0.05));
     let ends = (prop::bool::weighted(0.1), prop::bool::weighted(0.3), prop::bool::weighted(0.2));
     (times, limits, priorities, letters, delivery, ends).prop_map(
@@ -179,7 +187,8 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
                 aging_ms: priorities.1,
                 work_timeout_ms,
                 dead_letter_strategy: letters.2.into(),
-                ..modeled_defaults()
+                failed: letters.3,
+                ..QueueSettings::default()
             }
         },
     )
@@ -283,6 +292,7 @@ pub fn mutations() -> impl Strategy<Value = NewMutation> {
     prop_oneof![
         6 => Just(NewMutation::Recall),
         6 => Just(NewMutation::ExpireNow),
+        4 => Just(NewMutation::Retry),
         4 => times(150).prop_map(NewMutation::Delay),
         4 => (-150_i64..150).prop_map(NewMutation::DeliverIn),
         1 => Just(NewMutation::Nothing),
@@ -290,7 +300,8 @@ pub fn mutations() -> impl Strategy<Value = NewMutation> {
 }
 
 pub fn filters() -> impl Strategy<Value = NewFilter> {
-    let states = (any::<bool>(), any::<bool>(), any::<bool>(), prop::bool::weighted(0.3));
+    let named = (any::<bool>(), any::<bool>(), any::<bool>(), prop::bool::weighted(0.3), prop::bool::weighted(0.3));
+    let states = prop_oneof![2 => named, 1 => Just((false, false, false, false, false))];
     let headers = (prop::sample::select(vec![vec![], vec![], vec![("kind", "1")]]), prop::bool::weighted(0.15));
     let priorities =
         (prop_oneof![3 => Just(0_u32), 1 => Just(1)], prop_oneof![3 => Just(None), 1 => Just(Some(1_u32))]);
@@ -301,7 +312,7 @@ pub fn filters() -> impl Strategy<Value = NewFilter> {
                 ready: states.1,
                 leased: states.2,
                 retained: states.3,
-                failed: states.3,
+                failed: states.4,
                 headers: headers.0.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
                 absent_headers: headers.1.then(|| "kind".to_owned()).into_iter().collect(),
                 priority_min: priorities.0,
@@ -342,8 +353,8 @@ pub fn schedules() -> impl Strategy<Value = NewSchedule> {
     })
 }
 
-/// Returns default settings without failed messages, which the reference model does not implement.
-pub fn modeled_defaults() -> QueueSettings {
+/// Returns default settings that keep no failed messages.
+pub fn discarding_defaults() -> QueueSettings {
     QueueSettings {
         failed: Some(FailedSettings { discard: true, ..FailedSettings::default() }),
         ..QueueSettings::default()

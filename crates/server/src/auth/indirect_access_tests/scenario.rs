@@ -82,7 +82,8 @@ pub enum Op {
     /// Recalls the messages in every state, including those that are held for the queue.
     Recall(Name),
     Expire(Name),
-    Redrive(Name, Option<Name>),
+    /// A move to the second queue, or else a retry.
+    Move(Name, Option<Name>),
     Wait,
 }
 
@@ -152,7 +153,7 @@ fn step() -> impl Strategy<Value = (User, Op)> {
         1 => select(ALL_QUEUES).prop_map(Op::Purge),
         1 => select(QUEUES).prop_map(Op::Recall),
         1 => select(ALL_QUEUES).prop_map(Op::Expire),
-        1 => (select(ALL_QUEUES), option::of(select(QUEUES))).prop_map(|(from, to)| Op::Redrive(from, to)),
+        1 => (select(ALL_QUEUES), option::of(select(QUEUES))).prop_map(|(from, to)| Op::Move(from, to)),
     ];
     prop_oneof![root.prop_map(|op| (User::Root, op)), eve.prop_map(|op| (User::Eve, op))].boxed()
 }

@@ -268,13 +268,16 @@ impl World {
                 let request = v1::ExpireMatchingRequest { selection: ready_in(name) };
                 self.send(user, &request, mutate_ready(name, Mutation::ExpireNow(ExpireNow {})))
             }
-            Op::Redrive(from, to) => {
-                let to_queue = to.unwrap_or_default().into();
-                let request = v1::RedriveMatchingRequest { selection: ready_in(from), to_queue };
-                let (validate::Selected { scope, filter, .. }, to) = validate::redrive(request.clone(), now_ms).ok()?;
+            Op::Move(from, None) => {
+                let request = v1::RetryMatchingRequest { selection: ready_in(from) };
+                self.send(user, &request, mutate_ready(from, Mutation::Retry(dwell_machine::Retry {})))
+            }
+            Op::Move(from, Some(to)) => {
+                let request = v1::MoveMatchingRequest { selection: ready_in(from), to_queue: (*to).into() };
+                let (validate::Selected { scope, filter, .. }, to) = validate::moved(request.clone(), now_ms).ok()?;
                 let validate::Scope::Queue(queue) = scope else { return None };
-                let command = dwell_machine::RedriveMatching { queue, filter, to, ..Default::default() };
-                self.send(user, &request, Command::RedriveMatching(command))
+                let command = dwell_machine::MoveMatching { queue, filter, to, ..Default::default() };
+                self.send(user, &request, Command::MoveMatching(command))
             }
             Op::Wait => {
                 self.now_ms += 10;

@@ -45,7 +45,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
             new(Reason::BatchTooLarge)
         }
         Refusal::TooManyTargets { .. }
-        | Refusal::TooMuchHeld { .. }
+        | Refusal::HandlesTooLarge { .. }
         | Refusal::TooManyHeldWithId { .. }
         | Refusal::NothingToDo
         | Refusal::BadCursor
@@ -69,13 +69,16 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::TooManyDraining { .. }
         | Refusal::TooManyPermissions { .. }
         | Refusal::TooManyUsers { .. } => new(Reason::LimitReached),
-        Refusal::QueueNotEmpty { queue, .. } | Refusal::QueueHasBacklog { queue, .. } => {
-            new(Reason::QueueNotEmpty).with("queue", queue)
-        }
+        Refusal::QueueNotEmpty { queue, .. }
+        | Refusal::QueueHasBacklog { queue, .. }
+        | Refusal::QueueAwaitsHeld { queue, .. } => new(Reason::QueueNotEmpty).with("queue", queue),
         Refusal::QueueInUse { queue, .. } | Refusal::QueueInExclusiveUse { queue, .. } => {
             new(Reason::QueueInUse).with("queue", queue)
         }
         Refusal::StaleAttach { .. } => new(Reason::ConsumerDisplaced),
+        Refusal::InDelayQueue { queue } => new(Reason::InDelayQueue).with("queue", queue),
+        Refusal::QueueNameReserved { .. } => new(Reason::InvalidField).with("field", "queue"),
+        Refusal::HoldingQueuePaused { .. } => new(Reason::InvalidField).with("field", "settings.paused"),
         Refusal::NoRoomToRetry { queue } => new(Reason::NoRoomToRetry).with("queue", queue),
         Refusal::SettingFixed { field } => new(Reason::SettingImmutable).with("field", field),
         Refusal::SingleActiveConsumer { queue } => new(Reason::ConsumerRequired).with("queue", queue),

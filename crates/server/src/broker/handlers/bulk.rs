@@ -1,16 +1,19 @@
 //! Modifies the messages of a selection in batches.
 //!
 //! For one queue, each command scans a part of it. For all queues, a search finds the messages, and each command names
-//! some of them. The command checks the filter again, because a message may have changed in between.
+//! some of them. The command checks the filter again, because a message may have changed in between. A search also
+//! finishes a scan during which messages have moved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 
 use bytes::Bytes;
 use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, Filter, MutateMatching, Mutation, NotRedriven, RedriveMatching, Refusal, Reply, Reschedule, SearchPurpose,
+    BulkCounts, Command, DryRun, Filter, MoveMatching, MutateMatching, Mutation, Refusal, Reply, Reschedule, ScanStart,
+    SearchPurpose,
 };
 use dwell_proto::v1;
 use tokio::sync::mpsc;
@@ -32,8 +35,10 @@ use crate::namespaces::namespace::Namespace;
 /// The maximum number of unread progress responses. A bulk operation pauses when this buffer is full, so a slow client
 /// delays only its own operation.
 const RESPONSES_MAX: usize = 1;
+/// The maximum number of holding queues that a response names.
+const HOLDING_NAMES_MAX: usize = 20;
 
-/// Executes requests that recall, reschedule, expire or redrive a selection of messages.
+/// Executes requests that recall, reschedule, expire, retry or move a selection of messages.
 #[derive(Clone)]
 pub struct BulkMutator {
     executor: Executor,
@@ -45,8 +50,8 @@ pub struct BulkMutator {
 
 enum Action {
     Mutate(Mutation),
-    /// Moves messages to the named queue, or back to their origin if the name is empty.
-    Redrive(String),
+    /// Moves messages to the named queue.
+    Move(String),
 }
 
 impl BulkMutator {
@@ -68,7 +73,10 @@ impl BulkMutator {
         mut mutation: Mutation,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let now_ms = self.clock.now_ms();
-        let selected = validate::selection(selection, now_ms)?;
+        let selected = match mutation {
+            Mutation::Retry(_) => validate::retried(selection, now_ms)?,
+            _ => validate::selection(selection, now_ms)?,
+        };
         if let Mutation::Reschedule(to) = &mut mutation
             && to.delay_ms > 0
             && !matches!(selected.scope, Scope::Queue(_))
@@ -79,14 +87,14 @@ impl BulkMutator {
         self.start(call, selected, Action::Mutate(mutation))
     }
 
-    /// Like [`Self::mutate`], but moves the messages to other queues.
-    pub(super) fn redrive(
+    /// Like [`Self::mutate`], but moves the messages to another queue.
+    pub(super) fn move_messages(
         &self,
         call: &CallContext,
-        request: v1::RedriveMatchingRequest,
+        request: v1::MoveMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let (selected, to) = validate::redrive(request, self.clock.now_ms())?;
-        self.start(call, selected, Action::Redrive(to))
+        let (selected, to) = validate::moved(request, self.clock.now_ms())?;
+        self.start(call, selected, Action::Move(to))
     }
 
     fn start(
@@ -101,11 +109,20 @@ impl BulkMutator {
             call.caller.audit().selected(sequences);
         }
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
-        let (mutator, call, progress) = (self.clone(), call.clone(), v1::MutationProgress::default());
-        let mut run = Run { mutator, call, action, filter, revoke, dry_run, progress, unchanged: 0, responses };
+        let mut run = Run {
+            mutator: self.clone(),
+            call: call.clone(),
+            action,
+            filter,
+            revoke,
+            dry_run: dry_run.then(DryRun::default),
+            progress: v1::MutationProgress::default(),
+            unchanged: 0,
+            responses,
+        };
         self.executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
             let result = match scope {
-                Scope::Queue(queue) => run.in_queue(&queue, Vec::new()).await,
+                Scope::Queue(queue) => run.in_queue(&queue).await,
                 Scope::AllQueues => run.in_all_queues().await,
                 Scope::Handles { sequences, .. } => run.on_handles(sequences).await,
             };
@@ -132,28 +149,32 @@ impl BulkMutator {
     }
 
     /// Performs a dry run of one batch. Returns the reply that the command would produce if it were committed now.
-    async fn count(&self, batch: Batch) -> Result<Reply, RequestError> {
+    async fn count(&self, dry_run: &mut DryRun, batch: Batch) -> Result<Reply, RequestError> {
         let permit = self.executor.read_permit(Consistency::Linearizable).await?;
         let clock_ms = self.clock.now_ms();
+        let mut state = take(dry_run);
         let counted = permit.read(move |machine, store| {
             // Use the later of the two times, because either clock may be ahead. In particular, the state machine's
             // clock advances only when log entries are applied.
             let now_ms = machine.now_ms().max(clock_ms);
-            match &batch {
-                Batch::Mutate(command) => machine.count_matching(store, command, now_ms),
-                Batch::Redrive(command) => machine.count_redrive(store, command, now_ms),
-            }
+            let reply = match &batch {
+                Batch::Mutate(command) => state.count_mutation(machine, store, command, now_ms),
+                Batch::Move(command) => state.count_move(machine, store, command, now_ms),
+            };
+            (state, reply)
         });
-        accepted(counted.await??)
+        let (state, reply) = counted.await?;
+        *dry_run = state;
+        accepted(reply?)
     }
 
     async fn commit(&self, call: &CallContext, batch: Batch) -> Result<Reply, RequestError> {
+        if matches!(batch, Batch::Move(_) | Batch::Mutate(MutateMatching { mutation: Some(Mutation::Retry(_)), .. })) {
+            self.admission.check_move()?;
+        }
         let command = match batch {
             Batch::Mutate(command) => Command::MutateMatching(command),
-            Batch::Redrive(command) => {
-                self.admission.check_redrive()?;
-                Command::RedriveMatching(command)
-            }
+            Batch::Move(command) => Command::MoveMatching(command),
         };
         self.executor.propose(call.pin(scoped_to(&call.principal, command))?).await
     }
@@ -162,7 +183,7 @@ impl BulkMutator {
 /// The command that processes the next batch of a bulk operation.
 enum Batch {
     Mutate(MutateMatching),
-    Redrive(RedriveMatching),
+    Move(MoveMatching),
 }
 
 /// The reason that a bulk operation ended early.
@@ -184,38 +205,107 @@ struct Run {
     action: Action,
     filter: Filter,
     revoke: bool,
-    dry_run: bool,
+    /// `None` unless this is a dry run.
+    dry_run: Option<DryRun>,
     progress: v1::MutationProgress,
     /// The sum for `progress.unchanged`, which can be negative until a scan ends.
     unchanged: i64,
     responses: mpsc::Sender<Result<v1::MutationProgress, Status>>,
 }
 
+/// The rest of a scan, according to the reply to a batch.
+struct Continuation {
+    next: Option<Bytes>,
+    rescan: Option<ScanStart>,
+}
+
 impl Run {
+    async fn in_queue(&mut self, queue: &str) -> Result<(), Stop> {
+        // A search reads every record anyway, so a scan that does too can stop. But only a scan keeps groups in order.
+        let is_reschedule = matches!(self.action, Action::Mutate(Mutation::Reschedule(_)));
+        let yields_to_search = self.filter.has_content_condition() && !is_reschedule;
+        let mut cursor = Bytes::new();
+        loop {
+            let examined_before = self.progress.examined;
+            let mutated_before = self.progress.mutated;
+            let started = Instant::now();
+            let reply = self.run_batch(queue, self.filter.clone(), cursor).await??;
+            let Continuation { next, rescan } = self.add(queue, reply, true)?;
+            let elapsed = started.elapsed();
+            self.progress.done = next.is_none() && rescan.is_none();
+            self.report().await?;
+            cursor = match (next, rescan) {
+                (None, None) => return Ok(()),
+                (None, Some(start)) => return self.rescan(queue, start).await,
+                (Some(_), Some(start)) if yields_to_search => return self.rescan(queue, start).await,
+                (Some(next), _) => next,
+            };
+            // Only the search for matches is paced, so that a purge runs at full speed.
+            let examined = self.progress.examined - examined_before;
+            let passed_over = examined.saturating_sub(self.progress.mutated - mutated_before);
+            if passed_over > 0 {
+                self.mutator.pacer.pause_after(elapsed.mul_f64(passed_over as f64 / examined as f64)).await;
+            }
+        }
+    }
+
+    /// Finishes a scan that may have missed messages. The search also finds those that the scan has skipped, so they are
+    /// counted again.
+    async fn rescan(&mut self, queue: &str, start: ScanStart) -> Result<(), Stop> {
+        let v1::MutationProgress { examined, mutated, revoked, retries_cancelled, failed_removed, .. } = self.progress;
+        let changed =
+            v1::MutationProgress { mutated, revoked, retries_cancelled, failed_removed, ..Default::default() };
+        self.progress = v1::MutationProgress { examined, matched: mutated, ..changed };
+        self.unchanged = 0;
+        self.dry_run = self.dry_run.as_ref().map(|_| DryRun::default());
+        if let Action::Mutate(Mutation::Reschedule(to)) = &mut self.action {
+            *to = Reschedule { delay_ms: 0, due_at_ms: to.due_ms(start.at_ms) };
+            // The messages that the scan has rescheduled now have the new due time.
+            if self.filter.matches_due_time(to.due_at_ms) {
+                self.unchanged = -mutated.cast_signed();
+            }
+        }
+        let BulkMutator { executor, pacer, .. } = &self.mutator;
+        let slot = pacer.wait_for_slot(self.call.principal.clone()).await;
+        let queue = Some(queue.to_owned());
+        let filter = self.filter.clone();
+        let mut searcher =
+            Searcher::start_in(slot, executor.group(), pacer, &self.call, queue, filter, self.purpose()).await?;
+        searcher.search.limit_to(start);
+        self.on_matches(searcher).await
+    }
+
     async fn in_all_queues(&mut self) -> Result<(), Stop> {
-        let (group, pacer, filter) = (self.mutator.executor.group(), &self.mutator.pacer, self.filter.clone());
-        let purpose = match self.action {
-            Action::Mutate(Mutation::Recall(_)) if !self.dry_run => SearchPurpose::Remove,
-            Action::Mutate(Mutation::Reschedule(_)) if !self.dry_run => SearchPurpose::Reschedule,
+        let BulkMutator { executor, pacer, .. } = &self.mutator;
+        let searcher = Searcher::start(executor.group(), pacer, &self.call, None, self.filter.clone(), self.purpose());
+        self.on_matches(searcher.await?).await
+    }
+
+    fn purpose(&self) -> SearchPurpose {
+        match self.action {
+            Action::Mutate(Mutation::Recall(_)) if self.dry_run.is_none() => SearchPurpose::Remove,
+            Action::Mutate(Mutation::Retry(_)) => SearchPurpose::Retry,
             _ => SearchPurpose::Mutate,
-        };
-        let mut searcher = Searcher::start(group, pacer, &self.call, None, filter, purpose).await?;
-        let mut listed = 0;
+        }
+    }
+
+    /// Processes the matches of a search, and completes the operation.
+    async fn on_matches(&mut self, mut searcher: Searcher) -> Result<(), Stop> {
+        let examined_before = self.progress.examined;
+        let mut unaccounted = 0;
         while !self.progress.done {
             let (advanced, matches) = searcher.next_batch().await?;
             searcher = advanced;
             self.progress.queues_denied = searcher.denied.count;
-            listed += matches.len() as u64;
-            self.progress.examined = searcher.search.examined();
+            self.progress.examined = examined_before + searcher.search.examined();
             let mut by_queue = BTreeMap::<String, Vec<u64>>::new();
             matches.into_iter().for_each(|found| by_queue.entry(found.queue).or_default().push(found.sequence));
             for (queue, sequences) in by_queue {
-                self.in_queue(&queue, ascending(sequences)).await?;
+                unaccounted += self.on_listed(&queue, ascending(sequences)).await?;
             }
             self.progress.done = searcher.is_done();
             // A match can move before the command that names it is applied.
-            let has_escaped =
-                searcher.search.has_moved_match() && self.progress.matched + self.progress.unchanged < listed;
+            let has_escaped = searcher.search.has_moved_match() && unaccounted > 0;
             self.progress.may_be_incomplete = searcher.search.may_be_incomplete() || has_escaped;
             self.report().await?;
         }
@@ -226,99 +316,97 @@ impl Run {
         for (queue, sequences) in by_queue {
             let sequences = ascending(sequences);
             self.progress.examined += sequences.len() as u64;
-            self.in_queue(&queue, sequences).await?;
+            self.progress.not_found += self.on_listed(&queue, sequences).await?;
         }
-        let found = self.progress.matched + self.progress.unchanged;
-        (self.progress.not_found, self.progress.done) = (self.progress.examined.saturating_sub(found), true);
+        self.progress.done = true;
         self.report().await
     }
 
-    /// Processes the given messages of a queue. If none are given, scans the whole queue and completes the operation.
-    async fn in_queue(&mut self, queue: &str, sequences: Vec<u64>) -> Result<(), Stop> {
-        let (is_scan, mut next) = (sequences.is_empty(), Some(Bytes::new()));
+    /// Processes the given messages of a queue. Returns the number of those that are gone or do not match.
+    async fn on_listed(&mut self, queue: &str, sequences: Vec<u64>) -> Result<u64, Stop> {
+        let accounted = |run: &Run| run.progress.matched.cast_signed() + run.unchanged;
+        let expected = accounted(self) + sequences.len() as i64;
         let filter = Filter { sequences, ..self.filter.clone() };
+        let mut next = Some(Bytes::new());
         while let Some(cursor) = next {
-            if self.responses.is_closed() {
-                return Err(Stop::Cancelled);
-            }
-            let batch = self.batch(queue.to_owned(), filter.clone(), cursor);
-            let (before, started) = (self.progress, Instant::now());
-            let reply = if self.dry_run {
-                self.mutator.count(batch).await
-            } else {
-                self.mutator.commit(&self.call, batch).await
-            };
-            next = match reply {
+            next = match self.run_batch(queue, filter.clone(), cursor).await? {
                 // The deletion of one queue must not keep the messages of the others from being processed.
-                Err(RequestError::Refused(Refusal::QueueNotFound { queue: missing }))
-                    if !is_scan && missing == queue =>
-                {
-                    None
-                }
-                reply => self.add(queue, reply?, is_scan)?,
+                Err(RequestError::Refused(Refusal::QueueNotFound { queue: missing })) if missing == queue => None,
+                reply => self.add(queue, reply?, false)?.next,
             };
-            self.progress.done = is_scan && next.is_none();
-            let elapsed = started.elapsed();
             self.report().await?;
-            // Only the search for matches is paced, so that a purge runs at full speed.
-            let examined = self.progress.examined - before.examined;
-            let passed_over = examined.saturating_sub(self.progress.mutated - before.mutated);
-            if passed_over > 0 && next.is_some() {
-                self.mutator.pacer.pause_after(elapsed.mul_f64(passed_over as f64 / examined as f64)).await;
-            }
         }
-        Ok(())
+        Ok(u64::try_from(expected - accounted(self)).unwrap_or(0))
     }
 
-    fn batch(&self, queue: String, filter: Filter, cursor: Bytes) -> Batch {
-        match &self.action {
-            Action::Mutate(mutation) => {
-                let (revoke, mutation, recall_pattern) =
-                    (self.revoke, Some(*mutation), self.call.caller.recall_pattern());
-                Batch::Mutate(MutateMatching {
-                    queue,
-                    filter,
-                    revoke,
-                    cursor,
-                    mutation,
-                    recall_pattern,
-                    ..Default::default()
-                })
-            }
-            Action::Redrive(to) => {
-                Batch::Redrive(RedriveMatching { queue, filter, cursor, to: to.clone(), ..Default::default() })
-            }
+    /// Commits or counts one batch, unless the client has gone.
+    async fn run_batch(
+        &mut self,
+        queue: &str,
+        filter: Filter,
+        cursor: Bytes,
+    ) -> Result<Result<Reply, RequestError>, Stop> {
+        if self.responses.is_closed() {
+            return Err(Stop::Cancelled);
         }
-    }
-
-    /// Adds the counts of a batch to the totals, and returns the cursor of the next batch.
-    fn add(&mut self, queue: &str, reply: Reply, is_scan: bool) -> Result<Option<Bytes>, RequestError> {
-        let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply else {
-            return Err(RequestError::UnexpectedReply);
+        let queue = queue.to_owned();
+        let batch = match &self.action {
+            Action::Mutate(mutation) => Batch::Mutate(MutateMatching {
+                queue,
+                filter,
+                revoke: self.revoke,
+                cursor,
+                mutation: Some(*mutation),
+                recall_pattern: self.call.caller.recall_pattern(),
+                ..Default::default()
+            }),
+            Action::Move(to) => {
+                Batch::Move(MoveMatching { queue, filter, cursor, to: to.clone(), ..Default::default() })
+            }
         };
-        let NotRedriven { without_origin, queue_missing, queue_full, superseded } = not_redriven;
-        // Superseded messages are removed instead of moved.
-        if !self.dry_run && mutated + superseded > 0 {
-            self.call.caller.audit().changed(queue, mutated + superseded);
-        }
-        self.unchanged += unchanged;
+        Ok(match &mut self.dry_run {
+            Some(dry_run) => self.mutator.count(dry_run, batch).await,
+            None => self.mutator.commit(&self.call, batch).await,
+        })
+    }
+
+    /// Adds the counts of a batch to the totals.
+    fn add(&mut self, queue: &str, reply: Reply, is_scan: bool) -> Result<Continuation, RequestError> {
+        let Reply::MutatedMatching { counts, next, rescan } = reply else { return Err(RequestError::UnexpectedReply) };
+        let BulkCounts { examined, mutated, skipped, .. } = *counts;
         let progress = &mut self.progress;
-        progress.examined += if is_scan { examined } else { 0 };
-        progress.matched += mutated + leased + without_origin + queue_missing + queue_full + superseded;
-        progress.mutated += if self.dry_run { 0 } else { mutated };
-        progress.revoked += if self.dry_run { 0 } else { revoked };
-        progress.leased += leased;
+        if self.dry_run.is_none() {
+            progress.mutated += mutated;
+            progress.revoked += counts.revoked;
+            progress.retries_cancelled += counts.retries_cancelled;
+            progress.failed_removed += counts.failed_removed;
+            // A reschedule ends a superseded message.
+            let is_reschedule = matches!(self.action, Action::Mutate(Mutation::Reschedule(_)));
+            let changed = mutated + if is_reschedule { skipped.superseded } else { 0 };
+            if changed > 0 {
+                self.call.caller.audit().changed(queue, changed);
+            }
+        }
+        self.unchanged += counts.unchanged;
         progress.unchanged = u64::try_from(self.unchanged).unwrap_or(0);
-        progress.without_origin += without_origin;
-        progress.queue_missing += queue_missing;
-        progress.queue_full += queue_full;
-        progress.superseded += superseded;
-        Ok(next)
+        progress.examined += if is_scan { examined } else { 0 };
+        progress.matched += mutated + skipped.total();
+        progress.skipped += skipped.total();
+        progress.leased += skipped.leased;
+        progress.held += skipped.held;
+        progress.failed += skipped.failed;
+        progress.expired += skipped.expired;
+        progress.queue_missing += skipped.queue_missing;
+        progress.queue_full += skipped.queue_full;
+        progress.superseded += skipped.superseded;
+        let names = counts.holding_queues.into_iter().chain(take(&mut progress.holding_queues));
+        progress.holding_queues = BTreeSet::from_iter(names).into_iter().take(HOLDING_NAMES_MAX).collect();
+        Ok(Continuation { next, rescan })
     }
 
     async fn report(&self) -> Result<(), Stop> {
         self.call.caller.audit().progress(&self.progress);
-        self.responses.send(Ok(self.progress)).await.map_err(|_| Stop::Cancelled)
+        self.responses.send(Ok(self.progress.clone())).await.map_err(|_| Stop::Cancelled)
     }
 }
 

@@ -199,7 +199,7 @@ fn death_to_proto(death: Death) -> v1::Death {
         error: death.error,
         stack_trace: death.stack_trace,
         worker: death.worker,
-        redriven: death.redriven,
+        moved: death.moved,
     }
 }
 

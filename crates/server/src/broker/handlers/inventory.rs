@@ -11,7 +11,7 @@ mod timeline;
 use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
-use dwell_machine::{ExpireNow, Mutation, Recall, Refusal};
+use dwell_machine::{ExpireNow, Mutation, Recall, Refusal, Retry};
 use dwell_proto::v1;
 
 use super::deliveries::stored_message_to_proto;
@@ -81,6 +81,27 @@ impl InventoryHandler {
         self.mutator.mutate_named(call, request.target, request.producer, mutation).await
     }
 
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
+    pub async fn retry(
+        &self,
+        call: &CallContext,
+        request: v1::RetryRequest,
+    ) -> Result<v1::MutationResponse, RequestError> {
+        self.mutator.mutate_named(call, request.target, request.producer, Mutation::Retry(Retry {})).await
+    }
+
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = selected_queue_of(request.selection.as_ref()),
+    ))]
+    pub async fn retry_matching(
+        &self,
+        call: &CallContext,
+        request: v1::RetryMatchingRequest,
+    ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
+        self.bulk.mutate(call, request.selection, Mutation::Retry(Retry {}))
+    }
+
     #[tracing::instrument(skip_all, fields(
         namespace = self.namespace.name(),
         queue = selected_queue_of(request.selection.as_ref()),
@@ -125,12 +146,12 @@ impl InventoryHandler {
         queue = selected_queue_of(request.selection.as_ref()),
         to = %request.to_queue,
     ))]
-    pub async fn redrive_matching(
+    pub async fn move_matching(
         &self,
         call: &CallContext,
-        request: v1::RedriveMatchingRequest,
+        request: v1::MoveMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        self.bulk.redrive(call, request)
+        self.bulk.move_messages(call, request)
     }
 
     #[tracing::instrument(skip_all, fields(

@@ -49,6 +49,7 @@ impl LeasesHandler {
             abandoned: request.abandoned,
             default_backoff: request.default_backoff,
             delay_min_ms: request.delay_min_ms,
+            may_be_running: request.may_be_running,
             stack_trace: request.stack_trace,
             worker: request.worker,
         };

@@ -1,6 +1,6 @@
 //! Modifies the messages with given sequence numbers or a given message ID, in a single command.
 
-use dwell_machine::{Command, Mutate, MutateById, Mutation, MutationOutcome, ProducerSequence, Reply};
+use dwell_machine::{Command, HeldMessages, Mutate, MutateById, Mutation, MutationOutcome, ProducerSequence, Reply};
 use dwell_proto::v1;
 use dwell_proto::v1::target::By;
 
@@ -9,20 +9,26 @@ use crate::broker::convert::MachineEnum as _;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::handlers::deliveries::handle_of;
+use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
 use crate::broker::validate::{self, Named};
 use crate::namespaces::namespace::Namespace;
 
-/// Executes requests that recall, reschedule or expire specific messages.
+/// Executes requests that recall, reschedule, expire or retry specific messages.
 #[derive(Clone)]
 pub struct Mutator {
     executor: Executor,
+    admission: WriteAdmission,
     namespace: Namespace,
 }
 
 impl Mutator {
     pub fn new(resources: &Resources) -> Self {
-        Self { executor: Executor::new(resources), namespace: resources.namespace.clone() }
+        Self {
+            executor: Executor::new(resources),
+            admission: WriteAdmission::new(resources),
+            namespace: resources.namespace.clone(),
+        }
     }
 
     /// Modifies the messages that the request identifies by sequence number or message ID.
@@ -33,14 +39,23 @@ impl Mutator {
         producer: Option<v1::ProducerSequence>,
         mutation: Mutation,
     ) -> Result<v1::MutationResponse, RequestError> {
-        let named = validate::target(target)?;
+        let named = match mutation {
+            Mutation::Retry(_) => {
+                self.admission.check_move()?;
+                validate::retried_target(target)?
+            }
+            _ => validate::target(target)?,
+        };
         let producer = validate::producer(producer)?;
         let queue = named.queue.clone();
         let command =
             scoped_to(&call.principal, command(named, producer, mutation, call.caller.recall_pattern()).with_digest());
         match self.executor.propose(call.pin(command)?).await? {
-            Reply::Mutated { outcomes, has_more, duplicate } => Ok(v1::MutationResponse {
-                mutated: outcomes.into_iter().map(|outcome| mutated_of(&self.namespace, &queue, outcome)).collect(),
+            Reply::Mutated { outcomes, held, has_more, duplicate } => Ok(v1::MutationResponse {
+                mutated: outcomes
+                    .into_iter()
+                    .map(|outcome| mutated_of(&self.namespace, &queue, &held, outcome))
+                    .collect(),
                 has_more,
                 duplicate,
             }),
@@ -55,7 +70,7 @@ fn command(
     mutation: Mutation,
     recall_pattern: Option<String>,
 ) -> Command {
-    let Named { queue, by, revoke, after, only_failed } = named;
+    let Named { queue, by, revoke, after } = named;
     let mutation = Some(mutation);
     match by {
         By::Sequences(v1::Sequences { sequences }) => Command::Mutate(Mutate {
@@ -72,7 +87,6 @@ fn command(
             message_id,
             revoke,
             after,
-            only_failed,
             mutation,
             producer,
             recall_pattern,
@@ -81,8 +95,15 @@ fn command(
     }
 }
 
-fn mutated_of(namespace: &Namespace, queue: &str, (sequence, outcome): (u64, MutationOutcome)) -> v1::MutationResult {
+fn mutated_of(
+    namespace: &Namespace,
+    queue: &str,
+    held: &[HeldMessages],
+    (sequence, outcome): (u64, MutationOutcome),
+) -> v1::MutationResult {
     // If the message ID was not found, there is no sequence number from which to build a message handle.
     let handle = (sequence != 0).then(|| handle_of(namespace, queue, sequence));
-    v1::MutationResult { handle, outcome: outcome.to_api().into() }
+    let holder = held.iter().find(|it| it.sequences.contains(&sequence));
+    let holding_queue = holder.map(|it| it.holding_queue.clone()).unwrap_or_default();
+    v1::MutationResult { handle, outcome: outcome.to_api().into(), holding_queue }
 }

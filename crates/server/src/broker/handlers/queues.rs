@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
     Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, HOLDING_QUEUE_SUFFIX, Inspector,
-    QueueSettings, QueueView, Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
+    QueueKind, QueueSettings, QueueView, Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
 };
 use dwell_proto::v1;
 
@@ -230,7 +230,7 @@ fn queue_of(queue: QueueView, warnings: Vec<String>, health: &Assessment, may_br
     };
     v1::Queue {
         id: queue.id,
-        is_holding_queue: queue.is_holding_queue(),
+        is_holding_queue: queue.kind == QueueKind::Holding,
         name: queue.name,
         settings: Some(settings_of(queue.settings)),
         original_settings: queue.original_settings.map(|settings| settings_of(*settings)),
@@ -285,7 +285,7 @@ fn totals_to_proto(totals: Totals) -> v1::QueueTotals {
         deduplicated: totals.deduplicated,
         dead_letters_lost: totals.dead_letters_lost,
         requeued: totals.requeued,
-        redriven: totals.redriven,
+        moved: totals.moved,
         routed: totals.routed,
         unroutable: totals.unroutable,
         delays_ignored: totals.delays_ignored,

@@ -68,6 +68,19 @@ impl Searcher {
         purpose: SearchPurpose,
     ) -> Result<Searcher, RequestError> {
         let slot = pacer.admit(call.principal.clone())?;
+        Searcher::start_in(slot, group, pacer, call, queue, filter, purpose).await
+    }
+
+    /// Like [`Self::start`], with a slot that the caller has obtained from `pacer`.
+    pub async fn start_in(
+        slot: Share<Principal>,
+        group: &Group,
+        pacer: &SearchPacer,
+        call: &CallContext,
+        queue: Option<String>,
+        filter: Filter,
+        purpose: SearchPurpose,
+    ) -> Result<Searcher, RequestError> {
         // The steps see this state or a later one, so they need not wait for a quorum while other searches wait for them.
         let consistency =
             if matches!(purpose, SearchPurpose::List(_)) { call.consistency() } else { Consistency::Linearizable };
@@ -114,7 +127,7 @@ impl Searcher {
 fn requirement(purpose: SearchPurpose, queue: &str) -> Requirement<'_> {
     match purpose {
         SearchPurpose::List(_) => Requirement::Browse(queue),
-        SearchPurpose::Mutate | SearchPurpose::Reschedule | SearchPurpose::Remove => Requirement::Recall(queue),
+        SearchPurpose::Mutate | SearchPurpose::Retry | SearchPurpose::Remove => Requirement::Recall(queue),
     }
 }
 

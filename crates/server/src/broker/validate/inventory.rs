@@ -26,8 +26,6 @@ pub struct Named {
     pub revoke: bool,
     /// The pagination cursor for a lookup by message ID. Only messages with a higher sequence number are included.
     pub after: u64,
-    /// Whether a lookup by message ID includes only failed messages.
-    pub only_failed: bool,
 }
 
 /// Where a bulk operation looks for messages.
@@ -73,17 +71,25 @@ pub fn target(target: Option<v1::Target>) -> Checked<Named> {
     under("target", checked_target(target.unwrap_or_default()))
 }
 
+/// Like [`target`], for a retry.
+pub fn retried_target(given: Option<v1::Target>) -> Checked<Named> {
+    let named = target(given)?;
+    if named.revoke {
+        return invalid("target.revoke", "must not be set, because leased messages cannot be retried");
+    }
+    Ok(named)
+}
+
 fn checked_target(target: v1::Target) -> Checked<Named> {
     name("queue", &target.queue)?;
     let Some(by) = target.by else { return invalid("by", "must specify either `sequences` or a message ID") };
     match &by {
-        By::Sequences(_) if target.only_failed => return invalid("only_failed", "requires a message ID"),
         By::Sequences(named) => count("sequences.sequences", named.sequences.len(), 1, MUTATE_HANDLES_MAX)?,
         // Do not restrict the characters in the message ID, because publish requests do not restrict them either.
         By::MessageId(id) if id.is_empty() => return invalid("message_id", "must not be empty"),
         By::MessageId(id) => super::text("message_id", id)?,
     }
-    Ok(Named { queue: target.queue, by, revoke: target.revoke, after: target.after, only_failed: target.only_failed })
+    Ok(Named { queue: target.queue, by, revoke: target.revoke, after: target.after })
 }
 
 /// Validates the queue and filter of a bulk operation or dry run.
@@ -140,28 +146,33 @@ fn listed(handles: &[v1::Handle]) -> Checked<Scope> {
     Ok(Scope::Handles { sequences, namespace })
 }
 
-/// Validates a request to redrive dead letters. Returns the messages and their destination, which may be empty.
-pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(Selected, String)> {
-    let mut selected = selection(request.selection, now_ms)?;
+/// Validates the selection of a bulk retry.
+pub fn retried(given: Option<v1::Selection>, now_ms: u64) -> Checked<Selected> {
+    let selected = selection(given, now_ms)?;
     if selected.revoke {
-        return invalid("selection.revoke", "must not be set, because leased messages cannot be redriven");
+        return invalid("selection.revoke", "must not be set, because leased messages cannot be retried");
+    }
+    Ok(selected)
+}
+
+/// Validates a request to move messages. Returns the messages and their destination.
+pub fn moved(request: v1::MoveMatchingRequest, now_ms: u64) -> Checked<(Selected, String)> {
+    let selected = selection(request.selection, now_ms)?;
+    if selected.revoke {
+        return invalid("selection.revoke", "must not be set, because leased messages cannot be moved");
     }
     let to = request.to_queue;
-    if !to.is_empty() {
-        name("to_queue", &to)?;
-        let is_source = match &selected.scope {
-            Scope::Queue(queue) => *queue == to,
-            Scope::Handles { sequences, .. } => sequences.contains_key(&to),
-            Scope::AllQueues => return invalid("to_queue", "requires a source queue or handles"),
-        };
-        if is_source {
-            return invalid("to_queue", "must differ from the source queue");
-        }
+    name("to_queue", &to)?;
+    let is_source = match &selected.scope {
+        Scope::Queue(queue) => *queue == to,
+        Scope::Handles { sequences, .. } => sequences.contains_key(&to),
+        Scope::AllQueues => return invalid("to_queue", "requires a source queue or handles"),
+    };
+    if is_source {
+        return invalid("to_queue", "must differ from the source queue; to run failed jobs again, retry them");
     }
-    if !selected.filter.names_a_state() {
-        // Such a caller looks for particular jobs, and need not know how their queues keep failures.
-        let is_lookup = selected.scope == Scope::AllQueues || !selected.filter.message_id.is_empty();
-        (selected.filter.ready, selected.filter.failed, selected.filter.retained) = (true, is_lookup, is_lookup);
+    if to.ends_with(machine::HOLDING_QUEUE_SUFFIX) {
+        return invalid("to_queue", format!("must not be a holding queue, which delivers nothing (got `{to}`)"));
     }
     Ok((selected, to))
 }
@@ -304,8 +315,7 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     fn target_by(by: Option<By>) -> Result<Named, String> {
-        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0, only_failed: false }))
-            .map_err(|error| error.to_string())
+        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0 })).map_err(|error| error.to_string())
     }
 
     fn filtered(filter: v1::Filter) -> Result<machine::Filter, String> {
@@ -421,40 +431,27 @@ mod tests {
     }
 
     #[test]
-    fn a_redrive_defaults_to_ready_messages_and_needs_a_different_queue() {
+    fn a_move_needs_another_ordinary_queue() {
         let with = |selection: v1::Selection, to_queue: &str| {
             let selection = Some(v1::Selection { queue: "q".into(), ..selection });
-            let request = v1::RedriveMatchingRequest { selection, to_queue: to_queue.into() };
-            redrive(request, NOW_MS).map(|(redrive, _)| redrive).map_err(|error| error.to_string())
+            let request = v1::MoveMatchingRequest { selection, to_queue: to_queue.into() };
+            moved(request, NOW_MS).map(drop).map_err(|error| error.field.to_string())
         };
         let all = || v1::Selection { all: true, ..Default::default() };
-        let filter = with(all(), "").unwrap().filter;
-        assert_eq!((filter.scheduled, filter.ready, filter.leased), (false, true, false));
-        let scheduled = Some(v1::Filter { states: vec![1], ..Default::default() });
-        let filter = with(v1::Selection { filter: scheduled, ..Default::default() }, "other").unwrap().filter;
-        assert_eq!((filter.scheduled, filter.ready, filter.leased), (true, false, false));
-        let retained = Some(v1::Filter { states: vec![4], ..Default::default() });
-        let filter = with(v1::Selection { filter: retained, ..Default::default() }, "other").unwrap().filter;
-        assert_eq!((filter.ready, filter.retained), (false, true));
-        assert!(with(all(), "q").unwrap_err().starts_with("`to_queue` must differ from the source queue"));
-        assert!(with(all(), &"q".repeat(256)).unwrap_err().starts_with("`to_queue` must be at most 255 bytes"));
-        assert!(with(v1::Selection { revoke: true, ..all() }, "").unwrap_err().starts_with("`selection.revoke` must"));
-        assert!(
-            with(v1::Selection::default(), "").unwrap_err().starts_with("`selection.filter` must have a condition")
-        );
+        assert_eq!(with(all(), "other"), Ok(()));
+        for to_queue in ["", "q", "x@delayed", &"q".repeat(256)] {
+            assert_eq!(with(all(), to_queue).unwrap_err(), "to_queue");
+        }
+        assert_eq!(with(v1::Selection { revoke: true, ..all() }, "other").unwrap_err(), "selection.revoke");
+        assert_eq!(with(v1::Selection::default(), "other").unwrap_err(), "selection.filter");
     }
 
     #[test]
-    fn a_redrive_by_id_or_in_all_queues_includes_failed_messages() {
-        for (queue, id, expected) in [("q", "", false), ("q", "a1", true), ("", "", true)] {
-            let filter =
-                Some(v1::Filter { message_id: id.into(), message_id_prefix: "a".into(), ..Default::default() });
-            let selection =
-                v1::Selection { queue: queue.into(), all_queues: queue.is_empty(), filter, ..Default::default() };
-            let request = v1::RedriveMatchingRequest { selection: Some(selection), ..Default::default() };
-            let filter = redrive(request, NOW_MS).unwrap().0.filter;
-            assert_eq!((filter.ready, filter.failed, filter.retained), (true, expected, expected));
-        }
+    fn a_retry_revokes_no_lease() {
+        let selection = v1::Selection { queue: "q".into(), all: true, revoke: true, ..Default::default() };
+        assert_eq!(retried(Some(selection), NOW_MS).unwrap_err().field, "selection.revoke");
+        let target = v1::Target { queue: "q".into(), by: Some(By::MessageId("m".into())), revoke: true, after: 0 };
+        assert_eq!(retried_target(Some(target)).unwrap_err().field, "target.revoke");
     }
 
     #[test]

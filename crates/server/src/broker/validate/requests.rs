@@ -98,7 +98,7 @@ fn as_bind(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Named { queue, by, revoke, after, only_failed } = target(request.target)?;
+    let Named { queue, by, revoke, after } = target(request.target)?;
     let producer = super::producer(request.producer)?;
     Ok(Some(match by {
         v1::target::By::Sequences(v1::Sequences { sequences }) => Command::Mutate(dwell_machine::Mutate {
@@ -115,7 +115,6 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
             message_id,
             revoke,
             after,
-            only_failed,
             mutation,
             producer,
             recall_pattern: None,
@@ -140,22 +139,22 @@ fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     };
     if dry_run {
         let (machine, store) = with_a_queue();
-        machine.count_matching(&store, &command, NOW_MS).unwrap();
+        dwell_machine::DryRun::default().count_mutation(&machine, &store, &command, NOW_MS).unwrap();
         return Ok(None);
     }
     Ok(Some(Command::MutateMatching(command)))
 }
 
-fn as_redrive(bytes: Bytes) -> Result<Option<Command>, Refused> {
-    let (Selected { scope, filter, dry_run, .. }, to) = redrive(decode::<v1::RedriveMatchingRequest>(bytes)?, NOW_MS)?;
+fn as_move(bytes: Bytes) -> Result<Option<Command>, Refused> {
+    let (Selected { scope, filter, dry_run, .. }, to) = moved(decode::<v1::MoveMatchingRequest>(bytes)?, NOW_MS)?;
     let super::Scope::Queue(queue) = scope else { return Ok(None) };
-    let command = dwell_machine::RedriveMatching { queue, filter, to, ..Default::default() };
+    let command = dwell_machine::MoveMatching { queue, filter, to, ..Default::default() };
     if dry_run {
         let (machine, store) = with_a_queue();
-        machine.count_redrive(&store, &command, NOW_MS).unwrap();
+        dwell_machine::DryRun::default().count_move(&machine, &store, &command, NOW_MS).unwrap();
         return Ok(None);
     }
-    Ok(Some(Command::RedriveMatching(command)))
+    Ok(Some(Command::MoveMatching(command)))
 }
 
 fn as_browse(bytes: Bytes) -> Result<Option<Command>, Refused> {
@@ -386,7 +385,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         v1::target::By::Sequences(v1::Sequences { sequences: vec![1, 2, 300] }),
         v1::target::By::MessageId("m".to_owned()),
     ] {
-        let target = Some(v1::Target { queue: queue(), by: Some(by), revoke: true, after: 1, only_failed: false });
+        let target = Some(v1::Target { queue: queue(), by: Some(by), revoke: true, after: 1 });
         add(v1::RescheduleRequest { target, time: time(), ..Default::default() }.encode_to_vec(), as_reschedule);
     }
     let filter = v1::Filter {
@@ -420,13 +419,13 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     };
     add(counted.encode_to_vec(), as_reschedule_matching);
     let selection = Some(v1::Selection { queue: queue(), all: true, ..Default::default() });
-    let redriven = v1::RedriveMatchingRequest { selection, to_queue: "dead".to_owned() };
-    add(redriven.encode_to_vec(), as_redrive);
-    let counted = v1::RedriveMatchingRequest {
-        selection: redriven.selection.map(|it| v1::Selection { dry_run: true, ..it }),
-        ..redriven
+    let moving = v1::MoveMatchingRequest { selection, to_queue: "dead".to_owned() };
+    add(moving.encode_to_vec(), as_move);
+    let counted = v1::MoveMatchingRequest {
+        selection: moving.selection.map(|it| v1::Selection { dry_run: true, ..it }),
+        ..moving
     };
-    add(counted.encode_to_vec(), as_redrive);
+    add(counted.encode_to_vec(), as_move);
     for (sequence, message_id) in [(3, ""), (0, "m")] {
         let message_id = message_id.to_owned();
         let got = v1::GetMessageRequest { queue: queue(), sequence, message_id, after: 1 };

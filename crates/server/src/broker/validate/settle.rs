@@ -53,6 +53,7 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     Ok(machine::Nack {
         abandoned: nack.abandoned,
         default_backoff: nack.default_backoff,
+        may_be_running: nack.may_be_running,
         delay_min_ms: within("delay_min_ms", nack.delay_min_ms, 0, HORIZON_MS)?,
         queue,
         leases: leases(named)?,

@@ -105,9 +105,9 @@ const TOTALS: [(&str, &str, ReadQueue); 22] = [
         |queue| queue.totals.requeued,
     ),
     (
-        "dwell_queue_redriven_total",
-        "Messages moved to other queues by `dwell redrive`, counted for the queue that they left.",
-        |queue| queue.totals.redriven,
+        "dwell_queue_moved_total",
+        "Messages moved to other queues by `dwell move` or `dwell retry`, counted for the queue that they left.",
+        |queue| queue.totals.moved,
     ),
     (
         "dwell_queue_routed_total",

@@ -424,13 +424,18 @@ impl Broker {
                 None => Mutated::Gone,
                 Some(message) if message.lease.is_some() && !revoke => Mutated::Leased,
                 Some(message) => {
+                    let mutated = match mutation {
+                        Mutation::Recall if message.lease.is_some() => Mutated::DoneOrGone,
+                        Mutation::Recall if message.count > 0 => Mutated::RetryCancelled,
+                        _ => Mutated::Done,
+                    };
                     if let Mutation::Reschedule { delay_ms } = mutation {
                         message.ready_ms = now_ms + delay_ms as i64;
                         broker.current.retain(|_, current| *current != sequence);
                     } else {
                         broker.end(sequence, mutation == Mutation::Expire);
                     }
-                    Mutated::Done
+                    mutated
                 }
             };
             Some(Answer::Mutated(mutated))

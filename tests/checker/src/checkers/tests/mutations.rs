@@ -19,6 +19,8 @@ pub(super) const ALL: &[(&str, Invariant, Mutator)] = &[
     ("a message arrived a minute after all faults were healed", Invariant::Late, a_minute_late),
     ("a queue could not be read", Invariant::Late, unreadable),
     ("a recalled message was delivered", Invariant::Recall, recalled_and_delivered),
+    ("a cancelled retry was delivered", Invariant::Recall, cancelled_and_delivered),
+    ("a recall hid an earlier delivery", Invariant::Recall, delivered_and_done),
     ("a message reported as gone was delivered", Invariant::Recall, gone_and_delivered),
     ("a reschedule by filter omitted a message", Invariant::Recall, one_left_out),
     ("a stored message was reported as unknown", Invariant::Recall, unknown),
@@ -177,6 +179,20 @@ fn mutated_before_delivery(history: &mut History, random: &mut StdRng, mutated: 
 
 fn recalled_and_delivered(history: &mut History, random: &mut StdRng) -> bool {
     mutated_before_delivery(history, random, Mutated::Done)
+}
+
+fn cancelled_and_delivered(history: &mut History, random: &mut StdRng) -> bool {
+    mutated_before_delivery(history, random, Mutated::RetryCancelled)
+}
+
+fn delivered_and_done(history: &mut History, random: &mut StdRng) -> bool {
+    let facts = Facts::of(history);
+    let delivered = facts.copies.values().filter(|copy| !copy.leases.is_empty());
+    let calls = delivered.flat_map(|copy| &copy.mutations).map(|position| &facts.calls[*position]);
+    let cancelled = calls.filter(|call| matches!(call.answer, Some(Answer::Mutated(Mutated::RetryCancelled))));
+    let Some(index) = choose(random, cancelled.map(|call| call.index).collect()) else { return false };
+    complete(history, index, Kind::Ok, Some(Answer::Mutated(Mutated::Done)));
+    true
 }
 
 fn gone_and_delivered(history: &mut History, random: &mut StdRng) -> bool {

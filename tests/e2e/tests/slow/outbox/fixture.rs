@@ -93,7 +93,7 @@ impl Fixture {
         self.client = self.client.with_namespace(namespace);
     }
 
-    fn shell(&self) -> Shell {
+    pub fn shell(&self) -> Shell {
         Shell { servers: self.cluster.client_addresses() }
     }
 

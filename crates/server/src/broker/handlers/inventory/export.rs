@@ -9,16 +9,7 @@ use crate::broker::handlers::deliveries::stored_message_to_proto;
 use crate::namespaces::namespace::Namespace;
 
 pub fn to_proto(namespace: &Namespace, queue: &str, exported: Exported) -> v1::ExportedMessage {
-    let Exported {
-        mut view,
-        is_unique,
-        awaits_routing,
-        on_conflict,
-        blocks_group,
-        is_held,
-        is_partly_recalled,
-        origin,
-    } = exported;
+    let Exported { mut view, is_unique, awaits_routing, on_conflict, blocks_group, is_held, origin } = exported;
     let (timing, sequence) = (timing(&view), view.sequence);
     let rank = sequence.wrapping_sub(view.record.rank_offset);
     let dedupe_id = std::mem::take(&mut view.record.dedupe_id);
@@ -51,7 +42,6 @@ pub fn to_proto(namespace: &Namespace, queue: &str, exported: Exported) -> v1::E
         blocks_group,
         held: is_held,
         origin,
-        partly_recalled: is_partly_recalled,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Follows a job through the queues that it was dead-lettered or redriven to.
+//! Follows a job through the queues that it was dead-lettered or moved to.
 
 use std::collections::BTreeSet;
 

@@ -1,0 +1,225 @@
+//! Decides what a recall, reschedule, expiry, retry or move does to one message, without changing it.
+//!
+//! Requests by handle, by ID and by filter all decide here, and so do dry runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::contents::Entry;
+use super::message_records;
+use super::messages::{Located, MessageState};
+use super::queue::Load;
+use super::queues::Queues;
+use super::recall_patterns::RecallPatterns;
+use super::versions::Arrival;
+use crate::command::{Mutation, Reschedule};
+use crate::record::{MessageRecord, MutationOutcome};
+use crate::store::{StoreRead, StoreResult, Table, corrupt};
+
+/// The operation to apply to each selected message.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Operation {
+    Mutate(Mutation),
+    /// Move the message to the queue with this ID.
+    Move(u64),
+}
+
+/// A request to change the messages that one queue shows.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub queue_id: u64,
+    pub operation: Operation,
+    /// Whether leases may be revoked.
+    pub revoke: bool,
+    pub recall_pattern: Option<&'a str>,
+}
+
+/// The state that a decision depends on.
+pub(crate) struct Context<'a, S> {
+    pub store: &'a S,
+    pub queues: &'a Queues,
+    pub patterns: &'a mut RecallPatterns,
+    pub now_ms: u64,
+    /// By queue ID, the load of the changes that have been decided, but not applied.
+    pub reserved: &'a BTreeMap<u64, Load>,
+    /// The total size of the messages read.
+    pub bytes_read: &'a mut u64,
+}
+
+/// A change that may be applied.
+#[derive(Debug)]
+pub(crate) struct Change {
+    /// The ID of the queue that stores the message.
+    pub queue_id: u64,
+    pub found: Located,
+    pub action: Action,
+}
+
+/// The effect of a [`Change`].
+#[derive(Debug)]
+pub(crate) enum Action {
+    Recall,
+    Reschedule(Reschedule),
+    Expire,
+    /// Make a failed or retained message ready in its own queue.
+    Revive,
+    /// Store the record in the queue with this ID instead.
+    Move(u64, Box<MessageRecord>),
+}
+
+/// The reason that a message is left as it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Skip {
+    Leased,
+    /// The message is in the holding queue with this ID, and out of the request's reach.
+    Held(u64),
+    /// Only a retry revives a failed job.
+    Failed,
+    /// A retry applies only to failed jobs.
+    NotFailed,
+    /// A new due time would start the TTL again by which a delay queue passes the message on.
+    InDelayQueue,
+    Expired,
+    Superseded,
+    /// The queue with this name no longer exists.
+    QueueMissing(String),
+    /// The queue with this ID has no room.
+    QueueFull(u64),
+}
+
+/// The result of [`Request::decide`].
+pub(crate) type Decision = Result<Change, Skip>;
+
+impl Change {
+    /// Returns the outcome to report.
+    pub fn outcome(&self) -> MutationOutcome {
+        let Located { state, ticket, .. } = &self.found;
+        match self.action {
+            _ if *state == MessageState::Leased => MutationOutcome::Revoked,
+            Action::Recall if ticket.lease_lost => MutationOutcome::Revoked,
+            Action::Recall if ticket.was_received() && self.found.can_retry() => MutationOutcome::Failed,
+            Action::Recall if ticket.was_received() => MutationOutcome::RetryCancelled,
+            _ => MutationOutcome::Done,
+        }
+    }
+
+    /// Returns the ID of the queue toward whose limits the message starts to count, and the load that it adds.
+    pub fn added_load(&self) -> Option<(u64, Load)> {
+        match &self.action {
+            Action::Move(target, row) => Some((*target, Load::single(self.found.ticket.bytes, row.extra_bytes()))),
+            Action::Revive if self.found.state == MessageState::Failed => {
+                Some((self.queue_id, Load::from(&self.found.ticket)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Adds the change to a [`Context::reserved`] map.
+    pub fn reserve(&self, reserved: &mut BTreeMap<u64, Load>) {
+        if let Some((queue_id, load)) = self.added_load() {
+            reserved.entry(queue_id).or_default().add(load);
+        }
+    }
+}
+
+impl Request<'_> {
+    pub fn is_retry(&self) -> bool {
+        matches!(self.operation, Operation::Mutate(Mutation::Retry(_)))
+    }
+
+    /// Returns the new due time if the request is a reschedule.
+    pub fn reschedule(&self) -> Option<Reschedule> {
+        match self.operation {
+            Operation::Mutate(Mutation::Reschedule(to)) => Some(to),
+            _ => None,
+        }
+    }
+
+    /// Decides what happens to a message.
+    pub fn decide(&self, context: &mut Context<'_, impl StoreRead>, entry: &Entry) -> StoreResult<Decision> {
+        let (queue_id, found) = entry.stored(self.queue_id);
+        let queue = &context.queues[queue_id];
+        if let Entry::Held(held) = entry {
+            let applies = matches!(self.operation, Operation::Mutate(Mutation::Recall(_) | Mutation::Reschedule(_)));
+            // Without the permission check, a user could bind a queue for a moment, and destroy the messages that an
+            // alternate exchange or a later binding would have received.
+            if !applies || held.destinations.len() > 1 || !context.patterns.allows(self.recall_pattern, &queue.name) {
+                return Ok(Err(Skip::Held(queue_id)));
+            }
+        }
+        if self.is_retry() && !found.can_retry() {
+            return Ok(Err(Skip::NotFailed));
+        }
+        if found.state == MessageState::Leased && (!self.revoke || self.is_retry()) {
+            return Ok(Err(Skip::Leased));
+        }
+        // A message that is retained for lack of a route from its delayed exchange has not failed.
+        let has_failed = found.state.is_parked() && !found.ticket.routes_due;
+        let is_delayed =
+            found.state == MessageState::Ready && queue.settings().amqp.is_some() && queue.awaits_expiry(&found.ticket);
+        let action = match self.operation {
+            Operation::Mutate(Mutation::Recall(_)) => Action::Recall,
+            Operation::Mutate(Mutation::Reschedule(_) | Mutation::ExpireNow(_)) if has_failed => {
+                return Ok(Err(Skip::Failed));
+            }
+            Operation::Mutate(Mutation::Reschedule(_)) if is_delayed => return Ok(Err(Skip::InDelayQueue)),
+            Operation::Mutate(Mutation::Reschedule(to)) => Action::Reschedule(to),
+            Operation::Mutate(Mutation::ExpireNow(_)) => Action::Expire,
+            Operation::Mutate(Mutation::Retry(_)) => return decide_arrival(context, queue_id, found, None),
+            Operation::Move(target) => return decide_arrival(context, queue_id, found, Some(target)),
+        };
+        Ok(Ok(Change { queue_id, found: found.clone(), action }))
+    }
+}
+
+/// Decides whether a message may arrive in the queue `to`. Without `to`, a failed job returns to the queue in which it
+/// failed. It is not routed through its exchange again, because the other bound queues have already received it.
+///
+/// A message that could not run there stays where it is, so that neither a retry nor a move deletes it.
+fn decide_arrival(
+    context: &mut Context<'_, impl StoreRead>,
+    queue_id: u64,
+    found: &Located,
+    to: Option<u64>,
+) -> StoreResult<Decision> {
+    let Context { store, queues, now_ms, .. } = *context;
+    let sequence = found.position.sequence;
+    *context.bytes_read = context.bytes_read.saturating_add(found.ticket.read_bytes());
+    let missing = || corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing"));
+    let mut row =
+        Arc::unwrap_or_clone(message_records::read(store, queue_id, sequence, &found.ticket)?.ok_or_else(missing)?);
+    let target = match (to, row.deaths.first()) {
+        (Some(target), _) => target,
+        (None, Some(death)) if !found.state.is_parked() => match queues.find(&death.queue) {
+            Some(origin) => origin.id,
+            None => return Ok(Err(Skip::QueueMissing(death.queue.clone()))),
+        },
+        (None, _) => queue_id,
+    };
+    row.preserve_version(sequence);
+    if target != queue_id {
+        row.confine_action(queue_id);
+        if found.ticket.is_dead_letter {
+            row.restore_deadline();
+        }
+    }
+    if found.ticket.is_expired(now_ms) || (1..=now_ms).contains(&row.published_expiry_ms) {
+        return Ok(Err(Skip::Expired));
+    }
+    let arrival = Arrival { queue: &queues[target], row: &row, version: row.version, now_ms };
+    if arrival.superseded_by(store, context.patterns, context.bytes_read)?.is_some()
+        || arrival.is_kept_out(store, context.bytes_read)?
+    {
+        return Ok(Err(Skip::Superseded));
+    }
+    let action = if to.is_none() && target == queue_id { Action::Revive } else { Action::Move(target, Box::new(row)) };
+    let change = Change { queue_id, found: found.clone(), action };
+    if let Some((target, mut load)) = change.added_load() {
+        load.add(context.reserved.get(&target).copied().unwrap_or_default());
+        // Making room could evict messages that the same request has just stored.
+        if !queues[target].fits(load, Load::default()) {
+            return Ok(Err(Skip::QueueFull(target)));
+        }
+    }
+    Ok(Ok(change))
+}
