@@ -93,7 +93,7 @@ func (q *Queue) Get(ctx context.Context, target Target) ([]StoredMessage, error)
 
 // Filter is a set of conditions that a message must all meet. A zero field is not a condition.
 type Filter struct {
-	// State is the required state. Without it, bulk operations other than a recall skip retained and failed messages.
+	// State is the required state. Without it, a bulk reschedule, expiry or move leaves out retained and failed messages.
 	State State
 	// ID is the exact message ID.
 	ID string

@@ -13,7 +13,7 @@ type Selection struct {
 	All bool
 	// DryRun only counts the messages.
 	DryRun bool
-	// Revoke includes leased messages and cancels their handlers. A redrive does not support it.
+	// Revoke includes leased messages and cancels their handlers. A retry and a move do not support it.
 	Revoke bool
 	// OnProgress, if not nil, is called after each batch.
 	OnProgress func(Progress)
@@ -31,33 +31,48 @@ func (s Selection) inAllQueues() *pb.Selection {
 
 // Progress holds the cumulative message counts of a bulk operation.
 type Progress struct {
-	Examined      int
-	Matched       int // changed or leased; in a dry run, those that would be
-	Mutated       int // changed; 0 in a dry run
-	Leased        int // skipped because a consumer holds them
-	Revoked       int // changed, but a handler may have processed them
-	Unchanged     int // already had the new due time
-	Superseded    int // dropped in favor of a newer message with their ID
-	WithoutOrigin int // not redriven because they did not come from another queue
-	QueueMissing  int // not redriven because their queue no longer exists
-	QueueFull     int // not redriven because the destination is full
+	// Complete is true if the operation has finished, skipped no message or queue, and cannot have missed a match.
+	Complete bool
 
+	Examined  int
+	Matched   int // changed or skipped; in a dry run, those that would be
+	Mutated   int // changed; 0 in a dry run
+	Unchanged int // already had the new due time
+
+	Revoked          int // changed, but a handler may have processed them, or may still be running
+	RetriesCancelled int // recalled while they waited for another attempt, so a handler had received them
+	FailedRemoved    int // recalled after they had failed
+
+	Skipped      int // the sum of the following counts
+	Leased       int // a consumer holds them
+	Held         int // a delayed exchange holds them; repeat the call in HoldingQueues
+	Failed       int // not rescheduled or expired because they have failed; only a retry revives them
+	Expired      int // not retried or moved because their deadline has passed
+	QueueMissing int // not retried because their original queue no longer exists
+	QueueFull    int // not retried or moved because the destination is full
+	Superseded   int // a newer message with their ID takes their place; only a reschedule removes them
+
+	// HoldingQueues names the queues that contain the Held messages. At most 20 are listed.
+	HoldingQueues []string
 	// QueuesDenied is the number of non-empty queues that an operation on all queues skipped for lack of permission.
 	QueuesDenied int
-	// MayBeIncomplete is true if an operation on all queues may have missed messages that moved between queues.
+	// MayBeIncomplete is true if the operation may have missed messages that moved between queues.
 	MayBeIncomplete bool
 }
 
 func progressFrom(p *pb.MutationProgress) Progress {
 	return Progress{
-		Examined: int(p.Examined), Matched: int(p.Matched), Mutated: int(p.Mutated), Leased: int(p.Leased),
-		Revoked: int(p.Revoked), Unchanged: int(p.Unchanged), Superseded: int(p.Superseded),
-		WithoutOrigin: int(p.WithoutOrigin), QueueMissing: int(p.QueueMissing), QueueFull: int(p.QueueFull),
-		QueuesDenied: int(p.QueuesDenied), MayBeIncomplete: p.MayBeIncomplete,
+		Complete: p.Done && p.Skipped == 0 && p.QueuesDenied == 0 && !p.MayBeIncomplete,
+		Examined: int(p.Examined), Matched: int(p.Matched), Mutated: int(p.Mutated), Unchanged: int(p.Unchanged),
+		Revoked: int(p.Revoked), RetriesCancelled: int(p.RetriesCancelled), FailedRemoved: int(p.FailedRemoved),
+		Skipped: int(p.Skipped), Leased: int(p.Leased), Held: int(p.Held), Failed: int(p.Failed), Expired: int(p.Expired),
+		QueueMissing: int(p.QueueMissing), QueueFull: int(p.QueueFull), Superseded: int(p.Superseded),
+		HoldingQueues: p.HoldingQueues, QueuesDenied: int(p.QueuesDenied), MayBeIncomplete: p.MayBeIncomplete,
 	}
 }
 
 // RecallMatching removes the selected messages in batches. [Config.Timeout] limits only the wait for the first batch.
+// Check [Progress.Complete], because messages that cannot be changed are skipped without an error.
 //
 // If the call is interrupted, it returns the progress so far and [ErrOutcomeUnknown]. Completed batches are not rolled
 // back, so repeat the call to process the remaining messages.
@@ -78,15 +93,21 @@ func (q *Queue) ExpireMatching(ctx context.Context, s Selection) (Progress, erro
 	return q.client.mutateMatching(ctx, s, pb.Inventory_ExpireMatching_FullMethodName, request)
 }
 
-// Redrive moves the selected dead letters to toQueue or, if that is empty, back to the queues that they came from. It
-// moves only ready messages unless the filter names another state. See [Queue.RecallMatching] for the errors.
-func (q *Queue) Redrive(ctx context.Context, s Selection, toQueue string) (Progress, error) {
-	request := &pb.RedriveMatchingRequest{Selection: s.inQueue(q.name), ToQueue: toQueue}
-	return q.client.mutateMatching(ctx, s, pb.Inventory_RedriveMatching_FullMethodName, request)
+// RetryMatching retries the selected failed jobs, as [Queue.Retry] does. Other messages do not match. See
+// [Queue.RecallMatching] for the errors.
+func (q *Queue) RetryMatching(ctx context.Context, s Selection) (Progress, error) {
+	request := &pb.RetryMatchingRequest{Selection: s.inQueue(q.name)}
+	return q.client.mutateMatching(ctx, s, pb.Inventory_RetryMatching_FullMethodName, request)
 }
 
-// RecallMatching is like [Queue.RecallMatching] for all queues, but does not accept [Selection.All]. Check
-// [Progress.QueuesDenied] and [Progress.MayBeIncomplete].
+// MoveMatching moves the selected messages to another queue. They keep their due time and deadline. See
+// [Queue.RecallMatching] for the errors.
+func (q *Queue) MoveMatching(ctx context.Context, s Selection, toQueue string) (Progress, error) {
+	request := &pb.MoveMatchingRequest{Selection: s.inQueue(q.name), ToQueue: toQueue}
+	return q.client.mutateMatching(ctx, s, pb.Inventory_MoveMatching_FullMethodName, request)
+}
+
+// RecallMatching is like [Queue.RecallMatching] for all queues, but does not accept [Selection.All].
 func (c *Client) RecallMatching(ctx context.Context, s Selection) (Progress, error) {
 	request := &pb.RecallMatchingRequest{Selection: s.inAllQueues()}
 	return c.mutateMatching(ctx, s, pb.Inventory_RecallMatching_FullMethodName, request)
@@ -104,10 +125,10 @@ func (c *Client) ExpireMatching(ctx context.Context, s Selection) (Progress, err
 	return c.mutateMatching(ctx, s, pb.Inventory_ExpireMatching_FullMethodName, request)
 }
 
-// Redrive retries the selected dead letters and failed messages in all queues. See [Client.RecallMatching].
-func (c *Client) Redrive(ctx context.Context, s Selection) (Progress, error) {
-	request := &pb.RedriveMatchingRequest{Selection: s.inAllQueues()}
-	return c.mutateMatching(ctx, s, pb.Inventory_RedriveMatching_FullMethodName, request)
+// RetryMatching retries the selected failed jobs in all queues. See [Client.RecallMatching].
+func (c *Client) RetryMatching(ctx context.Context, s Selection) (Progress, error) {
+	request := &pb.RetryMatchingRequest{Selection: s.inAllQueues()}
+	return c.mutateMatching(ctx, s, pb.Inventory_RetryMatching_FullMethodName, request)
 }
 
 func (c *Client) mutateMatching(ctx context.Context, s Selection, method string, request any) (Progress, error) {

@@ -41,7 +41,7 @@ type JobStage struct {
 	LastFailure LastFailure // the failure that explains State, if any; known even without history
 }
 
-// JobHistory returns a job's attempts in every queue that it was dead-lettered or redriven through. An [ID] selects the
+// JobHistory returns a job's attempts in every queue that it was dead-lettered or moved through. An [ID] selects the
 // newest message that has it. It returns [ErrNotFound] if the queue or the ID is unknown.
 func (q *Queue) JobHistory(ctx context.Context, target Target) (JobHistory, error) {
 	t, err := target.target(q)

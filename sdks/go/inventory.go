@@ -39,28 +39,31 @@ type MutationOption struct{ revoke bool }
 // Revoke includes leased messages. Their handlers are cancelled, and their outcome is [OutcomeRevoked].
 func Revoke() MutationOption { return MutationOption{revoke: true} }
 
-// Outcome is the result of recalling, rescheduling or expiring a message. Only [OutcomeDone] is a success.
+// Outcome is the result of recalling, rescheduling, expiring or retrying a message. Only [OutcomeDone] is a success.
 type Outcome string
 
 // The values of [Outcome].
 const (
-	OutcomeDone         Outcome = "done"         // The message was changed.
-	OutcomeLeased       Outcome = "leased"       // A consumer holds the message, so it was not changed.
-	OutcomeRevoked      Outcome = "revoked"      // The message was changed, but a handler may have processed it.
-	OutcomeRecalled     Outcome = "recalled"     // The message was already recalled.
-	OutcomeReplaced     Outcome = "replaced"     // The message was already replaced.
-	OutcomeAcknowledged Outcome = "acknowledged" // The message was already acknowledged.
-	OutcomeExpired      Outcome = "expired"      // The message has already expired.
-	OutcomeDiscarded    Outcome = "discarded"    // The message was already dead-lettered or dropped.
-	OutcomeRouted       Outcome = "routed"       // The message has already left its delayed exchange.
-	OutcomeGone         Outcome = "gone"         // The message was removed, and the reason is no longer known.
-	OutcomeNoRecord     Outcome = "unknown"      // The queue has no record of the message.
+	OutcomeDone           Outcome = "done"            // The message was changed. If it was recalled, no handler ever received it.
+	OutcomeLeased         Outcome = "leased"          // A consumer holds the message, so it was not changed.
+	OutcomeHeld           Outcome = "held"            // A delayed exchange holds the message, so it was not changed.
+	OutcomeRevoked        Outcome = "revoked"         // The message was changed, but a handler may have processed it.
+	OutcomeRetryCancelled Outcome = "retry_cancelled" // The message was recalled, but a handler had received and returned it.
+	OutcomeFailed         Outcome = "failed"          // The job has failed. A recall has removed it; other calls have not changed it.
+	OutcomeRecalled       Outcome = "recalled"        // The message was already recalled, before any handler received it.
+	OutcomeReplaced       Outcome = "replaced"        // The message was already replaced.
+	OutcomeAcknowledged   Outcome = "acknowledged"    // The message was already acknowledged.
+	OutcomeExpired        Outcome = "expired"         // The message has already expired.
+	OutcomeDiscarded      Outcome = "discarded"       // The message was already dead-lettered or dropped.
+	OutcomeRouted         Outcome = "routed"          // The message has already left its delayed exchange.
+	OutcomeGone           Outcome = "gone"            // The message was removed, and the reason is no longer known.
+	OutcomeNoRecord       Outcome = "unknown"         // The queue has no record of the message.
 )
 
-// Mutation is the result of [Queue.Recall], [Queue.Reschedule] or [Queue.Expire].
+// Mutation is the result of [Queue.Recall], [Queue.Reschedule], [Queue.Expire] or [Queue.Retry].
 type Mutation struct {
-	// Outcome is [OutcomeDone] if every message was changed. Otherwise, it is [OutcomeLeased] if any message is leased,
-	// or else the outcome of the newest message that is not done.
+	// Outcome is [OutcomeDone] if that is the outcome of every message. Otherwise, it is [OutcomeLeased] if any message is
+	// leased, then [OutcomeHeld] if any is held, or else the outcome of the newest message that is not done.
 	Outcome Outcome
 	// Messages has one entry per message, oldest first. An unknown ID has one entry with a zero handle.
 	Messages []MessageOutcome
@@ -70,35 +73,54 @@ type Mutation struct {
 type MessageOutcome struct {
 	Handle  Handle
 	Outcome Outcome
+	// HoldingQueue is set with [OutcomeHeld]. Repeat the call in that queue, where it affects all destinations.
+	HoldingQueue string
 }
 
-// Recall removes messages. Check the result: only [OutcomeDone] means that they will never be processed.
+func summarize(messages []MessageOutcome) Outcome {
+	summary := OutcomeDone
+	for _, one := range messages {
+		if one.Outcome == OutcomeLeased {
+			return OutcomeLeased
+		}
+		if one.Outcome != OutcomeDone && summary != OutcomeHeld {
+			summary = one.Outcome
+		}
+	}
+	return summary
+}
+
+// Recall removes messages. Check the result: only [OutcomeDone] means that no handler ever received them, and none will.
+// [OutcomeRetryCancelled], [OutcomeFailed] and [OutcomeRevoked] mean that a message was removed too late for that.
 func (q *Queue) Recall(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		return c.Recall(ctx, &pb.RecallRequest{Target: t, Producer: p})
 	})
 }
 
-// Reschedule changes the due time of messages. Check the result as for [Queue.Recall].
+// Reschedule changes the due time of messages, but not of failed jobs. Only [OutcomeDone] is a success.
 func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: due.newTime(), Producer: p})
 	})
 }
 
-// Expire expires messages now, which dead-letters or drops them. Check the result as for [Queue.Recall].
+// Expire expires messages now, which dead-letters or drops them. Only [OutcomeDone] is a success.
 func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		return c.ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
 	})
 }
 
-// Retry makes the failed messages with an ID ready again, with all their attempts. The outcome is [OutcomeNoRecord] if
-// there are none.
-func (q *Queue) Retry(ctx context.Context, id ID) (Mutation, error) {
-	return q.mutate(id, nil, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-		t.OnlyFailed = true
-		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: Delay(0).newTime(), Producer: p})
+// Retry runs failed jobs again, with all their attempts. Call it on the queue that keeps them. A dead letter returns to
+// the queue that dead-lettered it.
+//
+// The outcome is [OutcomeNoRecord] if there is no such failed job. It is [OutcomeExpired] or [OutcomeReplaced] if the job
+// stays where it is, because its deadline has passed or a newer message takes its place. Retry returns
+// [ErrFailedPrecondition] if the job's queue is full, and [ErrNotFound] if that queue no longer exists.
+func (q *Queue) Retry(ctx context.Context, target Target) (Mutation, error) {
+	return q.mutate(target, nil, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		return c.Retry(ctx, &pb.RetryRequest{Target: t, Producer: p})
 	})
 }
 
@@ -112,7 +134,7 @@ func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) 
 	for _, option := range opts {
 		t.Revoke = t.Revoke || option.revoke
 	}
-	result := Mutation{Outcome: OutcomeDone}
+	var result Mutation
 	for {
 		page, err := sequenced(q.client, func(producer *pb.ProducerSequence) (*pb.MutationResponse, error) {
 			return call(pb.NewInventoryClient(q.client.caller(idempotent)), t, producer)
@@ -121,17 +143,15 @@ func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) 
 			if count := len(result.Messages); count > 0 {
 				err = newError(ErrOutcomeUnknown, "interrupted after %d messages; repeat the call: %v", count, err)
 			}
-			return Mutation{Messages: result.Messages}, err
+			return result, err
 		}
 		for _, one := range page.Mutated {
 			outcome := Outcome(enumName(one.Outcome, "MUTATION_OUTCOME_"))
-			result.Messages = append(result.Messages, MessageOutcome{handleFrom(one.Handle), outcome})
-			if outcome != OutcomeDone && result.Outcome != OutcomeLeased {
-				result.Outcome = outcome
-			}
+			result.Messages = append(result.Messages, MessageOutcome{handleFrom(one.Handle), outcome, one.HoldingQueue})
 			t.After = one.Handle.GetSequence()
 		}
 		if !page.HasMore {
+			result.Outcome = summarize(result.Messages)
 			return result, nil
 		}
 	}
@@ -155,7 +175,7 @@ type Event struct {
 	DueAt    time.Time // the new due time, if the event set one
 	// Error, StackTrace and Worker describe a failure as the consumer reported it.
 	Error, StackTrace, Worker string
-	// User is the user who recalled, rescheduled, expired or redrove the message, if any.
+	// User is the user who recalled, rescheduled, expired, retried or moved the message, if any.
 	User string
 	// Disposition is "dead_lettered", "lost" (the message reached no queue), "retained", "failed" or empty. After
 	// "retained" or "failed", the message is still in the queue.

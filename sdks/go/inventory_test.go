@@ -43,7 +43,7 @@ func TestBulkOperationsChangeOnlyMatchingMessages(t *testing.T) {
 	equal(t, must(jobs.RescheduleMatching(ctx, low, dwell.Delay(time.Hour))).Mutated, 1)
 	later := dwell.Selection{Filter: dwell.Filter{DueFrom: server.Now().Add(time.Minute)}}
 	equal(t, must(jobs.ExpireMatching(ctx, later)).Mutated, 1)
-	equal(t, must(dead.Redrive(ctx, dwell.Selection{All: true}, "")).Mutated, 1)
+	equal(t, must(dead.RetryMatching(ctx, dwell.Selection{All: true})).Mutated, 1)
 	equal(t, must(jobs.Describe(ctx)).Ready, 2)
 }
 
@@ -84,7 +84,7 @@ func TestSearchAndBulkOperationsCoverAllQueues(t *testing.T) {
 	equal(t, must(client.ExpireMatching(ctx, dwell.Selection{Filter: dwell.Filter{IDPrefix: "4"}})).Mutated, 1)
 }
 
-func TestErrorGroupLeadsToAttemptsAndARedrive(t *testing.T) {
+func TestErrorGroupLeadsToAttemptsAndARetry(t *testing.T) {
 	ctx, server, jobs := setup(t, dwell.DeadLetter("dead"))
 	client, dead := server.Client, server.Client.Queue("dead")
 	check(t, dead.Declare(ctx))
@@ -100,7 +100,7 @@ func TestErrorGroupLeadsToAttemptsAndARedrive(t *testing.T) {
 	failed := slices.IndexFunc(stages[0].Events, func(e dwell.Event) bool { return e.Kind == "failed" })
 	equal(t, stages[0].Events[failed].Error, group.Latest.Error)
 	equal(t, stages[1].LastFailure, group.Latest)
-	equal(t, must(client.Redrive(ctx, dwell.Selection{Filter: dwell.Filter{ErrorGroup: group.Latest.ErrorGroup}})).Mutated, 2)
+	equal(t, must(client.RetryMatching(ctx, dwell.Selection{Filter: dwell.Filter{ErrorGroup: group.Latest.ErrorGroup}})).Mutated, 2)
 	equal(t, len(must(jobs.JobHistory(ctx, dwell.ID("1"))).Stages), 3)
 }
 

@@ -47,6 +47,11 @@ def test_task_id_and_string_headers_are_preserved() -> None:
     assert {"task": "add", "id": "7", "root_id": "6"}.items() <= found["headers"].items()
 
 
+@pytest.mark.parametrize("name", ["x-delay", "x-dwell-delay", "x-dwell-dealy", "x-opt-delivery-delay"])
+def test_a_numeric_delay_header_is_not_hidden_from_the_server(name: str) -> None:
+    assert options(task(**{name: 5000}))["headers"][name] == "5000"
+
+
 def test_non_amqp_properties_are_omitted() -> None:
     outgoing = OutgoingMessage(b"", {}, {"delivery_mode": 2, "sender": object()}, "application/json", "utf-8", 0)
     assert json.loads(options(outgoing)["headers"]["kombu"])["properties"] == {"delivery_mode": 2}

@@ -9,6 +9,9 @@ from celery.exceptions import TaskRevokedError
 
 import dwell
 from conftest import HERE, SOON_S, eventually, take, worker
+from dwell.blocking.loop import LOOP
+from dwell.v1 import exchanges_pb2, methods
+from dwell.wire.cluster import Idempotency
 from tasks import add, app, record, total, work_long
 
 
@@ -21,6 +24,41 @@ def test_another_process_revokes_tasks_in_every_state_and_any_queue(client: dwel
         subprocess.run([sys.executable, "-c", program], cwd=HERE, check=True)
     assert [message.id for message in queue.browse()] == [kept.id]
     assert [task.state for task in revoked] == ["REVOKED"] * 3
+
+
+@pytest.mark.parametrize("settlement", ["nack", "reject"])
+def test_a_task_that_a_worker_gave_back_is_revoked(client: dwell.Client, settlement: str) -> None:
+    queue = client.queue(f"given-back-{settlement}")
+    task = add.apply_async((1, 2), queue=queue.name)
+    getattr(queue.receive(wait=SOON_S), settlement)()
+    task.revoke()
+    assert (list(queue.browse()), task.state) == ([], "REVOKED")
+
+
+def test_revoking_a_failed_task_keeps_its_result(client: dwell.Client) -> None:
+    queue = client.queue("failed-for-good")
+    task = add.apply_async((1, 2), queue=queue.name)
+    message = queue.receive(wait=SOON_S)
+    assert message
+    app.backend.mark_as_failure(task.id, ValueError("declined"))
+    message.reject()
+    task.revoke()
+    assert (list(queue.browse()), task.state) == ([], "FAILURE")
+
+
+def test_a_task_that_a_delayed_exchange_holds_for_several_queues_is_revoked(client: dwell.Client) -> None:
+    request = exchanges_pb2.DeclareExchangeRequest(
+        exchange="later", kind=exchanges_pb2.EXCHANGE_KIND_FANOUT, routes_when_due=True
+    )
+    LOOP.run(client._inner._session.cluster.call(methods.DECLARE_EXCHANGE, request, Idempotency.IDEMPOTENT))
+    queues = [client.queue(name).declare() for name in ("held-first", "held-second")]
+    for queue in queues:
+        client.exchange("later").bind(queue)
+        queue.publish("not a task")
+    task = add.apply_async((1, 2), exchange="later", routing_key="any", countdown=3600, declare=[])
+    assert queues[0].recall(id=task.id).outcome == "held"
+    task.revoke()
+    assert (list(queues[0].browse(state="scheduled")), task.state) == ([], "REVOKED")
 
 
 @pytest.mark.usefixtures("client")

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{
-    Backoff, BrowseOptions, BulkMutation, Client, ConflictAction, ConsumeOptions, FailedSettings, Filter, Handle,
-    HistorySettings, MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
+    Backoff, BrowseOptions, Client, ConflictAction, ConsumeOptions, FailedSettings, Filter, Handle, HistorySettings,
+    MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
 };
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
@@ -56,21 +56,9 @@ pub async fn queue(
             let Some(delivery) = received else { return Ok((Value::Null, None)) };
             return Ok((responses::delivery(&delivery), Some(Variable::Message(Arc::new(delivery)))));
         }
-        "recall" | "reschedule" | "expire" => mutate(client, method, queue, located, arguments).await?,
-        "retry" => {
-            let id: String = arguments.take("id")?;
-            arguments.end()?;
-            responses::mutation(&client.retry(queue, id).await?)
-        }
-        "recall_matching" | "redrive" => {
-            let selection = selection(queue, &mut arguments)?;
-            arguments.end()?;
-            let mutation_call: BulkMutation = match method {
-                "redrive" => client.redrive_matching(selection, None).await?,
-                _ => client.recall_matching(selection).await?,
-            };
-            let progress = mutation_call.finish().await?;
-            json!({ "matched": progress.matched, "mutated": progress.mutated, "leased": progress.leased })
+        "recall" | "reschedule" | "expire" | "retry" => mutate(client, method, queue, located, arguments).await?,
+        "recall_matching" | "expire_matching" | "retry_matching" | "move_matching" => {
+            mutate_matching(client, method, queue, arguments).await?
         }
         "get" => {
             let id: Option<String> = arguments.find("id")?;
@@ -165,14 +153,37 @@ async fn mutate(
     let mutation = match method {
         "recall" => client.recall(target).await?,
         "reschedule" => client.reschedule(target, time.context("`delay` or `at` is missing")?).await?,
+        "retry" => client.retry(target).await?,
         _ => client.expire_now(target).await?,
     };
     Ok(responses::mutation(&mutation))
 }
 
+async fn mutate_matching(
+    client: &Client,
+    method: &str,
+    queue: String,
+    mut arguments: Arguments,
+) -> anyhow::Result<Value> {
+    let selection = selection(queue, &mut arguments)?;
+    let to_queue = arguments.text("to_queue")?;
+    arguments.end()?;
+    let running = match method {
+        "recall_matching" => client.recall_matching(selection).await?,
+        "expire_matching" => client.expire_matching(selection).await?,
+        "retry_matching" => client.retry_matching(selection).await?,
+        _ => client.move_matching(selection, to_queue).await?,
+    };
+    Ok(responses::progress(&running.finish().await?))
+}
+
 fn selection(queue: String, arguments: &mut Arguments) -> anyhow::Result<Selection> {
     let headers: HashMap<String, String> = arguments.find("headers")?.unwrap_or_default();
-    let filter = headers.into_iter().fold(Filter::new(), |filter, (key, value)| filter.header(key, value));
+    let mut filter = headers.into_iter().fold(Filter::new(), |filter, (key, value)| filter.header(key, value));
+    if let Some(state) = arguments.find::<String>("state")? {
+        let state = MessageState::from_str_name(&format!("MESSAGE_STATE_{}", state.to_uppercase()));
+        filter = filter.state(state.context("unknown `state`")?);
+    }
     let all = arguments.flag("all")?;
     let selection = if all { Selection::all(queue) } else { Selection::matching(queue, filter) };
     Ok(if arguments.flag("dry_run")? { selection.dry_run() } else { selection })

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use dwell_client::{
-    Death, Delivery, Error, History, HistoryEvent, Message, Mutation, MutationOutcome, Published, StoredMessage,
+    Death, Delivery, Error, History, HistoryEvent, Message, Mutation, MutationOutcome, MutationProgress, Published,
+    StoredMessage,
 };
 use serde_json::{Value, json};
 
@@ -106,10 +107,33 @@ fn body(bytes: &[u8]) -> String {
     std::str::from_utf8(bytes).map_or_else(|_| format!("hex:{}", hex()), str::to_owned)
 }
 
-/// Encodes the result of recalling, rescheduling or expiring messages. `outcomes` has one entry per message. `outcome`
-/// is the client's summary.
+/// Encodes the result of recalling, rescheduling, expiring or retrying messages. `outcomes` and `holding_queues` have
+/// one entry per message. `outcome` is the client's summary.
 pub fn mutation(mutation: &Mutation) -> Value {
-    let name = |outcome: MutationOutcome| format!("{outcome:?}").to_lowercase();
+    let name = |outcome: MutationOutcome| word(outcome.as_str_name(), "MUTATION_OUTCOME_");
     let outcomes: Vec<String> = mutation.mutated.iter().map(|mutated| name(mutated.outcome)).collect();
-    json!({ "outcome": name(mutation.outcome()), "outcomes": outcomes })
+    let holding_queues: Vec<&str> =
+        mutation.mutated.iter().map(|mutated| mutated.holding_queue.as_deref().unwrap_or_default()).collect();
+    json!({ "outcome": name(mutation.outcome()), "outcomes": outcomes, "holding_queues": holding_queues })
+}
+
+/// Encodes the result of a bulk operation.
+pub fn progress(progress: &MutationProgress) -> Value {
+    json!({
+        "complete": progress.done && progress.skipped == 0 && progress.queues_denied == 0 && !progress.may_be_incomplete,
+        "matched": progress.matched,
+        "mutated": progress.mutated,
+        "revoked": progress.revoked,
+        "retries_cancelled": progress.retries_cancelled,
+        "failed_removed": progress.failed_removed,
+        "skipped": progress.skipped,
+        "leased": progress.leased,
+        "held": progress.held,
+        "holding_queues": progress.holding_queues,
+        "failed": progress.failed,
+        "expired": progress.expired,
+        "queue_missing": progress.queue_missing,
+        "queue_full": progress.queue_full,
+        "superseded": progress.superseded,
+    })
 }

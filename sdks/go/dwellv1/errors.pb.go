@@ -145,6 +145,9 @@ const (
 	ErrorReason_ERROR_REASON_BACKUP_INCOMPATIBLE ErrorReason = 9023
 	// The producer's position is not the request's `previous_position`.
 	ErrorReason_ERROR_REASON_POSITION_MISMATCH ErrorReason = 9024
+	// The message only waits to expire in a delay queue, so rescheduling it would start its TTL again. Expire it instead.
+	// Metadata: `queue`.
+	ErrorReason_ERROR_REASON_IN_DELAY_QUEUE ErrorReason = 9025
 	// Another stream attached with the same consumer ID.
 	ErrorReason_ERROR_REASON_CONSUMER_DISPLACED ErrorReason = 10001
 	// Another change is in progress or came first. Read the current state, and repeat the change.
@@ -226,6 +229,7 @@ var (
 		9022:  "ERROR_REASON_LOG_INDEX_UNAVAILABLE",
 		9023:  "ERROR_REASON_BACKUP_INCOMPATIBLE",
 		9024:  "ERROR_REASON_POSITION_MISMATCH",
+		9025:  "ERROR_REASON_IN_DELAY_QUEUE",
 		10001: "ERROR_REASON_CONSUMER_DISPLACED",
 		10002: "ERROR_REASON_CONCURRENT_CHANGE",
 		11001: "ERROR_REASON_REQUEST_TOO_LARGE",
@@ -292,6 +296,7 @@ var (
 		"ERROR_REASON_LOG_INDEX_UNAVAILABLE":     9022,
 		"ERROR_REASON_BACKUP_INCOMPATIBLE":       9023,
 		"ERROR_REASON_POSITION_MISMATCH":         9024,
+		"ERROR_REASON_IN_DELAY_QUEUE":            9025,
 		"ERROR_REASON_CONSUMER_DISPLACED":        10001,
 		"ERROR_REASON_CONCURRENT_CHANGE":         10002,
 		"ERROR_REASON_REQUEST_TOO_LARGE":         11001,
@@ -485,7 +490,7 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\xce\x11\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xf0\x11\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x16ERROR_REASON_CANCELLED\x10\xe9\a\x12\x1f\n" +
@@ -540,7 +545,8 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x1fERROR_REASON_TIME_ZONES_REFUSED\x10\xbdF\x12'\n" +
 	"\"ERROR_REASON_LOG_INDEX_UNAVAILABLE\x10\xbeF\x12%\n" +
 	" ERROR_REASON_BACKUP_INCOMPATIBLE\x10\xbfF\x12#\n" +
-	"\x1eERROR_REASON_POSITION_MISMATCH\x10\xc0F\x12$\n" +
+	"\x1eERROR_REASON_POSITION_MISMATCH\x10\xc0F\x12 \n" +
+	"\x1bERROR_REASON_IN_DELAY_QUEUE\x10\xc1F\x12$\n" +
 	"\x1fERROR_REASON_CONSUMER_DISPLACED\x10\x91N\x12#\n" +
 	"\x1eERROR_REASON_CONCURRENT_CHANGE\x10\x92N\x12#\n" +
 	"\x1eERROR_REASON_REQUEST_TOO_LARGE\x10\xf9U\x12\x1d\n" +

@@ -23,13 +23,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The outcome of recalling, rescheduling or expiring a message.
+// The outcome of recalling, rescheduling, expiring or retrying a message.
 type MutationOutcome int32
 
 const (
 	// Not specified.
 	MutationOutcome_MUTATION_OUTCOME_UNSPECIFIED MutationOutcome = 0
-	// The operation succeeded. The message was scheduled, ready, retained or failed.
+	// The operation succeeded. For a recall, this also means that no handler ever received the job.
 	MutationOutcome_MUTATION_OUTCOME_DONE MutationOutcome = 1
 	// The message is leased to a consumer and was not changed.
 	MutationOutcome_MUTATION_OUTCOME_LEASED MutationOutcome = 2
@@ -38,11 +38,11 @@ const (
 	MutationOutcome_MUTATION_OUTCOME_GONE MutationOutcome = 3
 	// The sequence number was never assigned, or the queue has no record of the `message_id`.
 	MutationOutcome_MUTATION_OUTCOME_UNKNOWN MutationOutcome = 4
-	// The message was already recalled.
+	// The message was already recalled, before any handler received it.
 	MutationOutcome_MUTATION_OUTCOME_RECALLED MutationOutcome = 5
 	// The message was already acknowledged.
 	MutationOutcome_MUTATION_OUTCOME_ACKNOWLEDGED MutationOutcome = 6
-	// The message has already expired.
+	// The message has already expired. For a retry, the job has passed its deadline, and stays where it is.
 	MutationOutcome_MUTATION_OUTCOME_EXPIRED MutationOutcome = 7
 	// The message was dead-lettered or dropped because it was rejected, ran out of attempts, or was evicted from
 	// a full queue.
@@ -50,12 +50,22 @@ const (
 	// The message was leased, and the operation was applied because `revoke` was set. A consumer may have processed the
 	// message, or may still be processing it. Later requests for a message that was recalled this way get this outcome.
 	// A recall also has this outcome, even without `revoke`, if it removed a message whose earlier lease was revoked,
-	// timed out or ended with a lost consumer.
+	// timed out or ended with a lost consumer, or whose push request got no response.
 	MutationOutcome_MUTATION_OUTCOME_REVOKED MutationOutcome = 9
-	// The message was replaced by a newer message with the same ID.
+	// The message was replaced by a newer message with the same ID. For a retry, the job stays where it is.
 	MutationOutcome_MUTATION_OUTCOME_REPLACED MutationOutcome = 10
 	// The message has already left its delayed exchange. Select it by message ID in its destination queue.
 	MutationOutcome_MUTATION_OUTCOME_ROUTED MutationOutcome = 11
+	// The message was recalled while it waited for another attempt. A handler had received the job and returned it, so it
+	// may have had effects. Later requests for a message that was recalled this way get this outcome.
+	MutationOutcome_MUTATION_OUTCOME_RETRY_CANCELLED MutationOutcome = 12
+	// The job has failed. A recall has removed it. A reschedule or an expiry has left it unchanged, because only a retry
+	// revives a failed job.
+	MutationOutcome_MUTATION_OUTCOME_FAILED MutationOutcome = 13
+	// A delayed exchange holds the message, and nothing was changed. Repeat the request in `MutationResult.holding_queue`,
+	// where it affects all destinations. A recall or reschedule in a destination queue succeeds only if that queue is the
+	// message's only destination, and the caller may also recall in the holding queue.
+	MutationOutcome_MUTATION_OUTCOME_HELD MutationOutcome = 14
 )
 
 // Enum value maps for MutationOutcome.
@@ -73,20 +83,26 @@ var (
 		9:  "MUTATION_OUTCOME_REVOKED",
 		10: "MUTATION_OUTCOME_REPLACED",
 		11: "MUTATION_OUTCOME_ROUTED",
+		12: "MUTATION_OUTCOME_RETRY_CANCELLED",
+		13: "MUTATION_OUTCOME_FAILED",
+		14: "MUTATION_OUTCOME_HELD",
 	}
 	MutationOutcome_value = map[string]int32{
-		"MUTATION_OUTCOME_UNSPECIFIED":  0,
-		"MUTATION_OUTCOME_DONE":         1,
-		"MUTATION_OUTCOME_LEASED":       2,
-		"MUTATION_OUTCOME_GONE":         3,
-		"MUTATION_OUTCOME_UNKNOWN":      4,
-		"MUTATION_OUTCOME_RECALLED":     5,
-		"MUTATION_OUTCOME_ACKNOWLEDGED": 6,
-		"MUTATION_OUTCOME_EXPIRED":      7,
-		"MUTATION_OUTCOME_DISCARDED":    8,
-		"MUTATION_OUTCOME_REVOKED":      9,
-		"MUTATION_OUTCOME_REPLACED":     10,
-		"MUTATION_OUTCOME_ROUTED":       11,
+		"MUTATION_OUTCOME_UNSPECIFIED":     0,
+		"MUTATION_OUTCOME_DONE":            1,
+		"MUTATION_OUTCOME_LEASED":          2,
+		"MUTATION_OUTCOME_GONE":            3,
+		"MUTATION_OUTCOME_UNKNOWN":         4,
+		"MUTATION_OUTCOME_RECALLED":        5,
+		"MUTATION_OUTCOME_ACKNOWLEDGED":    6,
+		"MUTATION_OUTCOME_EXPIRED":         7,
+		"MUTATION_OUTCOME_DISCARDED":       8,
+		"MUTATION_OUTCOME_REVOKED":         9,
+		"MUTATION_OUTCOME_REPLACED":        10,
+		"MUTATION_OUTCOME_ROUTED":          11,
+		"MUTATION_OUTCOME_RETRY_CANCELLED": 12,
+		"MUTATION_OUTCOME_FAILED":          13,
+		"MUTATION_OUTCOME_HELD":            14,
 	}
 )
 
@@ -280,8 +296,8 @@ const (
 	HistoryEventKind_HISTORY_EVENT_KIND_EXHAUSTED HistoryEventKind = 15
 	// The message was evicted from a full queue.
 	HistoryEventKind_HISTORY_EVENT_KIND_EVICTED HistoryEventKind = 16
-	// The message was moved by `Inventory.RedriveMatching`.
-	HistoryEventKind_HISTORY_EVENT_KIND_REDRIVEN HistoryEventKind = 17
+	// The message was moved to another queue, or was a dead letter that a retry returned to its original queue.
+	HistoryEventKind_HISTORY_EVENT_KIND_MOVED HistoryEventKind = 17
 	// The message became due and left the holding queue of a delayed exchange.
 	HistoryEventKind_HISTORY_EVENT_KIND_ROUTED HistoryEventKind = 18
 	// The message became due in a delayed exchange and matched no queue.
@@ -310,7 +326,7 @@ var (
 		14: "HISTORY_EVENT_KIND_REJECTED",
 		15: "HISTORY_EVENT_KIND_EXHAUSTED",
 		16: "HISTORY_EVENT_KIND_EVICTED",
-		17: "HISTORY_EVENT_KIND_REDRIVEN",
+		17: "HISTORY_EVENT_KIND_MOVED",
 		18: "HISTORY_EVENT_KIND_ROUTED",
 		19: "HISTORY_EVENT_KIND_UNROUTABLE",
 		20: "HISTORY_EVENT_KIND_DROPPED",
@@ -333,7 +349,7 @@ var (
 		"HISTORY_EVENT_KIND_REJECTED":      14,
 		"HISTORY_EVENT_KIND_EXHAUSTED":     15,
 		"HISTORY_EVENT_KIND_EVICTED":       16,
-		"HISTORY_EVENT_KIND_REDRIVEN":      17,
+		"HISTORY_EVENT_KIND_MOVED":         17,
 		"HISTORY_EVENT_KIND_ROUTED":        18,
 		"HISTORY_EVENT_KIND_UNROUTABLE":    19,
 		"HISTORY_EVENT_KIND_DROPPED":       20,
@@ -445,11 +461,7 @@ type Target struct {
 	Revoke bool `protobuf:"varint,4,opt,name=revoke,proto3" json:"revoke,omitempty"`
 	// A pagination cursor for use with `message_id`. Only messages with a sequence number above this value match. If a
 	// response has `has_more` set, pass the sequence number of its last message to continue.
-	After uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
-	// If true, only failed messages match, and `MUTATION_OUTCOME_UNKNOWN` means that none has the ID. Requires
-	// `message_id`. To retry a failed message, set this in a reschedule with a delay of 0. Without it, a reschedule
-	// selects failed messages only if the ID has no others.
-	OnlyFailed    bool `protobuf:"varint,6,opt,name=only_failed,json=onlyFailed,proto3" json:"only_failed,omitempty"`
+	After         uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -530,13 +542,6 @@ func (x *Target) GetAfter() uint64 {
 	return 0
 }
 
-func (x *Target) GetOnlyFailed() bool {
-	if x != nil {
-		return x.OnlyFailed
-	}
-	return false
-}
-
 type isTarget_By interface {
 	isTarget_By()
 }
@@ -548,7 +553,7 @@ type Target_Sequences struct {
 
 type Target_MessageId struct {
 	// The `Message.message_id` to match. Each request affects at most 1,000 messages. If more match, repeat the request
-	// with the `after` cursor.
+	// with the `after` cursor. Except in a retry, a failed message does not match once its ID has been used again.
 	MessageId string `protobuf:"bytes,3,opt,name=message_id,json=messageId,proto3,oneof"`
 }
 
@@ -619,8 +624,7 @@ type Selection struct {
 	// If true, every message in the queue is selected. Combining this with filter conditions fails with
 	// `INVALID_ARGUMENT`.
 	All bool `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`
-	// If true, the messages are only counted, and nothing changes. A dry run of a redrive does not predict which
-	// destination queues will be full.
+	// If true, the messages are only counted, and nothing changes.
 	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// If true, the filter applies to all queues from which the user may recall. The messages are found as in
 	// `Inventory.SearchMessages`. Check `MutationProgress.queues_denied`. Cannot be combined with `all`.
@@ -714,7 +718,7 @@ func (x *Selection) GetHandles() []*Handle {
 // A message filter. A message matches if it meets all conditions.
 type Filter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The states to match. If empty, all states match, except that bulk operations other than a recall skip retained and
+	// The states to match. If empty, all states match, except that a reschedule, an expiry and a move skip retained and
 	// failed messages.
 	States []MessageState `protobuf:"varint,1,rep,packed,name=states,proto3,enum=dwell.v1.MessageState" json:"states,omitempty"`
 	// The text that `Message.message_id` must start with.
@@ -1112,6 +1116,61 @@ func (x *ExpireNowRequest) GetProducer() *ProducerSequence {
 	return nil
 }
 
+// Request message for `Inventory.Retry`.
+type RetryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The failed jobs to retry. The `revoke` option is not supported.
+	Target *Target `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// Optional. A producer ID and sequence number, which make the request idempotent.
+	Producer      *ProducerSequence `protobuf:"bytes,10,opt,name=producer,proto3" json:"producer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetryRequest) Reset() {
+	*x = RetryRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryRequest) ProtoMessage() {}
+
+func (x *RetryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
+func (*RetryRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RetryRequest) GetTarget() *Target {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *RetryRequest) GetProducer() *ProducerSequence {
+	if x != nil {
+		return x.Producer
+	}
+	return nil
+}
+
 // Request message for `Inventory.RecallMatching`.
 type RecallMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1123,7 +1182,7 @@ type RecallMatchingRequest struct {
 
 func (x *RecallMatchingRequest) Reset() {
 	*x = RecallMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1135,7 +1194,7 @@ func (x *RecallMatchingRequest) String() string {
 func (*RecallMatchingRequest) ProtoMessage() {}
 
 func (x *RecallMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1148,7 +1207,7 @@ func (x *RecallMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallMatchingRequest.ProtoReflect.Descriptor instead.
 func (*RecallMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{8}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecallMatchingRequest) GetSelection() *Selection {
@@ -1171,7 +1230,7 @@ type RescheduleMatchingRequest struct {
 
 func (x *RescheduleMatchingRequest) Reset() {
 	*x = RescheduleMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1242,7 @@ func (x *RescheduleMatchingRequest) String() string {
 func (*RescheduleMatchingRequest) ProtoMessage() {}
 
 func (x *RescheduleMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1255,7 @@ func (x *RescheduleMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleMatchingRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{9}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RescheduleMatchingRequest) GetSelection() *Selection {
@@ -1224,7 +1283,7 @@ type ExpireMatchingRequest struct {
 
 func (x *ExpireMatchingRequest) Reset() {
 	*x = ExpireMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1295,7 @@ func (x *ExpireMatchingRequest) String() string {
 func (*ExpireMatchingRequest) ProtoMessage() {}
 
 func (x *ExpireMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1308,7 @@ func (x *ExpireMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireMatchingRequest.ProtoReflect.Descriptor instead.
 func (*ExpireMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExpireMatchingRequest) GetSelection() *Selection {
@@ -1259,35 +1318,30 @@ func (x *ExpireMatchingRequest) GetSelection() *Selection {
 	return nil
 }
 
-// Request message for `Inventory.RedriveMatching`.
-type RedriveMatchingRequest struct {
+// Request message for `Inventory.RetryMatching`.
+type RetryMatchingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The messages to move. Setting `all` selects all ready messages. The `revoke` option is not supported, so leased
-	// messages stay with their consumers.
-	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
-	// The destination queue, which must differ from the source. If empty, each message returns to the queue that last
-	// dead-lettered it. A retained or failed message returns to the source queue.
-	// Cannot be combined with `Selection.all_queues`.
-	ToQueue       string `protobuf:"bytes,4,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
+	// The failed jobs to retry. The `revoke` option is not supported.
+	Selection     *Selection `protobuf:"bytes,1,opt,name=selection,proto3" json:"selection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RedriveMatchingRequest) Reset() {
-	*x = RedriveMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
+func (x *RetryMatchingRequest) Reset() {
+	*x = RetryMatchingRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RedriveMatchingRequest) String() string {
+func (x *RetryMatchingRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RedriveMatchingRequest) ProtoMessage() {}
+func (*RetryMatchingRequest) ProtoMessage() {}
 
-func (x *RedriveMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
+func (x *RetryMatchingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1298,26 +1352,74 @@ func (x *RedriveMatchingRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RedriveMatchingRequest.ProtoReflect.Descriptor instead.
-func (*RedriveMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{11}
+// Deprecated: Use RetryMatchingRequest.ProtoReflect.Descriptor instead.
+func (*RetryMatchingRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{12}
 }
 
-func (x *RedriveMatchingRequest) GetSelection() *Selection {
+func (x *RetryMatchingRequest) GetSelection() *Selection {
 	if x != nil {
 		return x.Selection
 	}
 	return nil
 }
 
-func (x *RedriveMatchingRequest) GetToQueue() string {
+// Request message for `Inventory.MoveMatching`.
+type MoveMatchingRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The messages to move. The `revoke` and `all_queues` options are not supported.
+	Selection *Selection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
+	// Required. The destination queue, which must differ from the source.
+	ToQueue       string `protobuf:"bytes,4,opt,name=to_queue,json=toQueue,proto3" json:"to_queue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveMatchingRequest) Reset() {
+	*x = MoveMatchingRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveMatchingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveMatchingRequest) ProtoMessage() {}
+
+func (x *MoveMatchingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveMatchingRequest.ProtoReflect.Descriptor instead.
+func (*MoveMatchingRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *MoveMatchingRequest) GetSelection() *Selection {
+	if x != nil {
+		return x.Selection
+	}
+	return nil
+}
+
+func (x *MoveMatchingRequest) GetToQueue() string {
 	if x != nil {
 		return x.ToQueue
 	}
 	return ""
 }
 
-// Response message for `Inventory.Recall`, `Inventory.Reschedule` and `Inventory.ExpireNow`.
+// Response message for `Inventory.Recall`, `Inventory.Reschedule`, `Inventory.ExpireNow` and `Inventory.Retry`.
 type MutationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The per-message results. This list is never empty. If the request used `sequences`, there is one result per
@@ -1339,7 +1441,7 @@ type MutationResponse struct {
 
 func (x *MutationResponse) Reset() {
 	*x = MutationResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1453,7 @@ func (x *MutationResponse) String() string {
 func (*MutationResponse) ProtoMessage() {}
 
 func (x *MutationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1466,7 @@ func (x *MutationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResponse.ProtoReflect.Descriptor instead.
 func (*MutationResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MutationResponse) GetMutated() []*MutationResult {
@@ -1388,20 +1490,22 @@ func (x *MutationResponse) GetDuplicate() bool {
 	return false
 }
 
-// The result of recalling, rescheduling or expiring one message.
+// The result of recalling, rescheduling, expiring or retrying one message.
 type MutationResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The message's namespace, queue and sequence number. Unset if no message with the requested `message_id` was found.
 	Handle *Handle `protobuf:"bytes,1,opt,name=handle,proto3" json:"handle,omitempty"`
 	// The outcome for this message.
-	Outcome       MutationOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=dwell.v1.MutationOutcome" json:"outcome,omitempty"`
+	Outcome MutationOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=dwell.v1.MutationOutcome" json:"outcome,omitempty"`
+	// With `MUTATION_OUTCOME_HELD`, the name of the holding queue. The message has the same sequence number there.
+	HoldingQueue  string `protobuf:"bytes,3,opt,name=holding_queue,json=holdingQueue,proto3" json:"holding_queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1517,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1530,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MutationResult) GetHandle() *Handle {
@@ -1443,53 +1547,75 @@ func (x *MutationResult) GetOutcome() MutationOutcome {
 	return MutationOutcome_MUTATION_OUTCOME_UNSPECIFIED
 }
 
-// The cumulative progress of a bulk recall, reschedule, expire or redrive call.
+func (x *MutationResult) GetHoldingQueue() string {
+	if x != nil {
+		return x.HoldingQueue
+	}
+	return ""
+}
+
+// The cumulative progress of a bulk recall, reschedule, expiry, retry or move.
+//
+// If messages change state during the call, the server examines the queue a second time and counts the skipped
+// messages again. Only the last response has the final counts.
 type MutationProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of messages examined. A reschedule can examine a message again at its new due time.
+	// The number of messages examined. A message can be examined more than once.
 	Examined uint64 `protobuf:"varint,1,opt,name=examined,proto3" json:"examined,omitempty"`
-	// The number of messages recalled, rescheduled, expired or redriven. Always 0 in a dry run.
+	// The number of messages recalled, rescheduled, expired, retried or moved. Always 0 in a dry run.
 	Mutated uint64 `protobuf:"varint,2,opt,name=mutated,proto3" json:"mutated,omitempty"`
-	// The number of matching messages that were skipped because they are leased. A dry run counts the messages that would
-	// be skipped.
+	// The number of matching messages that were skipped because they are leased.
 	Leased uint64 `protobuf:"varint,3,opt,name=leased,proto3" json:"leased,omitempty"`
 	// True in the last response of the stream.
 	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
-	// The number of matching messages. This is the sum of `leased` and the number of messages that were changed (or would
+	// The number of matching messages. This is the sum of `skipped` and the number of messages that were changed (or would
 	// be changed, in a dry run). Messages counted in `unchanged` are not included.
 	Matched uint64 `protobuf:"varint,5,opt,name=matched,proto3" json:"matched,omitempty"`
 	// For a reschedule, the number of matching messages that already had the new due time, for example because of an
-	// earlier attempt. If the request makes messages due immediately, this is the number that were already ready. Only
-	// the last response has the full count.
+	// earlier attempt. If the request makes messages due immediately, this is the number that were already ready.
 	Unchanged uint64 `protobuf:"varint,6,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
-	// For a redrive, the number of matching messages skipped because they did not come from another queue.
-	WithoutOrigin uint64 `protobuf:"varint,10,opt,name=without_origin,json=withoutOrigin,proto3" json:"without_origin,omitempty"`
-	// For a redrive, the number of matching messages skipped because their original queue no longer exists.
+	// For a retry, the number of dead letters skipped because their original queue no longer exists.
 	QueueMissing uint64 `protobuf:"varint,11,opt,name=queue_missing,json=queueMissing,proto3" json:"queue_missing,omitempty"`
-	// For a redrive, the number of matching messages skipped because the destination is full. A redrive never evicts
+	// For a retry or a move, the number of matching messages skipped because the destination is full. Neither evicts
 	// messages.
 	QueueFull uint64 `protobuf:"varint,12,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
 	// The number of messages in `mutated` whose leases were revoked. Consumers may have processed these messages.
 	// A recall also counts messages that lost an earlier lease. See `MUTATION_OUTCOME_REVOKED`.
 	Revoked uint64 `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
-	// The number of messages that a redrive or reschedule dropped in favor of a newer message with their ID. They are not
-	// included in `mutated`. A dry run predicts this only for a redrive.
+	// The number of matching messages skipped because a newer message with their ID takes their place. A retry or a move
+	// leaves them where they are. A reschedule ends them, which a dry run does not predict.
 	Superseded uint64 `protobuf:"varint,14,opt,name=superseded,proto3" json:"superseded,omitempty"`
-	// The number of `Selection.handles` whose messages have left their queue, or do not match the filter.
+	// The number of `Selection.handles` whose messages have left their queue or do not match the filter, or that are not
+	// failed jobs in a retry.
 	NotFound uint64 `protobuf:"varint,15,opt,name=not_found,json=notFound,proto3" json:"not_found,omitempty"`
 	// With `Selection.all_queues`, the number of non-empty queues that were skipped because the user may see them, but
 	// not recall from them.
 	QueuesDenied uint64 `protobuf:"varint,16,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
 	// True if matches may have been missed, because messages moved between queues meanwhile.
-	// Set only with `Selection.all_queues`.
 	MayBeIncomplete bool `protobuf:"varint,17,opt,name=may_be_incomplete,json=mayBeIncomplete,proto3" json:"may_be_incomplete,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The number of matching messages to which the operation was not applied, or would not be in a dry run. This is the sum
+	// of `leased`, `held`, `failed`, `expired`, `queue_missing`, `queue_full` and `superseded`.
+	Skipped uint64 `protobuf:"varint,18,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The number of matching messages skipped because a delayed exchange holds them. See `MUTATION_OUTCOME_HELD`.
+	Held uint64 `protobuf:"varint,19,opt,name=held,proto3" json:"held,omitempty"`
+	// The names of the holding queues of those messages, in ascending order. At most 20 are listed.
+	HoldingQueues []string `protobuf:"bytes,20,rep,name=holding_queues,json=holdingQueues,proto3" json:"holding_queues,omitempty"`
+	// For a reschedule or an expiry, the number of failed or retained messages that were selected and skipped.
+	Failed uint64 `protobuf:"varint,21,opt,name=failed,proto3" json:"failed,omitempty"`
+	// For a retry or a move, the number of matching messages skipped because their deadline has passed.
+	Expired uint64 `protobuf:"varint,22,opt,name=expired,proto3" json:"expired,omitempty"`
+	// For a recall, the number of messages in `mutated` that waited for another attempt. See
+	// `MUTATION_OUTCOME_RETRY_CANCELLED`.
+	RetriesCancelled uint64 `protobuf:"varint,23,opt,name=retries_cancelled,json=retriesCancelled,proto3" json:"retries_cancelled,omitempty"`
+	// For a recall, the number of messages in `mutated` that were failed jobs. See `MUTATION_OUTCOME_FAILED`.
+	FailedRemoved uint64 `protobuf:"varint,24,opt,name=failed_removed,json=failedRemoved,proto3" json:"failed_removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutationProgress) Reset() {
 	*x = MutationProgress{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1627,7 @@ func (x *MutationProgress) String() string {
 func (*MutationProgress) ProtoMessage() {}
 
 func (x *MutationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1640,7 @@ func (x *MutationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationProgress.ProtoReflect.Descriptor instead.
 func (*MutationProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MutationProgress) GetExamined() uint64 {
@@ -1555,13 +1681,6 @@ func (x *MutationProgress) GetMatched() uint64 {
 func (x *MutationProgress) GetUnchanged() uint64 {
 	if x != nil {
 		return x.Unchanged
-	}
-	return 0
-}
-
-func (x *MutationProgress) GetWithoutOrigin() uint64 {
-	if x != nil {
-		return x.WithoutOrigin
 	}
 	return 0
 }
@@ -1615,6 +1734,55 @@ func (x *MutationProgress) GetMayBeIncomplete() bool {
 	return false
 }
 
+func (x *MutationProgress) GetSkipped() uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetHeld() uint64 {
+	if x != nil {
+		return x.Held
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetHoldingQueues() []string {
+	if x != nil {
+		return x.HoldingQueues
+	}
+	return nil
+}
+
+func (x *MutationProgress) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetRetriesCancelled() uint64 {
+	if x != nil {
+		return x.RetriesCancelled
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetFailedRemoved() uint64 {
+	if x != nil {
+		return x.FailedRemoved
+	}
+	return 0
+}
+
 // A message in a queue, with its current state.
 type StoredMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1648,7 +1816,7 @@ type StoredMessage struct {
 	Group string `protobuf:"bytes,13,opt,name=group,proto3" json:"group,omitempty"`
 	// The message's dead-letter history, newest first.
 	Deaths []*Death `protobuf:"bytes,14,rep,name=deaths,proto3" json:"deaths,omitempty"`
-	// The failure that explains the message's state. Unset if there has been none since it was published or redriven.
+	// The failure that explains the message's state. Unset if there has been none since it was published or moved.
 	LastFailure   *LastFailure `protobuf:"bytes,20,opt,name=last_failure,json=lastFailure,proto3" json:"last_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1656,7 +1824,7 @@ type StoredMessage struct {
 
 func (x *StoredMessage) Reset() {
 	*x = StoredMessage{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1836,7 @@ func (x *StoredMessage) String() string {
 func (*StoredMessage) ProtoMessage() {}
 
 func (x *StoredMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1849,7 @@ func (x *StoredMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredMessage.ProtoReflect.Descriptor instead.
 func (*StoredMessage) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StoredMessage) GetHandle() *Handle {
@@ -1802,7 +1970,7 @@ type LastFailure struct {
 	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
 	// The time of the failure.
 	AtMs int64 `protobuf:"varint,5,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
-	// The number of failed attempts, including those in earlier queues. Rescheduling a failed message resets the count
+	// The number of failed attempts, including those in earlier queues. Retrying a failed message resets the count
 	// for its current queue.
 	Attempts uint32 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// An ID that is the same for failures with the same queue and reason whose errors differ only in numbers or IDs.
@@ -1813,7 +1981,7 @@ type LastFailure struct {
 
 func (x *LastFailure) Reset() {
 	*x = LastFailure{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1993,7 @@ func (x *LastFailure) String() string {
 func (*LastFailure) ProtoMessage() {}
 
 func (x *LastFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +2006,7 @@ func (x *LastFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastFailure.ProtoReflect.Descriptor instead.
 func (*LastFailure) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LastFailure) GetQueue() string {
@@ -1908,7 +2076,7 @@ type GetMessageRequest struct {
 
 func (x *GetMessageRequest) Reset() {
 	*x = GetMessageRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2088,7 @@ func (x *GetMessageRequest) String() string {
 func (*GetMessageRequest) ProtoMessage() {}
 
 func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2101,7 @@ func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageRequest.ProtoReflect.Descriptor instead.
 func (*GetMessageRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetMessageRequest) GetQueue() string {
@@ -1980,7 +2148,7 @@ type GetMessageResponse struct {
 
 func (x *GetMessageResponse) Reset() {
 	*x = GetMessageResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +2160,7 @@ func (x *GetMessageResponse) String() string {
 func (*GetMessageResponse) ProtoMessage() {}
 
 func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +2173,7 @@ func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageResponse.ProtoReflect.Descriptor instead.
 func (*GetMessageResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetMessageResponse) GetMessage() *StoredMessage {
@@ -2044,7 +2212,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2224,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2237,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetHistoryRequest) GetQueue() string {
@@ -2112,7 +2280,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2292,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2305,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetHistoryResponse) GetEvents() []*HistoryEvent {
@@ -2190,7 +2358,7 @@ type GetJobHistoryRequest struct {
 
 func (x *GetJobHistoryRequest) Reset() {
 	*x = GetJobHistoryRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2370,7 @@ func (x *GetJobHistoryRequest) String() string {
 func (*GetJobHistoryRequest) ProtoMessage() {}
 
 func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2383,7 @@ func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetJobHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetJobHistoryRequest) GetQueue() string {
@@ -2252,7 +2420,7 @@ type GetJobHistoryResponse struct {
 
 func (x *GetJobHistoryResponse) Reset() {
 	*x = GetJobHistoryResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2432,7 @@ func (x *GetJobHistoryResponse) String() string {
 func (*GetJobHistoryResponse) ProtoMessage() {}
 
 func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2445,7 @@ func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetJobHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetJobHistoryResponse) GetStages() []*JobStage {
@@ -2313,7 +2481,7 @@ type JobStage struct {
 
 func (x *JobStage) Reset() {
 	*x = JobStage{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2493,7 @@ func (x *JobStage) String() string {
 func (*JobStage) ProtoMessage() {}
 
 func (x *JobStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2506,7 @@ func (x *JobStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStage.ProtoReflect.Descriptor instead.
 func (*JobStage) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *JobStage) GetHandle() *Handle {
@@ -2393,7 +2561,7 @@ type ListFinishedJobsRequest struct {
 
 func (x *ListFinishedJobsRequest) Reset() {
 	*x = ListFinishedJobsRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2573,7 @@ func (x *ListFinishedJobsRequest) String() string {
 func (*ListFinishedJobsRequest) ProtoMessage() {}
 
 func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2586,7 @@ func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListFinishedJobsRequest) GetQueue() string {
@@ -2470,7 +2638,7 @@ type ListFinishedJobsResponse struct {
 
 func (x *ListFinishedJobsResponse) Reset() {
 	*x = ListFinishedJobsResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2650,7 @@ func (x *ListFinishedJobsResponse) String() string {
 func (*ListFinishedJobsResponse) ProtoMessage() {}
 
 func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2663,7 @@ func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
@@ -2559,7 +2727,7 @@ type FinishedJob struct {
 
 func (x *FinishedJob) Reset() {
 	*x = FinishedJob{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2571,7 +2739,7 @@ func (x *FinishedJob) String() string {
 func (*FinishedJob) ProtoMessage() {}
 
 func (x *FinishedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2584,7 +2752,7 @@ func (x *FinishedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
 func (*FinishedJob) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FinishedJob) GetEnding() *HistoryEvent {
@@ -2637,7 +2805,7 @@ type ListErrorGroupsRequest struct {
 
 func (x *ListErrorGroupsRequest) Reset() {
 	*x = ListErrorGroupsRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2817,7 @@ func (x *ListErrorGroupsRequest) String() string {
 func (*ListErrorGroupsRequest) ProtoMessage() {}
 
 func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2830,7 @@ func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErrorGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListErrorGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListErrorGroupsRequest) GetQueue() string {
@@ -2707,7 +2875,7 @@ type ListErrorGroupsResponse struct {
 
 func (x *ListErrorGroupsResponse) Reset() {
 	*x = ListErrorGroupsResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2887,7 @@ func (x *ListErrorGroupsResponse) String() string {
 func (*ListErrorGroupsResponse) ProtoMessage() {}
 
 func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2900,7 @@ func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErrorGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListErrorGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListErrorGroupsResponse) GetDone() bool {
@@ -2798,7 +2966,7 @@ type ErrorGroup struct {
 
 func (x *ErrorGroup) Reset() {
 	*x = ErrorGroup{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2810,7 +2978,7 @@ func (x *ErrorGroup) String() string {
 func (*ErrorGroup) ProtoMessage() {}
 
 func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2823,7 +2991,7 @@ func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorGroup.ProtoReflect.Descriptor instead.
 func (*ErrorGroup) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ErrorGroup) GetQueue() string {
@@ -2899,7 +3067,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +3079,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3092,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HistoryEvent) GetKind() HistoryEventKind {
@@ -3021,7 +3189,7 @@ type BrowseMessagesRequest struct {
 
 func (x *BrowseMessagesRequest) Reset() {
 	*x = BrowseMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3033,7 +3201,7 @@ func (x *BrowseMessagesRequest) String() string {
 func (*BrowseMessagesRequest) ProtoMessage() {}
 
 func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3046,7 +3214,7 @@ func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BrowseMessagesRequest) GetQueue() string {
@@ -3107,7 +3275,7 @@ type BrowseMessagesResponse struct {
 
 func (x *BrowseMessagesResponse) Reset() {
 	*x = BrowseMessagesResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3287,7 @@ func (x *BrowseMessagesResponse) String() string {
 func (*BrowseMessagesResponse) ProtoMessage() {}
 
 func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3300,7 @@ func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesResponse.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BrowseMessagesResponse) GetMessages() []*StoredMessage {
@@ -3164,7 +3332,7 @@ type ExportMessagesRequest struct {
 
 func (x *ExportMessagesRequest) Reset() {
 	*x = ExportMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3176,7 +3344,7 @@ func (x *ExportMessagesRequest) String() string {
 func (*ExportMessagesRequest) ProtoMessage() {}
 
 func (x *ExportMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3189,7 +3357,7 @@ func (x *ExportMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ExportMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExportMessagesRequest) GetQueue() string {
@@ -3227,7 +3395,7 @@ type ExportMessagesResponse struct {
 
 func (x *ExportMessagesResponse) Reset() {
 	*x = ExportMessagesResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3407,7 @@ func (x *ExportMessagesResponse) String() string {
 func (*ExportMessagesResponse) ProtoMessage() {}
 
 func (x *ExportMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3420,7 @@ func (x *ExportMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ExportMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExportMessagesResponse) GetMessages() []*ExportedMessage {
@@ -3286,18 +3454,15 @@ type ExportedMessage struct {
 	// True if a delayed exchange holds the message for the queue. Such messages precede all others.
 	Held bool `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`
 	// A number that routing preserves, or 0. A message that is not `held` is a repeat if a held message had the same
-	// `origin` or the same `sequence`.
-	Origin uint64 `protobuf:"varint,7,opt,name=origin,proto3" json:"origin,omitempty"`
-	// True if this message of a holding queue was recalled or rescheduled in only some of its destination queues.
-	// Publishing it to the exchange again would undo that.
-	PartlyRecalled bool `protobuf:"varint,8,opt,name=partly_recalled,json=partlyRecalled,proto3" json:"partly_recalled,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// `origin`.
+	Origin        uint64 `protobuf:"varint,7,opt,name=origin,proto3" json:"origin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportedMessage) Reset() {
 	*x = ExportedMessage{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3309,7 +3474,7 @@ func (x *ExportedMessage) String() string {
 func (*ExportedMessage) ProtoMessage() {}
 
 func (x *ExportedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3322,7 +3487,7 @@ func (x *ExportedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedMessage.ProtoReflect.Descriptor instead.
 func (*ExportedMessage) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExportedMessage) GetPublish() *PublishMessage {
@@ -3374,13 +3539,6 @@ func (x *ExportedMessage) GetOrigin() uint64 {
 	return 0
 }
 
-func (x *ExportedMessage) GetPartlyRecalled() bool {
-	if x != nil {
-		return x.PartlyRecalled
-	}
-	return false
-}
-
 // Request message for `Inventory.SearchMessages`.
 type SearchMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3397,7 +3555,7 @@ type SearchMessagesRequest struct {
 
 func (x *SearchMessagesRequest) Reset() {
 	*x = SearchMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3567,7 @@ func (x *SearchMessagesRequest) String() string {
 func (*SearchMessagesRequest) ProtoMessage() {}
 
 func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3580,7 @@ func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchMessagesRequest.ProtoReflect.Descriptor instead.
 func (*SearchMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SearchMessagesRequest) GetQueue() string {
@@ -3476,7 +3634,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3488,7 +3646,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3501,7 +3659,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SearchProgress) GetMessages() []*StoredMessage {
@@ -3587,7 +3745,7 @@ type ForecastRequest struct {
 
 func (x *ForecastRequest) Reset() {
 	*x = ForecastRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3757,7 @@ func (x *ForecastRequest) String() string {
 func (*ForecastRequest) ProtoMessage() {}
 
 func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3770,7 @@ func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastRequest.ProtoReflect.Descriptor instead.
 func (*ForecastRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ForecastRequest) GetQueue() string {
@@ -3644,7 +3802,7 @@ type ForecastResponse struct {
 
 func (x *ForecastResponse) Reset() {
 	*x = ForecastResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3656,7 +3814,7 @@ func (x *ForecastResponse) String() string {
 func (*ForecastResponse) ProtoMessage() {}
 
 func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3669,7 +3827,7 @@ func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastResponse.ProtoReflect.Descriptor instead.
 func (*ForecastResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ForecastResponse) GetCounts() *QueueCounts {
@@ -3716,7 +3874,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +3886,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +3899,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Due) GetHorizonMs() int64 {
@@ -3792,7 +3950,7 @@ type GetTimelineRequest struct {
 
 func (x *GetTimelineRequest) Reset() {
 	*x = GetTimelineRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3804,7 +3962,7 @@ func (x *GetTimelineRequest) String() string {
 func (*GetTimelineRequest) ProtoMessage() {}
 
 func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3817,7 +3975,7 @@ func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineRequest.ProtoReflect.Descriptor instead.
 func (*GetTimelineRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetTimelineRequest) GetQueue() string {
@@ -3882,7 +4040,7 @@ type GetTimelineResponse struct {
 
 func (x *GetTimelineResponse) Reset() {
 	*x = GetTimelineResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3894,7 +4052,7 @@ func (x *GetTimelineResponse) String() string {
 func (*GetTimelineResponse) ProtoMessage() {}
 
 func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3907,7 +4065,7 @@ func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineResponse.ProtoReflect.Descriptor instead.
 func (*GetTimelineResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{42}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetTimelineResponse) GetNowMs() int64 {
@@ -3992,7 +4150,7 @@ type TimelineBucket struct {
 
 func (x *TimelineBucket) Reset() {
 	*x = TimelineBucket{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4004,7 +4162,7 @@ func (x *TimelineBucket) String() string {
 func (*TimelineBucket) ProtoMessage() {}
 
 func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4017,7 +4175,7 @@ func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineBucket.ProtoReflect.Descriptor instead.
 func (*TimelineBucket) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{43}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TimelineBucket) GetMessages() uint64 {
@@ -4068,7 +4226,7 @@ type TimelineQueue struct {
 
 func (x *TimelineQueue) Reset() {
 	*x = TimelineQueue{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4238,7 @@ func (x *TimelineQueue) String() string {
 func (*TimelineQueue) ProtoMessage() {}
 
 func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4251,7 @@ func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineQueue.ProtoReflect.Descriptor instead.
 func (*TimelineQueue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{44}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TimelineQueue) GetName() string {
@@ -4114,17 +4272,15 @@ var File_dwell_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\n" +
-	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xc9\x01\n" +
+	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xae\x01\n" +
 	"\x06Target\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x123\n" +
 	"\tsequences\x18\x02 \x01(\v2\x13.dwell.v1.SequencesH\x00R\tsequences\x12\x1f\n" +
 	"\n" +
 	"message_id\x18\x03 \x01(\tH\x00R\tmessageId\x12\x16\n" +
 	"\x06revoke\x18\x04 \x01(\bR\x06revoke\x12\x14\n" +
-	"\x05after\x18\x05 \x01(\x04R\x05after\x12\x1f\n" +
-	"\vonly_failed\x18\x06 \x01(\bR\n" +
-	"onlyFailedB\x04\n" +
-	"\x02by\")\n" +
+	"\x05after\x18\x05 \x01(\x04R\x05afterB\x04\n" +
+	"\x02byJ\x04\b\x06\x10\a\")\n" +
 	"\tSequences\x12\x1c\n" +
 	"\tsequences\x18\x01 \x03(\x04R\tsequences\"\xd9\x01\n" +
 	"\tSelection\x12\x14\n" +
@@ -4174,34 +4330,39 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x10ExpireNowRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"V\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"p\n" +
+	"\fRetryRequest\x12(\n" +
+	"\x06target\x18\x01 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
+	"\bproducer\x18\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducer\"V\n" +
 	"\x15RecallMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselectionJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\x81\x01\n" +
 	"\x19RescheduleMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12%\n" +
 	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04timeJ\x04\b\x01\x10\x02J\x04\b\x04\x10\x05\"V\n" +
 	"\x15ExpireMatchingRequest\x121\n" +
-	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselectionJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"r\n" +
-	"\x16RedriveMatchingRequest\x121\n" +
+	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselectionJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"I\n" +
+	"\x14RetryMatchingRequest\x121\n" +
+	"\tselection\x18\x01 \x01(\v2\x13.dwell.v1.SelectionR\tselection\"o\n" +
+	"\x13MoveMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12\x19\n" +
 	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\x85\x01\n" +
 	"\x10MutationResponse\x122\n" +
 	"\amutated\x18\x01 \x03(\v2\x18.dwell.v1.MutationResultR\amutated\x12\x19\n" +
 	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x12\x1c\n" +
 	"\tduplicate\x18\n" +
-	" \x01(\bR\tduplicateJ\x04\b\v\x10\f\"o\n" +
+	" \x01(\bR\tduplicateJ\x04\b\v\x10\f\"\x94\x01\n" +
 	"\x0eMutationResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x123\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\"\xbf\x03\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\x12#\n" +
+	"\rholding_queue\x18\x03 \x01(\tR\fholdingQueue\"\xf9\x04\n" +
 	"\x10MutationProgress\x12\x1a\n" +
 	"\bexamined\x18\x01 \x01(\x04R\bexamined\x12\x18\n" +
 	"\amutated\x18\x02 \x01(\x04R\amutated\x12\x16\n" +
 	"\x06leased\x18\x03 \x01(\x04R\x06leased\x12\x12\n" +
 	"\x04done\x18\x04 \x01(\bR\x04done\x12\x18\n" +
 	"\amatched\x18\x05 \x01(\x04R\amatched\x12\x1c\n" +
-	"\tunchanged\x18\x06 \x01(\x04R\tunchanged\x12%\n" +
-	"\x0ewithout_origin\x18\n" +
-	" \x01(\x04R\rwithoutOrigin\x12#\n" +
+	"\tunchanged\x18\x06 \x01(\x04R\tunchanged\x12#\n" +
 	"\rqueue_missing\x18\v \x01(\x04R\fqueueMissing\x12\x1d\n" +
 	"\n" +
 	"queue_full\x18\f \x01(\x04R\tqueueFull\x12\x18\n" +
@@ -4211,7 +4372,15 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"superseded\x12\x1b\n" +
 	"\tnot_found\x18\x0f \x01(\x04R\bnotFound\x12#\n" +
 	"\rqueues_denied\x18\x10 \x01(\x04R\fqueuesDenied\x12*\n" +
-	"\x11may_be_incomplete\x18\x11 \x01(\bR\x0fmayBeIncomplete\"\xb8\x04\n" +
+	"\x11may_be_incomplete\x18\x11 \x01(\bR\x0fmayBeIncomplete\x12\x18\n" +
+	"\askipped\x18\x12 \x01(\x04R\askipped\x12\x12\n" +
+	"\x04held\x18\x13 \x01(\x04R\x04held\x12%\n" +
+	"\x0eholding_queues\x18\x14 \x03(\tR\rholdingQueues\x12\x16\n" +
+	"\x06failed\x18\x15 \x01(\x04R\x06failed\x12\x18\n" +
+	"\aexpired\x18\x16 \x01(\x04R\aexpired\x12+\n" +
+	"\x11retries_cancelled\x18\x17 \x01(\x04R\x10retriesCancelled\x12%\n" +
+	"\x0efailed_removed\x18\x18 \x01(\x04R\rfailedRemovedJ\x04\b\n" +
+	"\x10\v\"\xb8\x04\n" +
 	"\rStoredMessage\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12+\n" +
@@ -4349,7 +4518,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\fR\tpageToken\"w\n" +
 	"\x16ExportMessagesResponse\x125\n" +
 	"\bmessages\x18\x01 \x03(\v2\x19.dwell.v1.ExportedMessageR\bmessages\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\x9b\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xf8\x01\n" +
 	"\x0fExportedMessage\x122\n" +
 	"\apublish\x18\x01 \x01(\v2\x18.dwell.v1.PublishMessageR\apublish\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1a\n" +
@@ -4357,8 +4526,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x04rank\x18\x04 \x01(\x04R\x04rank\x12!\n" +
 	"\fblocks_group\x18\x05 \x01(\bR\vblocksGroup\x12\x12\n" +
 	"\x04held\x18\x06 \x01(\bR\x04held\x12\x16\n" +
-	"\x06origin\x18\a \x01(\x04R\x06origin\x12'\n" +
-	"\x0fpartly_recalled\x18\b \x01(\bR\x0epartlyRecalled\"m\n" +
+	"\x06origin\x18\a \x01(\x04R\x06originJ\x04\b\b\x10\t\"m\n" +
 	"\x15SearchMessagesRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x14\n" +
@@ -4416,7 +4584,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x12utc_offset_seconds\x18\x05 \x01(\x11R\x10utcOffsetSeconds\"?\n" +
 	"\rTimelineQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xfe\x02\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xdc\x03\n" +
 	"\x0fMutationOutcome\x12 \n" +
 	"\x1cMUTATION_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15MUTATION_OUTCOME_DONE\x10\x01\x12\x1b\n" +
@@ -4430,7 +4598,10 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x18MUTATION_OUTCOME_REVOKED\x10\t\x12\x1d\n" +
 	"\x19MUTATION_OUTCOME_REPLACED\x10\n" +
 	"\x12\x1b\n" +
-	"\x17MUTATION_OUTCOME_ROUTED\x10\v*\x93\x01\n" +
+	"\x17MUTATION_OUTCOME_ROUTED\x10\v\x12$\n" +
+	" MUTATION_OUTCOME_RETRY_CANCELLED\x10\f\x12\x1b\n" +
+	"\x17MUTATION_OUTCOME_FAILED\x10\r\x12\x19\n" +
+	"\x15MUTATION_OUTCOME_HELD\x10\x0e*\x93\x01\n" +
 	"\n" +
 	"HistoryGap\x12\x1b\n" +
 	"\x17HISTORY_GAP_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -4443,7 +4614,7 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x19DISPOSITION_DEAD_LETTERED\x10\x01\x12\x18\n" +
 	"\x14DISPOSITION_RETAINED\x10\x02\x12\x14\n" +
 	"\x10DISPOSITION_LOST\x10\x03\x12\x16\n" +
-	"\x12DISPOSITION_FAILED\x10\x04*\xd3\x05\n" +
+	"\x12DISPOSITION_FAILED\x10\x04*\xd0\x05\n" +
 	"\x10HistoryEventKind\x12\"\n" +
 	"\x1eHISTORY_EVENT_KIND_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cHISTORY_EVENT_KIND_PUBLISHED\x10\x01\x12\"\n" +
@@ -4462,8 +4633,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x1aHISTORY_EVENT_KIND_EXPIRED\x10\r\x12\x1f\n" +
 	"\x1bHISTORY_EVENT_KIND_REJECTED\x10\x0e\x12 \n" +
 	"\x1cHISTORY_EVENT_KIND_EXHAUSTED\x10\x0f\x12\x1e\n" +
-	"\x1aHISTORY_EVENT_KIND_EVICTED\x10\x10\x12\x1f\n" +
-	"\x1bHISTORY_EVENT_KIND_REDRIVEN\x10\x11\x12\x1d\n" +
+	"\x1aHISTORY_EVENT_KIND_EVICTED\x10\x10\x12\x1c\n" +
+	"\x18HISTORY_EVENT_KIND_MOVED\x10\x11\x12\x1d\n" +
 	"\x19HISTORY_EVENT_KIND_ROUTED\x10\x12\x12!\n" +
 	"\x1dHISTORY_EVENT_KIND_UNROUTABLE\x10\x13\x12\x1e\n" +
 	"\x1aHISTORY_EVENT_KIND_DROPPED\x10\x14*\x8f\x01\n" +
@@ -4472,17 +4643,18 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x14CALENDAR_UNIT_MINUTE\x10\x01\x12\x16\n" +
 	"\x12CALENDAR_UNIT_HOUR\x10\x02\x12\x15\n" +
 	"\x11CALENDAR_UNIT_DAY\x10\x03\x12\x17\n" +
-	"\x13CALENDAR_UNIT_MONTH\x10\x042\xc5\n" +
-	"\n" +
+	"\x13CALENDAR_UNIT_MONTH\x10\x042\xcb\v\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
 	"Reschedule\x12\x1b.dwell.v1.RescheduleRequest\x1a\x1a.dwell.v1.MutationResponse\x12C\n" +
-	"\tExpireNow\x12\x1a.dwell.v1.ExpireNowRequest\x1a\x1a.dwell.v1.MutationResponse\x12O\n" +
+	"\tExpireNow\x12\x1a.dwell.v1.ExpireNowRequest\x1a\x1a.dwell.v1.MutationResponse\x12;\n" +
+	"\x05Retry\x12\x16.dwell.v1.RetryRequest\x1a\x1a.dwell.v1.MutationResponse\x12O\n" +
 	"\x0eRecallMatching\x12\x1f.dwell.v1.RecallMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12W\n" +
 	"\x12RescheduleMatching\x12#.dwell.v1.RescheduleMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12O\n" +
-	"\x0eExpireMatching\x12\x1f.dwell.v1.ExpireMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12Q\n" +
-	"\x0fRedriveMatching\x12 .dwell.v1.RedriveMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12G\n" +
+	"\x0eExpireMatching\x12\x1f.dwell.v1.ExpireMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12M\n" +
+	"\rRetryMatching\x12\x1e.dwell.v1.RetryMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12K\n" +
+	"\fMoveMatching\x12\x1d.dwell.v1.MoveMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12G\n" +
 	"\n" +
 	"GetMessage\x12\x1b.dwell.v1.GetMessageRequest\x1a\x1c.dwell.v1.GetMessageResponse\x12G\n" +
 	"\n" +
@@ -4510,7 +4682,7 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
 	(HistoryGap)(0),                   // 1: dwell.v1.HistoryGap
@@ -4525,153 +4697,162 @@ var file_dwell_v1_inventory_proto_goTypes = []any{
 	(*RecallRequest)(nil),             // 10: dwell.v1.RecallRequest
 	(*RescheduleRequest)(nil),         // 11: dwell.v1.RescheduleRequest
 	(*ExpireNowRequest)(nil),          // 12: dwell.v1.ExpireNowRequest
-	(*RecallMatchingRequest)(nil),     // 13: dwell.v1.RecallMatchingRequest
-	(*RescheduleMatchingRequest)(nil), // 14: dwell.v1.RescheduleMatchingRequest
-	(*ExpireMatchingRequest)(nil),     // 15: dwell.v1.ExpireMatchingRequest
-	(*RedriveMatchingRequest)(nil),    // 16: dwell.v1.RedriveMatchingRequest
-	(*MutationResponse)(nil),          // 17: dwell.v1.MutationResponse
-	(*MutationResult)(nil),            // 18: dwell.v1.MutationResult
-	(*MutationProgress)(nil),          // 19: dwell.v1.MutationProgress
-	(*StoredMessage)(nil),             // 20: dwell.v1.StoredMessage
-	(*LastFailure)(nil),               // 21: dwell.v1.LastFailure
-	(*GetMessageRequest)(nil),         // 22: dwell.v1.GetMessageRequest
-	(*GetMessageResponse)(nil),        // 23: dwell.v1.GetMessageResponse
-	(*GetHistoryRequest)(nil),         // 24: dwell.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 25: dwell.v1.GetHistoryResponse
-	(*GetJobHistoryRequest)(nil),      // 26: dwell.v1.GetJobHistoryRequest
-	(*GetJobHistoryResponse)(nil),     // 27: dwell.v1.GetJobHistoryResponse
-	(*JobStage)(nil),                  // 28: dwell.v1.JobStage
-	(*ListFinishedJobsRequest)(nil),   // 29: dwell.v1.ListFinishedJobsRequest
-	(*ListFinishedJobsResponse)(nil),  // 30: dwell.v1.ListFinishedJobsResponse
-	(*FinishedJob)(nil),               // 31: dwell.v1.FinishedJob
-	(*ListErrorGroupsRequest)(nil),    // 32: dwell.v1.ListErrorGroupsRequest
-	(*ListErrorGroupsResponse)(nil),   // 33: dwell.v1.ListErrorGroupsResponse
-	(*ErrorGroup)(nil),                // 34: dwell.v1.ErrorGroup
-	(*HistoryEvent)(nil),              // 35: dwell.v1.HistoryEvent
-	(*BrowseMessagesRequest)(nil),     // 36: dwell.v1.BrowseMessagesRequest
-	(*BrowseMessagesResponse)(nil),    // 37: dwell.v1.BrowseMessagesResponse
-	(*ExportMessagesRequest)(nil),     // 38: dwell.v1.ExportMessagesRequest
-	(*ExportMessagesResponse)(nil),    // 39: dwell.v1.ExportMessagesResponse
-	(*ExportedMessage)(nil),           // 40: dwell.v1.ExportedMessage
-	(*SearchMessagesRequest)(nil),     // 41: dwell.v1.SearchMessagesRequest
-	(*SearchProgress)(nil),            // 42: dwell.v1.SearchProgress
-	(*ForecastRequest)(nil),           // 43: dwell.v1.ForecastRequest
-	(*ForecastResponse)(nil),          // 44: dwell.v1.ForecastResponse
-	(*Due)(nil),                       // 45: dwell.v1.Due
-	(*GetTimelineRequest)(nil),        // 46: dwell.v1.GetTimelineRequest
-	(*GetTimelineResponse)(nil),       // 47: dwell.v1.GetTimelineResponse
-	(*TimelineBucket)(nil),            // 48: dwell.v1.TimelineBucket
-	(*TimelineQueue)(nil),             // 49: dwell.v1.TimelineQueue
-	nil,                               // 50: dwell.v1.Filter.HeadersEntry
-	(*Handle)(nil),                    // 51: dwell.v1.Handle
-	(MessageState)(0),                 // 52: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 53: dwell.v1.ProducerSequence
-	(*Message)(nil),                   // 54: dwell.v1.Message
-	(*Death)(nil),                     // 55: dwell.v1.Death
-	(DeathReason)(0),                  // 56: dwell.v1.DeathReason
-	(*PublishMessage)(nil),            // 57: dwell.v1.PublishMessage
-	(*QueueCounts)(nil),               // 58: dwell.v1.QueueCounts
+	(*RetryRequest)(nil),              // 13: dwell.v1.RetryRequest
+	(*RecallMatchingRequest)(nil),     // 14: dwell.v1.RecallMatchingRequest
+	(*RescheduleMatchingRequest)(nil), // 15: dwell.v1.RescheduleMatchingRequest
+	(*ExpireMatchingRequest)(nil),     // 16: dwell.v1.ExpireMatchingRequest
+	(*RetryMatchingRequest)(nil),      // 17: dwell.v1.RetryMatchingRequest
+	(*MoveMatchingRequest)(nil),       // 18: dwell.v1.MoveMatchingRequest
+	(*MutationResponse)(nil),          // 19: dwell.v1.MutationResponse
+	(*MutationResult)(nil),            // 20: dwell.v1.MutationResult
+	(*MutationProgress)(nil),          // 21: dwell.v1.MutationProgress
+	(*StoredMessage)(nil),             // 22: dwell.v1.StoredMessage
+	(*LastFailure)(nil),               // 23: dwell.v1.LastFailure
+	(*GetMessageRequest)(nil),         // 24: dwell.v1.GetMessageRequest
+	(*GetMessageResponse)(nil),        // 25: dwell.v1.GetMessageResponse
+	(*GetHistoryRequest)(nil),         // 26: dwell.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 27: dwell.v1.GetHistoryResponse
+	(*GetJobHistoryRequest)(nil),      // 28: dwell.v1.GetJobHistoryRequest
+	(*GetJobHistoryResponse)(nil),     // 29: dwell.v1.GetJobHistoryResponse
+	(*JobStage)(nil),                  // 30: dwell.v1.JobStage
+	(*ListFinishedJobsRequest)(nil),   // 31: dwell.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil),  // 32: dwell.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),               // 33: dwell.v1.FinishedJob
+	(*ListErrorGroupsRequest)(nil),    // 34: dwell.v1.ListErrorGroupsRequest
+	(*ListErrorGroupsResponse)(nil),   // 35: dwell.v1.ListErrorGroupsResponse
+	(*ErrorGroup)(nil),                // 36: dwell.v1.ErrorGroup
+	(*HistoryEvent)(nil),              // 37: dwell.v1.HistoryEvent
+	(*BrowseMessagesRequest)(nil),     // 38: dwell.v1.BrowseMessagesRequest
+	(*BrowseMessagesResponse)(nil),    // 39: dwell.v1.BrowseMessagesResponse
+	(*ExportMessagesRequest)(nil),     // 40: dwell.v1.ExportMessagesRequest
+	(*ExportMessagesResponse)(nil),    // 41: dwell.v1.ExportMessagesResponse
+	(*ExportedMessage)(nil),           // 42: dwell.v1.ExportedMessage
+	(*SearchMessagesRequest)(nil),     // 43: dwell.v1.SearchMessagesRequest
+	(*SearchProgress)(nil),            // 44: dwell.v1.SearchProgress
+	(*ForecastRequest)(nil),           // 45: dwell.v1.ForecastRequest
+	(*ForecastResponse)(nil),          // 46: dwell.v1.ForecastResponse
+	(*Due)(nil),                       // 47: dwell.v1.Due
+	(*GetTimelineRequest)(nil),        // 48: dwell.v1.GetTimelineRequest
+	(*GetTimelineResponse)(nil),       // 49: dwell.v1.GetTimelineResponse
+	(*TimelineBucket)(nil),            // 50: dwell.v1.TimelineBucket
+	(*TimelineQueue)(nil),             // 51: dwell.v1.TimelineQueue
+	nil,                               // 52: dwell.v1.Filter.HeadersEntry
+	(*Handle)(nil),                    // 53: dwell.v1.Handle
+	(MessageState)(0),                 // 54: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 55: dwell.v1.ProducerSequence
+	(*Message)(nil),                   // 56: dwell.v1.Message
+	(*Death)(nil),                     // 57: dwell.v1.Death
+	(DeathReason)(0),                  // 58: dwell.v1.DeathReason
+	(*PublishMessage)(nil),            // 59: dwell.v1.PublishMessage
+	(*QueueCounts)(nil),               // 60: dwell.v1.QueueCounts
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
 	8,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	51, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
-	52, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	50, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	53, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
+	54, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	52, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
 	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	53, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	55, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
 	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	53, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	55, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 10: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	53, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
-	7,  // 12: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 13: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
-	9,  // 14: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	7,  // 15: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 16: dwell.v1.RedriveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	18, // 17: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	51, // 18: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
-	0,  // 19: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	51, // 20: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	52, // 21: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	54, // 22: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	55, // 23: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
-	21, // 24: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
-	56, // 25: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
-	20, // 26: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
-	20, // 27: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	35, // 28: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
-	28, // 29: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
-	51, // 30: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
-	52, // 31: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
-	35, // 32: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
-	1,  // 33: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
-	21, // 34: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
-	3,  // 35: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
-	31, // 36: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
-	35, // 37: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
-	52, // 38: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
-	34, // 39: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
-	21, // 40: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
-	3,  // 41: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	2,  // 42: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	52, // 43: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	8,  // 44: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	20, // 45: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	8,  // 46: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
-	40, // 47: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
-	57, // 48: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
-	52, // 49: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
-	8,  // 50: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
-	20, // 51: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
-	58, // 52: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
-	58, // 53: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	45, // 54: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	4,  // 55: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
-	48, // 56: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	49, // 57: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	58, // 58: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	4,  // 59: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
-	10, // 60: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	11, // 61: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	12, // 62: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	13, // 63: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	14, // 64: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	15, // 65: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	16, // 66: dwell.v1.Inventory.RedriveMatching:input_type -> dwell.v1.RedriveMatchingRequest
-	22, // 67: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	24, // 68: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	26, // 69: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
-	29, // 70: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
-	32, // 71: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
-	36, // 72: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	38, // 73: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
-	41, // 74: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
-	43, // 75: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	46, // 76: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	17, // 77: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	17, // 78: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	17, // 79: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	19, // 80: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	19, // 81: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	19, // 82: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	19, // 83: dwell.v1.Inventory.RedriveMatching:output_type -> dwell.v1.MutationProgress
-	23, // 84: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	25, // 85: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	27, // 86: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
-	30, // 87: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
-	33, // 88: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
-	37, // 89: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	39, // 90: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
-	42, // 91: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
-	44, // 92: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	47, // 93: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	77, // [77:94] is the sub-list for method output_type
-	60, // [60:77] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	55, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 12: dwell.v1.RetryRequest.target:type_name -> dwell.v1.Target
+	55, // 13: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
+	7,  // 14: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 15: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
+	9,  // 16: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
+	7,  // 17: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 18: dwell.v1.RetryMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 19: dwell.v1.MoveMatchingRequest.selection:type_name -> dwell.v1.Selection
+	20, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
+	53, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	0,  // 22: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
+	53, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	54, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	56, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	57, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	23, // 27: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
+	58, // 28: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	22, // 29: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
+	22, // 30: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
+	37, // 31: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	30, // 32: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
+	53, // 33: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	54, // 34: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	37, // 35: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
+	1,  // 36: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
+	23, // 37: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
+	3,  // 38: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
+	33, // 39: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
+	37, // 40: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
+	54, // 41: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	36, // 42: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
+	23, // 43: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
+	3,  // 44: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	2,  // 45: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	54, // 46: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	8,  // 47: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	22, // 48: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	8,  // 49: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
+	42, // 50: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
+	59, // 51: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
+	54, // 52: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
+	8,  // 53: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
+	22, // 54: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
+	60, // 55: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	60, // 56: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	47, // 57: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	4,  // 58: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
+	50, // 59: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	51, // 60: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	60, // 61: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	4,  // 62: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
+	10, // 63: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 64: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 65: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	13, // 66: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
+	14, // 67: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	15, // 68: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	16, // 69: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	17, // 70: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
+	18, // 71: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
+	24, // 72: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	26, // 73: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	28, // 74: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	31, // 75: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
+	34, // 76: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	38, // 77: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	40, // 78: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
+	43, // 79: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	45, // 80: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	48, // 81: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	19, // 82: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	19, // 83: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	19, // 84: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	19, // 85: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
+	21, // 86: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	21, // 87: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	21, // 88: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	21, // 89: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
+	21, // 90: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
+	25, // 91: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	27, // 92: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	29, // 93: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	32, // 94: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
+	35, // 95: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	39, // 96: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	41, // 97: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
+	44, // 98: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	46, // 99: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	49, // 100: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	82, // [82:101] is the sub-list for method output_type
+	63, // [63:82] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -4690,14 +4871,14 @@ func file_dwell_v1_inventory_proto_init() {
 		(*NewTime_DelayMs)(nil),
 		(*NewTime_DueAtMs)(nil),
 	}
-	file_dwell_v1_inventory_proto_msgTypes[41].OneofWrappers = []any{}
+	file_dwell_v1_inventory_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   46,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

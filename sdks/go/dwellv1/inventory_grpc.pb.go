@@ -24,10 +24,12 @@ const (
 	Inventory_Recall_FullMethodName             = "/dwell.v1.Inventory/Recall"
 	Inventory_Reschedule_FullMethodName         = "/dwell.v1.Inventory/Reschedule"
 	Inventory_ExpireNow_FullMethodName          = "/dwell.v1.Inventory/ExpireNow"
+	Inventory_Retry_FullMethodName              = "/dwell.v1.Inventory/Retry"
 	Inventory_RecallMatching_FullMethodName     = "/dwell.v1.Inventory/RecallMatching"
 	Inventory_RescheduleMatching_FullMethodName = "/dwell.v1.Inventory/RescheduleMatching"
 	Inventory_ExpireMatching_FullMethodName     = "/dwell.v1.Inventory/ExpireMatching"
-	Inventory_RedriveMatching_FullMethodName    = "/dwell.v1.Inventory/RedriveMatching"
+	Inventory_RetryMatching_FullMethodName      = "/dwell.v1.Inventory/RetryMatching"
+	Inventory_MoveMatching_FullMethodName       = "/dwell.v1.Inventory/MoveMatching"
 	Inventory_GetMessage_FullMethodName         = "/dwell.v1.Inventory/GetMessage"
 	Inventory_GetHistory_FullMethodName         = "/dwell.v1.Inventory/GetHistory"
 	Inventory_GetJobHistory_FullMethodName      = "/dwell.v1.Inventory/GetJobHistory"
@@ -44,7 +46,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Inspects stored messages without leasing them, and recalls, reschedules, expires or redrives them.
+// Inspects stored messages without leasing them, and recalls, reschedules, expires, retries or moves them.
+//
+// A *failed job* is a message in the state `MESSAGE_STATE_FAILED`, or a dead letter, whether it is retained or has
+// reached its dead-letter queue.
 //
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
@@ -53,8 +58,9 @@ type InventoryClient interface {
 	// values.
 	//
 	// Check each `outcome` even if the call succeeds: only `MUTATION_OUTCOME_DONE` means that this request recalled the
-	// message. Outcomes are authoritative. If `producer` is set, the call is idempotent and a retry returns the original
-	// response.
+	// message before any handler received it. Outcomes are authoritative.
+	//
+	// If `producer` is set, the call is idempotent and a retry returns the original response.
 	//
 	// Errors:
 	//
@@ -62,17 +68,35 @@ type InventoryClient interface {
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	// - `FAILED_PRECONDITION`: The producer sequence is out of order or was used for a different request.
 	Recall(ctx context.Context, in *RecallRequest, opts ...grpc.CallOption) (*MutationResponse, error)
-	// Changes the due time of scheduled or ready messages, or requeues retained or failed messages with all their
-	// attempts. As with `Recall`, check each `outcome` even if the call succeeds.
+	// Changes the due time of scheduled or ready messages. It never revives a failed job. As with `Recall`, check each
+	// `outcome` even if the call succeeds.
+	//
+	// The call fails with `FAILED_PRECONDITION` for a message in a delay queue, where it only waits to expire. A new due
+	// time would start its TTL again, so use `ExpireNow` to pass it on.
 	Reschedule(ctx context.Context, in *RescheduleRequest, opts ...grpc.CallOption) (*MutationResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(ctx context.Context, in *ExpireNowRequest, opts ...grpc.CallOption) (*MutationResponse, error)
+	// Runs failed jobs again, with all their attempts. A failed or retained message becomes ready in its own queue, and
+	// keeps its handle. A message in a dead-letter queue returns to the queue that last dead-lettered it.
+	//
+	// A job keeps its content, priority, group and history, and the `expires_at` that it had when it failed. Its TTL
+	// starts again. A job that cannot be retried stays where it is. Its outcome is `MUTATION_OUTCOME_EXPIRED` if
+	// `expires_at` has passed, and `MUTATION_OUTCOME_REPLACED` if a newer message with its ID takes its place.
+	// `MUTATION_OUTCOME_UNKNOWN` means that the handle or ID belongs to no failed job in this queue.
+	//
+	// Errors, after which nothing has changed:
+	//
+	// - `NOT_FOUND`: The queue does not exist, or the queue to which a dead letter would return does not.
+	// - `INVALID_ARGUMENT`: A field is invalid, or `target.revoke` is set.
+	// - `FAILED_PRECONDITION`: A queue is too full for the jobs, or the producer sequence is wrong.
+	Retry(ctx context.Context, in *RetryRequest, opts ...grpc.CallOption) (*MutationResponse, error)
 	// Recalls all messages that match a filter, in one queue or in all queues, or the messages with the given handles.
 	//
 	// The server processes messages in bounded batches, interleaved with other requests, and sends a progress update
 	// after each batch. If the call is cancelled, the server stops after the current batch. Completed batches are not
 	// rolled back on an error, so call again to process the remaining messages. Leased messages are skipped and counted
-	// in `leased`, unless `revoke` is set.
+	// in `leased`, unless `revoke` is set. A message that stays in its queue is never missed, however its state changes.
+	// The operation has reached every match only if the last response has `skipped` 0, and `may_be_incomplete` unset.
 	//
 	// The `Selection` must have a filter condition or set `all`. For a dry run, set its `dry_run`.
 	//
@@ -87,19 +111,21 @@ type InventoryClient interface {
 	// Expires all selected messages. Batching, dry runs and errors are the same as for
 	// `RecallMatching`.
 	ExpireMatching(ctx context.Context, in *ExpireMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
-	// Moves matching messages from a dead-letter queue back to the queue that last dead-lettered them, or to `to_queue`.
+	// Retries all selected failed jobs, as `Retry` does. Other messages do not match. Jobs that cannot be retried stay
+	// in place, and are counted by reason in `MutationProgress`. Batching, dry runs and errors are the same as for
+	// `RecallMatching`.
+	RetryMatching(ctx context.Context, in *RetryMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
+	// Moves the selected messages to another queue.
 	//
 	// Each message is moved atomically and becomes a new message in the destination queue. It keeps its content,
-	// priority, group, dead-letter history and due time. A ready message therefore stays ready, even if the destination
-	// has a default delay. The message's delivery attempt count is reset, and dead-letter cycle detection starts over.
-	// A scheduled or ready message also keeps its publisher's TTL, and its `unique` ID if that is free in the destination.
-	//
-	// Without `filter.states`, ready messages are moved. A redrive by message ID, or in all queues, also retries failed and
-	// retained ones. Messages that cannot be moved stay in place and are counted by reason in `MutationProgress`.
+	// priority, group, dead-letter history, due time and deadline, and its `unique` ID if that is free in the destination.
+	// A ready message therefore stays ready, even if the destination has a default delay. The message gets all its
+	// attempts, and dead-letter cycle detection starts over. Messages that cannot be moved stay in place and are counted
+	// by reason in `MutationProgress`.
 	//
 	// Batching, dry runs and errors are the same as for `RecallMatching`. The call also fails with `NOT_FOUND` if
 	// `to_queue` does not exist.
-	RedriveMatching(ctx context.Context, in *RedriveMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
+	MoveMatching(ctx context.Context, in *MoveMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error)
 	// Gets one message by sequence number, or all messages with a given message ID. Each result includes the message's
 	// state, dead-letter history and body.
 	//
@@ -115,7 +141,7 @@ type InventoryClient interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (*GetHistoryResponse, error)
-	// Gets the history of one job in every queue that it was dead-lettered or redriven through, before and after the
+	// Gets the history of one job in every queue that it was dead-lettered or moved through, before and after the
 	// given message. It includes each failed attempt with its error, stack trace and worker.
 	//
 	// Errors:
@@ -225,6 +251,16 @@ func (c *inventoryClient) ExpireNow(ctx context.Context, in *ExpireNowRequest, o
 	return out, nil
 }
 
+func (c *inventoryClient) Retry(ctx context.Context, in *RetryRequest, opts ...grpc.CallOption) (*MutationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MutationResponse)
+	err := c.cc.Invoke(ctx, Inventory_Retry_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *inventoryClient) RecallMatching(ctx context.Context, in *RecallMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[0], Inventory_RecallMatching_FullMethodName, cOpts...)
@@ -282,13 +318,13 @@ func (c *inventoryClient) ExpireMatching(ctx context.Context, in *ExpireMatching
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Inventory_ExpireMatchingClient = grpc.ServerStreamingClient[MutationProgress]
 
-func (c *inventoryClient) RedriveMatching(ctx context.Context, in *RedriveMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error) {
+func (c *inventoryClient) RetryMatching(ctx context.Context, in *RetryMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[3], Inventory_RedriveMatching_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[3], Inventory_RetryMatching_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	x := &grpc.GenericClientStream[RedriveMatchingRequest, MutationProgress]{ClientStream: stream}
+	x := &grpc.GenericClientStream[RetryMatchingRequest, MutationProgress]{ClientStream: stream}
 	if err := x.ClientStream.SendMsg(in); err != nil {
 		return nil, err
 	}
@@ -299,7 +335,26 @@ func (c *inventoryClient) RedriveMatching(ctx context.Context, in *RedriveMatchi
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Inventory_RedriveMatchingClient = grpc.ServerStreamingClient[MutationProgress]
+type Inventory_RetryMatchingClient = grpc.ServerStreamingClient[MutationProgress]
+
+func (c *inventoryClient) MoveMatching(ctx context.Context, in *MoveMatchingRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MutationProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[4], Inventory_MoveMatching_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[MoveMatchingRequest, MutationProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Inventory_MoveMatchingClient = grpc.ServerStreamingClient[MutationProgress]
 
 func (c *inventoryClient) GetMessage(ctx context.Context, in *GetMessageRequest, opts ...grpc.CallOption) (*GetMessageResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -343,7 +398,7 @@ func (c *inventoryClient) ListFinishedJobs(ctx context.Context, in *ListFinished
 
 func (c *inventoryClient) ListErrorGroups(ctx context.Context, in *ListErrorGroupsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListErrorGroupsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[4], Inventory_ListErrorGroups_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[5], Inventory_ListErrorGroups_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -382,7 +437,7 @@ func (c *inventoryClient) ExportMessages(ctx context.Context, in *ExportMessages
 
 func (c *inventoryClient) SearchMessages(ctx context.Context, in *SearchMessagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SearchProgress], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[5], Inventory_SearchMessages_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Inventory_ServiceDesc.Streams[6], Inventory_SearchMessages_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -423,7 +478,10 @@ func (c *inventoryClient) GetTimeline(ctx context.Context, in *GetTimelineReques
 // All implementations must embed UnimplementedInventoryServer
 // for forward compatibility.
 //
-// Inspects stored messages without leasing them, and recalls, reschedules, expires or redrives them.
+// Inspects stored messages without leasing them, and recalls, reschedules, expires, retries or moves them.
+//
+// A *failed job* is a message in the state `MESSAGE_STATE_FAILED`, or a dead letter, whether it is retained or has
+// reached its dead-letter queue.
 //
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
@@ -432,8 +490,9 @@ type InventoryServer interface {
 	// values.
 	//
 	// Check each `outcome` even if the call succeeds: only `MUTATION_OUTCOME_DONE` means that this request recalled the
-	// message. Outcomes are authoritative. If `producer` is set, the call is idempotent and a retry returns the original
-	// response.
+	// message before any handler received it. Outcomes are authoritative.
+	//
+	// If `producer` is set, the call is idempotent and a retry returns the original response.
 	//
 	// Errors:
 	//
@@ -441,17 +500,35 @@ type InventoryServer interface {
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	// - `FAILED_PRECONDITION`: The producer sequence is out of order or was used for a different request.
 	Recall(context.Context, *RecallRequest) (*MutationResponse, error)
-	// Changes the due time of scheduled or ready messages, or requeues retained or failed messages with all their
-	// attempts. As with `Recall`, check each `outcome` even if the call succeeds.
+	// Changes the due time of scheduled or ready messages. It never revives a failed job. As with `Recall`, check each
+	// `outcome` even if the call succeeds.
+	//
+	// The call fails with `FAILED_PRECONDITION` for a message in a delay queue, where it only waits to expire. A new due
+	// time would start its TTL again, so use `ExpireNow` to pass it on.
 	Reschedule(context.Context, *RescheduleRequest) (*MutationResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(context.Context, *ExpireNowRequest) (*MutationResponse, error)
+	// Runs failed jobs again, with all their attempts. A failed or retained message becomes ready in its own queue, and
+	// keeps its handle. A message in a dead-letter queue returns to the queue that last dead-lettered it.
+	//
+	// A job keeps its content, priority, group and history, and the `expires_at` that it had when it failed. Its TTL
+	// starts again. A job that cannot be retried stays where it is. Its outcome is `MUTATION_OUTCOME_EXPIRED` if
+	// `expires_at` has passed, and `MUTATION_OUTCOME_REPLACED` if a newer message with its ID takes its place.
+	// `MUTATION_OUTCOME_UNKNOWN` means that the handle or ID belongs to no failed job in this queue.
+	//
+	// Errors, after which nothing has changed:
+	//
+	// - `NOT_FOUND`: The queue does not exist, or the queue to which a dead letter would return does not.
+	// - `INVALID_ARGUMENT`: A field is invalid, or `target.revoke` is set.
+	// - `FAILED_PRECONDITION`: A queue is too full for the jobs, or the producer sequence is wrong.
+	Retry(context.Context, *RetryRequest) (*MutationResponse, error)
 	// Recalls all messages that match a filter, in one queue or in all queues, or the messages with the given handles.
 	//
 	// The server processes messages in bounded batches, interleaved with other requests, and sends a progress update
 	// after each batch. If the call is cancelled, the server stops after the current batch. Completed batches are not
 	// rolled back on an error, so call again to process the remaining messages. Leased messages are skipped and counted
-	// in `leased`, unless `revoke` is set.
+	// in `leased`, unless `revoke` is set. A message that stays in its queue is never missed, however its state changes.
+	// The operation has reached every match only if the last response has `skipped` 0, and `may_be_incomplete` unset.
 	//
 	// The `Selection` must have a filter condition or set `all`. For a dry run, set its `dry_run`.
 	//
@@ -466,19 +543,21 @@ type InventoryServer interface {
 	// Expires all selected messages. Batching, dry runs and errors are the same as for
 	// `RecallMatching`.
 	ExpireMatching(*ExpireMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
-	// Moves matching messages from a dead-letter queue back to the queue that last dead-lettered them, or to `to_queue`.
+	// Retries all selected failed jobs, as `Retry` does. Other messages do not match. Jobs that cannot be retried stay
+	// in place, and are counted by reason in `MutationProgress`. Batching, dry runs and errors are the same as for
+	// `RecallMatching`.
+	RetryMatching(*RetryMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
+	// Moves the selected messages to another queue.
 	//
 	// Each message is moved atomically and becomes a new message in the destination queue. It keeps its content,
-	// priority, group, dead-letter history and due time. A ready message therefore stays ready, even if the destination
-	// has a default delay. The message's delivery attempt count is reset, and dead-letter cycle detection starts over.
-	// A scheduled or ready message also keeps its publisher's TTL, and its `unique` ID if that is free in the destination.
-	//
-	// Without `filter.states`, ready messages are moved. A redrive by message ID, or in all queues, also retries failed and
-	// retained ones. Messages that cannot be moved stay in place and are counted by reason in `MutationProgress`.
+	// priority, group, dead-letter history, due time and deadline, and its `unique` ID if that is free in the destination.
+	// A ready message therefore stays ready, even if the destination has a default delay. The message gets all its
+	// attempts, and dead-letter cycle detection starts over. Messages that cannot be moved stay in place and are counted
+	// by reason in `MutationProgress`.
 	//
 	// Batching, dry runs and errors are the same as for `RecallMatching`. The call also fails with `NOT_FOUND` if
 	// `to_queue` does not exist.
-	RedriveMatching(*RedriveMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
+	MoveMatching(*MoveMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error
 	// Gets one message by sequence number, or all messages with a given message ID. Each result includes the message's
 	// state, dead-letter history and body.
 	//
@@ -494,7 +573,7 @@ type InventoryServer interface {
 	// - `NOT_FOUND`: The queue does not exist.
 	// - `INVALID_ARGUMENT`: A field is invalid.
 	GetHistory(context.Context, *GetHistoryRequest) (*GetHistoryResponse, error)
-	// Gets the history of one job in every queue that it was dead-lettered or redriven through, before and after the
+	// Gets the history of one job in every queue that it was dead-lettered or moved through, before and after the
 	// given message. It includes each failed attempt with its error, stack trace and worker.
 	//
 	// Errors:
@@ -583,6 +662,9 @@ func (UnimplementedInventoryServer) Reschedule(context.Context, *RescheduleReque
 func (UnimplementedInventoryServer) ExpireNow(context.Context, *ExpireNowRequest) (*MutationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ExpireNow not implemented")
 }
+func (UnimplementedInventoryServer) Retry(context.Context, *RetryRequest) (*MutationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Retry not implemented")
+}
 func (UnimplementedInventoryServer) RecallMatching(*RecallMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error {
 	return status.Error(codes.Unimplemented, "method RecallMatching not implemented")
 }
@@ -592,8 +674,11 @@ func (UnimplementedInventoryServer) RescheduleMatching(*RescheduleMatchingReques
 func (UnimplementedInventoryServer) ExpireMatching(*ExpireMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error {
 	return status.Error(codes.Unimplemented, "method ExpireMatching not implemented")
 }
-func (UnimplementedInventoryServer) RedriveMatching(*RedriveMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error {
-	return status.Error(codes.Unimplemented, "method RedriveMatching not implemented")
+func (UnimplementedInventoryServer) RetryMatching(*RetryMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error {
+	return status.Error(codes.Unimplemented, "method RetryMatching not implemented")
+}
+func (UnimplementedInventoryServer) MoveMatching(*MoveMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error {
+	return status.Error(codes.Unimplemented, "method MoveMatching not implemented")
 }
 func (UnimplementedInventoryServer) GetMessage(context.Context, *GetMessageRequest) (*GetMessageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetMessage not implemented")
@@ -700,6 +785,24 @@ func _Inventory_ExpireNow_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Inventory_Retry_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RetryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InventoryServer).Retry(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inventory_Retry_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InventoryServer).Retry(ctx, req.(*RetryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Inventory_RecallMatching_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(RecallMatchingRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -733,16 +836,27 @@ func _Inventory_ExpireMatching_Handler(srv interface{}, stream grpc.ServerStream
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Inventory_ExpireMatchingServer = grpc.ServerStreamingServer[MutationProgress]
 
-func _Inventory_RedriveMatching_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(RedriveMatchingRequest)
+func _Inventory_RetryMatching_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(RetryMatchingRequest)
 	if err := stream.RecvMsg(m); err != nil {
 		return err
 	}
-	return srv.(InventoryServer).RedriveMatching(m, &grpc.GenericServerStream[RedriveMatchingRequest, MutationProgress]{ServerStream: stream})
+	return srv.(InventoryServer).RetryMatching(m, &grpc.GenericServerStream[RetryMatchingRequest, MutationProgress]{ServerStream: stream})
 }
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Inventory_RedriveMatchingServer = grpc.ServerStreamingServer[MutationProgress]
+type Inventory_RetryMatchingServer = grpc.ServerStreamingServer[MutationProgress]
+
+func _Inventory_MoveMatching_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(MoveMatchingRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(InventoryServer).MoveMatching(m, &grpc.GenericServerStream[MoveMatchingRequest, MutationProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Inventory_MoveMatchingServer = grpc.ServerStreamingServer[MutationProgress]
 
 func _Inventory_GetMessage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetMessageRequest)
@@ -930,6 +1044,10 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Inventory_ExpireNow_Handler,
 		},
 		{
+			MethodName: "Retry",
+			Handler:    _Inventory_Retry_Handler,
+		},
+		{
 			MethodName: "GetMessage",
 			Handler:    _Inventory_GetMessage_Handler,
 		},
@@ -979,8 +1097,13 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 		{
-			StreamName:    "RedriveMatching",
-			Handler:       _Inventory_RedriveMatching_Handler,
+			StreamName:    "RetryMatching",
+			Handler:       _Inventory_RetryMatching_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "MoveMatching",
+			Handler:       _Inventory_MoveMatching_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -191,7 +191,7 @@ const (
 	// The message is a dead letter that is waiting for a route to its destination, or for permission to write to it. It
 	// is not delivered to this queue's consumers. See `DeadLetterStrategy`.
 	MessageState_MESSAGE_STATE_RETAINED MessageState = 4
-	// The message was rejected or ran out of attempts. It is not delivered unless it is rescheduled or redriven. See
+	// The message was rejected or ran out of attempts. It is not delivered unless it is retried or moved. See
 	// `FailedSettings`.
 	MessageState_MESSAGE_STATE_FAILED MessageState = 5
 )
@@ -796,9 +796,9 @@ type Death struct {
 	LastAtMs int64 `protobuf:"varint,7,opt,name=last_at_ms,json=lastAtMs,proto3" json:"last_at_ms,omitempty"`
 	// The error that the consumer reported for the last attempt, if any.
 	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
-	// Whether the message was redriven (moved out of the dead-letter queue for another attempt) after this event and
-	// before any later dead-letter event.
-	Redriven bool `protobuf:"varint,11,opt,name=redriven,proto3" json:"redriven,omitempty"`
+	// Whether the message was retried or moved out of the dead-letter queue after this event, and before any later
+	// dead-letter event.
+	Moved bool `protobuf:"varint,11,opt,name=moved,proto3" json:"moved,omitempty"`
 	// Whether an AMQP message reached the queue with additional routing keys (`CC` or `BCC`).
 	HadAdditionalKeys bool `protobuf:"varint,12,opt,name=had_additional_keys,json=hadAdditionalKeys,proto3" json:"had_additional_keys,omitempty"`
 	// The stack trace of `error`, if any. Only the most recent death that has a stack trace keeps it.
@@ -895,9 +895,9 @@ func (x *Death) GetError() string {
 	return ""
 }
 
-func (x *Death) GetRedriven() bool {
+func (x *Death) GetMoved() bool {
 	if x != nil {
-		return x.Redriven
+		return x.Moved
 	}
 	return false
 }
@@ -980,7 +980,7 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x05group\x18\n" +
 	" \x01(\tR\x05group\x12'\n" +
 	"\x06deaths\x18\v \x03(\v2\x0f.dwell.v1.DeathR\x06deaths\x12#\n" +
-	"\romitted_bytes\x18\r \x01(\x04R\fomittedBytes\"\xf8\x02\n" +
+	"\romitted_bytes\x18\r \x01(\x04R\fomittedBytes\"\xf2\x02\n" +
 	"\x05Death\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12-\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x15.dwell.v1.DeathReasonR\x06reason\x12\x1a\n" +
@@ -992,8 +992,8 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"last_at_ms\x18\a \x01(\x03R\blastAtMs\x12\x14\n" +
 	"\x05error\x18\n" +
-	" \x01(\tR\x05error\x12\x1a\n" +
-	"\bredriven\x18\v \x01(\bR\bredriven\x12.\n" +
+	" \x01(\tR\x05error\x12\x14\n" +
+	"\x05moved\x18\v \x01(\bR\x05moved\x12.\n" +
 	"\x13had_additional_keys\x18\f \x01(\bR\x11hadAdditionalKeys\x12\x1f\n" +
 	"\vstack_trace\x18\r \x01(\tR\n" +
 	"stackTrace\x12\x16\n" +

@@ -1747,7 +1747,10 @@ type SettleNack struct {
 	Worker string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
 	// The minimum delay before redelivery, at most 10 years. It applies if the backoff is shorter. Requires
 	// `default_backoff`, and cannot be combined with `delay_ms`, `reject` or `skip_attempt_count`.
-	DelayMinMs    int64 `protobuf:"varint,16,opt,name=delay_min_ms,json=delayMinMs,proto3" json:"delay_min_ms,omitempty"`
+	DelayMinMs int64 `protobuf:"varint,16,opt,name=delay_min_ms,json=delayMinMs,proto3" json:"delay_min_ms,omitempty"`
+	// If true, the attempt has failed, but its handler may still be running, as after a request that timed out. A later
+	// recall of the message reports `revoked`. Unlike `abandoned`, this does not affect isolation or the history.
+	MayBeRunning  bool `protobuf:"varint,17,opt,name=may_be_running,json=mayBeRunning,proto3" json:"may_be_running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1857,6 +1860,13 @@ func (x *SettleNack) GetDelayMinMs() int64 {
 		return x.DelayMinMs
 	}
 	return 0
+}
+
+func (x *SettleNack) GetMayBeRunning() bool {
+	if x != nil {
+		return x.MayBeRunning
+	}
+	return false
 }
 
 // A request to extend leases on a `Messages.Consume` stream.
@@ -2899,7 +2909,10 @@ type NackRequest struct {
 	Worker string `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`
 	// The minimum delay before redelivery, at most 10 years. It applies if the backoff is shorter. Requires
 	// `default_backoff`, and cannot be combined with `delay_ms`, `reject` or `skip_attempt_count`.
-	DelayMinMs    int64 `protobuf:"varint,16,opt,name=delay_min_ms,json=delayMinMs,proto3" json:"delay_min_ms,omitempty"`
+	DelayMinMs int64 `protobuf:"varint,16,opt,name=delay_min_ms,json=delayMinMs,proto3" json:"delay_min_ms,omitempty"`
+	// If true, the attempt has failed, but its handler may still be running, as after a request that timed out. A later
+	// recall of the message reports `revoked`. Unlike `abandoned`, this does not affect isolation or the history.
+	MayBeRunning  bool `protobuf:"varint,17,opt,name=may_be_running,json=mayBeRunning,proto3" json:"may_be_running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3009,6 +3022,13 @@ func (x *NackRequest) GetDelayMinMs() int64 {
 		return x.DelayMinMs
 	}
 	return 0
+}
+
+func (x *NackRequest) GetMayBeRunning() bool {
+	if x != nil {
+		return x.MayBeRunning
+	}
+	return false
 }
 
 // Response message for `Messages.Nack`.
@@ -4015,7 +4035,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\tSettleAck\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x12'\n" +
-	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xff\x02\n" +
+	"\x06leases\x18\x02 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\"\xa5\x03\n" +
 	"\n" +
 	"SettleNack\x12\x1d\n" +
 	"\n" +
@@ -4032,7 +4052,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"stackTrace\x12\x16\n" +
 	"\x06worker\x18\x0f \x01(\tR\x06worker\x12 \n" +
 	"\fdelay_min_ms\x18\x10 \x01(\x03R\n" +
-	"delayMinMsB\v\n" +
+	"delayMinMs\x12$\n" +
+	"\x0emay_be_running\x18\x11 \x01(\bR\fmayBeRunningB\v\n" +
 	"\t_delay_ms\"\x80\x01\n" +
 	"\fSettleExtend\x12\x1d\n" +
 	"\n" +
@@ -4098,7 +4119,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leasesJ\x04\b\x01\x10\x02\"2\n" +
 	"\vAckResponse\x12#\n" +
-	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xfd\x02\n" +
+	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"\xa3\x03\n" +
 	"\vNackRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12'\n" +
 	"\x06leases\x18\x03 \x03(\v2\x0f.dwell.v1.LeaseR\x06leases\x12\x1e\n" +
@@ -4113,7 +4134,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"stackTrace\x12\x16\n" +
 	"\x06worker\x18\x0f \x01(\tR\x06worker\x12 \n" +
 	"\fdelay_min_ms\x18\x10 \x01(\x03R\n" +
-	"delayMinMsB\v\n" +
+	"delayMinMs\x12$\n" +
+	"\x0emay_be_running\x18\x11 \x01(\bR\fmayBeRunningB\v\n" +
 	"\t_delay_msJ\x04\b\x01\x10\x02\"3\n" +
 	"\fNackResponse\x12#\n" +
 	"\x04lost\x18\x01 \x03(\v2\x0f.dwell.v1.LeaseR\x04lost\"~\n" +

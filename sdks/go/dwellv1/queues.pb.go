@@ -1329,8 +1329,8 @@ type QueueTotals struct {
 	// The number of times that a message was returned to the queue without using up a delivery attempt. This count is
 	// included in `returned`.
 	Requeued uint64 `protobuf:"varint,21,opt,name=requeued,proto3" json:"requeued,omitempty"`
-	// The number of messages moved to other queues by `Inventory.RedriveMatching`.
-	Redriven uint64 `protobuf:"varint,22,opt,name=redriven,proto3" json:"redriven,omitempty"`
+	// The number of messages that were moved to other queues, including dead letters that were retried.
+	Moved uint64 `protobuf:"varint,22,opt,name=moved,proto3" json:"moved,omitempty"`
 	// The number of delayed messages that were routed to at least one queue when they became due. Applies only to a queue
 	// that holds the messages of a `routes_when_due` exchange.
 	Routed uint64 `protobuf:"varint,23,opt,name=routed,proto3" json:"routed,omitempty"`
@@ -1480,9 +1480,9 @@ func (x *QueueTotals) GetRequeued() uint64 {
 	return 0
 }
 
-func (x *QueueTotals) GetRedriven() uint64 {
+func (x *QueueTotals) GetMoved() uint64 {
 	if x != nil {
-		return x.Redriven
+		return x.Moved
 	}
 	return 0
 }
@@ -1593,7 +1593,7 @@ type Queue struct {
 	// The ID that distinguishes the queue from earlier and later queues with its name. Never 0.
 	//
 	// With the metadata `dwell-queue-id`, a call that deletes, binds, unbinds or receives from a queue, or that recalls,
-	// reschedules, expires or redrives its messages, treats a queue with any other ID as missing. The check is atomic
+	// reschedules, expires, retries or moves its messages, treats a queue with any other ID as missing. The check is atomic
 	// with the change. Other calls and dry runs ignore the metadata. For consumers, see `Attach.queue_id`.
 	Id            uint64 `protobuf:"varint,45,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2513,7 +2513,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\x0e2\x15.dwell.v1.BackoffKindR\x04kind\x12\x17\n" +
 	"\abase_ms\x18\x02 \x01(\x03R\x06baseMs\x12\x15\n" +
 	"\x06cap_ms\x18\x03 \x01(\x03R\x05capMs\x12%\n" +
-	"\x0ejitter_percent\x18\x04 \x01(\rR\rjitterPercent\"\xb6\x05\n" +
+	"\x0ejitter_percent\x18\x04 \x01(\rR\rjitterPercent\"\xb0\x05\n" +
 	"\vQueueTotals\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\x04R\tpublished\x12\x1c\n" +
 	"\tdelivered\x18\x02 \x01(\x04R\tdelivered\x12\"\n" +
@@ -2531,8 +2531,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\arefused\x18\v \x01(\x04R\arefused\x12\"\n" +
 	"\fdeduplicated\x18\f \x01(\x04R\fdeduplicated\x12*\n" +
 	"\x11dead_letters_lost\x18\x14 \x01(\x04R\x0fdeadLettersLost\x12\x1a\n" +
-	"\brequeued\x18\x15 \x01(\x04R\brequeued\x12\x1a\n" +
-	"\bredriven\x18\x16 \x01(\x04R\bredriven\x12\x16\n" +
+	"\brequeued\x18\x15 \x01(\x04R\brequeued\x12\x14\n" +
+	"\x05moved\x18\x16 \x01(\x04R\x05moved\x12\x16\n" +
 	"\x06routed\x18\x17 \x01(\x04R\x06routed\x12\x1e\n" +
 	"\n" +
 	"unroutable\x18\x18 \x01(\x04R\n" +

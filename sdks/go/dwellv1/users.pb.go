@@ -33,7 +33,7 @@ type Permission struct {
 	Write string `protobuf:"bytes,2,opt,name=write,proto3" json:"write,omitempty"`
 	// The resources whose messages the user can consume and inspect.
 	Read string `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
-	// A pattern that matches the queues in which the user can recall, reschedule, expire and redrive messages, including
+	// A pattern that matches the queues in which the user can recall, reschedule, expire, retry and move messages, including
 	// messages published by other users. If unset, the `write` pattern is used.
 	Recall *string `protobuf:"bytes,4,opt,name=recall,proto3,oneof" json:"recall,omitempty"`
 	// The resources whose settings, counts and health the user can see. This shows no messages and allows no changes.

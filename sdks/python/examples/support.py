@@ -14,4 +14,7 @@ with dwell.connect() as client:
         print("r0 rescheduled to this time tomorrow")
 
     print("would recall:", reminders.recall_matching(headers={"customer": "42"}, dry_run=True).matched)
-    print("recalled:", reminders.recall_matching(headers={"customer": "42"}).mutated)
+    result = reminders.recall_matching(headers={"customer": "42"})
+    print("recalled:", result.mutated)
+    if not result.complete:
+        print("skipped:", result.skipped)

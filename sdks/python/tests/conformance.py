@@ -164,7 +164,11 @@ def _as_json(result: Any) -> Any:
                 **{name: getattr(result, name) for name in names + more},
             }
         case dwell.Mutation():
-            return {"outcome": result.outcome, "outcomes": [outcome for _, outcome in result.outcomes]}
+            return {
+                "outcome": result.outcome,
+                "outcomes": [one.outcome for one in result.outcomes],
+                "holding_queues": [one.holding_queue for one in result.outcomes],
+            }
         case dwell.QueueInfo():
             return {name: getattr(result, name) for name in ("scheduled", "ready", "leased", "failed")}
         case dwell.Firing():

@@ -67,14 +67,14 @@ def test_rejected_message_is_dead_lettered_with_reason(client: dwell.Client) -> 
     assert letter.headers["x-last-death-error"] == "no order in it"
 
 
-def test_dead_letters_can_be_redriven(client: dwell.Client) -> None:
-    dead = client.queue("redriven").declare()
-    queue = client.queue("redriving").declare(dead_letter=dead, attempts_max=1)
+def test_dead_letters_can_be_retried(client: dwell.Client) -> None:
+    dead = client.queue("retried-dead").declare()
+    queue = client.queue("retried-origin").declare(dead_letter=dead, attempts_max=1)
     queue.publish("try again")
     message = queue.receive(wait="30s")
     assert message
     message.nack()
-    assert dead.redrive(all=True).mutated == 1
+    assert dead.retry_matching(all=True).mutated == 1
     assert queue.describe().ready == 1
 
 

@@ -17,6 +17,28 @@ def test_recall_is_truthy_only_if_delivery_is_prevented(queue: dwell.Queue) -> N
         taken.ack()
 
 
+def test_recall_is_falsy_if_a_handler_received_the_job(queue: dwell.Queue) -> None:
+    for name in ("single", "bulk"):
+        queue.publish(b"", id=name)
+        taken = queue.receive(wait="30s")
+        assert taken
+        taken.nack(delay="1h")
+    single = queue.recall(id="single")
+    assert (bool(single), single.outcome) == (False, "retry_cancelled")
+    bulk = queue.recall_matching(id="bulk")
+    assert (bool(bulk), bulk.complete, bulk.retries_cancelled) == (False, True, 1)
+
+
+def test_bulk_result_is_falsy_if_a_message_was_skipped(queue: dwell.Queue) -> None:
+    queue.publish(b"")
+    taken = queue.receive(wait="30s")
+    assert taken
+    assert not queue.recall_matching(all=True)
+    taken.ack()
+    queue.publish(b"")
+    assert queue.recall_matching(all=True)
+
+
 def test_recall_targets_one_message_of_its_queue(queue: dwell.Queue, client: dwell.Client) -> None:
     published = queue.publish(b"")
     with pytest.raises(dwell.InvalidArgument, match="either `message`"):

@@ -28,7 +28,7 @@ def test_search_and_bulk_operations_cover_all_queues(client: dwell.Client) -> No
     assert client.expire_matching(id_prefix="4").mutated == 1
 
 
-def test_an_error_group_leads_to_attempts_and_a_redrive(client: dwell.Client) -> None:
+def test_an_error_group_leads_to_attempts_and_a_retry(client: dwell.Client) -> None:
     dead = client.queue("dead").declare()
     jobs = client.queue("jobs").declare(dead_letter="dead")
     for order in "12":
@@ -40,5 +40,5 @@ def test_an_error_group_leads_to_attempts_and_a_redrive(client: dwell.Client) ->
     first, last = dead.job_history(group.latest_handle).stages
     assert [event.error for event in first.events if event.kind == "failed"] == [group.latest.error]
     assert (last.state, last.last_failure) == ("ready", group.latest)
-    assert client.redrive(error_group=group.latest.error_group).mutated == 2
+    assert client.retry_matching(error_group=group.latest.error_group).mutated == 2
     assert len(jobs.job_history(id="1").stages) == 3

@@ -57,7 +57,7 @@ def test_recall_clears_dedupe_id_but_ack_does_not(queue: dwell.Queue) -> None:
     assert message
     message.ack()
     assert queue.publish(b"", dedupe_id="7").original_state == "gone"
-    assert [outcome for _, outcome in queue.recall(id="7").outcomes] == ["recalled", "acknowledged"]
+    assert [one.outcome for one in queue.recall(id="7").outcomes] == ["recalled", "acknowledged"]
 
 
 @pytest.mark.parametrize(

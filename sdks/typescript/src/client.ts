@@ -70,7 +70,7 @@ export class Client implements AsyncDisposable {
     return errorGroups(this.#context, ALL_QUEUES, options);
   }
 
-  /** Like `Queue.recallMatching`, for all queues. Check `queuesDenied` and `mayBeIncomplete` in the result. */
+  /** Like `Queue.recallMatching`, for all queues. Check `complete` in the result. */
   recallMatching(options: Omit<MatchingOptions, "all">): Promise<Progress> {
     return mutateMatching(this.#context, ALL_QUEUES, InventoryService.recallMatching, {}, options);
   }
@@ -86,9 +86,9 @@ export class Client implements AsyncDisposable {
     return mutateMatching(this.#context, ALL_QUEUES, InventoryService.expireMatching, {}, options);
   }
 
-  /** Retries matching dead letters and failed messages in all queues. See `recallMatching`. */
-  redrive(options: Omit<MatchingOptions, "all" | "revoke">): Promise<Progress> {
-    return mutateMatching(this.#context, ALL_QUEUES, InventoryService.redriveMatching, { toQueue: "" }, options);
+  /** Retries matching failed jobs in all queues. See `recallMatching`. */
+  retryMatching(options: Omit<MatchingOptions, "all" | "revoke">): Promise<Progress> {
+    return mutateMatching(this.#context, ALL_QUEUES, InventoryService.retryMatching, {}, options);
   }
 
   /**

@@ -21,9 +21,9 @@ export type {
   DeclareOptions,
   DeleteOptions,
   Forecast,
+  MoveOptions,
   QueueInfo,
   RecallOptions,
-  RedriveOptions,
   RequestOptions,
   RescheduleOptions,
 } from "./queue.js";

@@ -21,22 +21,27 @@ import { invalid, toDate } from "./time.js";
 export type MessageRef = string | Handle | { handle: Handle };
 
 /**
- * The outcome of a recall, reschedule or expiry. Only `"done"` is a success.
+ * The outcome of a recall, reschedule, expiry or retry. Only `"done"` is a success. For a recall, it also means that no
+ * handler ever received the job.
  *
  * - `"leased"`: a consumer holds the message, which is unchanged.
- * - `"revoked"`: the operation ended a lease, so a handler may have started.
- * - `"acknowledged"`, `"recalled"`, `"replaced"`, `"expired"`, `"discarded"`: the message was already removed.
+ * - `"held"`: a delayed exchange holds the message, which is unchanged. Repeat the call in its `holdingQueue`.
+ * - `"revoked"`: the operation ended a lease, or recalled a message that had lost one, so a handler may be running.
+ * - `"retry_cancelled"`: the message was recalled while it waited for another attempt, so a handler had received it.
+ * - `"failed"`: the job has failed. A recall has removed it, and a reschedule or an expiry has left it unchanged.
+ * - `"acknowledged"`, `"recalled"`, `"replaced"`, `"expired"`, `"discarded"`: the message was already removed. For a
+ *   retry, `"expired"` and `"replaced"` mean that the job stays where it is.
  * - `"routed"`: the message has left its delayed exchange. Select it by ID in its destination queue.
  * - `"gone"`: the message was removed too long ago to tell why. See `Queue.history`.
- * - `"unknown"`: there is no record of the message.
+ * - `"unknown"`: there is no record of the message. For a retry, it is not a failed job.
  */
 export type Outcome = EnumName<typeof MutationOutcome>;
 
 export interface Mutation {
-  /** `"done"` if all outcomes are. Otherwise, `"leased"` or `"revoked"` if any is, or else the newest other outcome. */
+  /** `"done"` if all outcomes are. Otherwise, `"leased"` if any is, then `"held"`, or else the newest other outcome. */
   outcome: Outcome;
   /** The outcome for each message, oldest first. An unknown ID has one entry without a handle. */
-  outcomes: { handle?: Handle; outcome: Outcome }[];
+  outcomes: { handle?: Handle; outcome: Outcome; holdingQueue?: string }[];
 }
 
 export interface HistoryEvent {
@@ -50,7 +55,7 @@ export interface HistoryEvent {
   error: string;
   stackTrace: string;
   worker: string;
-  /** The user who recalled, rescheduled, expired or redrove the message, or empty. */
+  /** The user who recalled, rescheduled, expired, retried or moved the message, or empty. */
   user: string;
   /** What became of the message. After `"retained"` or `"failed"`, it is still in the queue. */
   disposition?: EnumName<typeof Disposition>;
@@ -78,7 +83,7 @@ export function select(context: Context, queue: string, ref: MessageRef): { mess
   return { sequence: BigInt(integer(handle.sequence, "message.sequence", 1, Number.MAX_SAFE_INTEGER)) };
 }
 
-/** Applies a recall, reschedule or expiry to every selected message. The server handles at most 1,000 per request. */
+/** Applies an operation to every selected message. The server handles at most 1,000 per request. */
 export async function mutate(
   context: Context,
   queue: string,
@@ -100,13 +105,14 @@ export async function mutate(
     results.push(...page.mutated);
     hasMore = page.hasMore;
   }
-  const outcomes = results.map(({ handle, outcome }) => ({
+  const outcomes = results.map(({ handle, outcome, holdingQueue }) => ({
     handle: handle && decodeHandle(handle),
     outcome: enumName(MutationOutcome, outcome),
+    ...(holdingQueue ? { holdingQueue } : {}),
   }));
   const others = outcomes.map(({ outcome }) => outcome).filter((outcome) => outcome !== "done");
-  const running = (["leased", "revoked"] as const).find((outcome) => others.includes(outcome));
-  return { outcome: running ?? others.at(-1) ?? "done", outcomes };
+  const skipped = (["leased", "held"] as const).find((outcome) => others.includes(outcome));
+  return { outcome: skipped ?? others.at(-1) ?? "done", outcomes };
 }
 
 export async function history(

@@ -17,7 +17,7 @@ export type Scope = string | typeof ALL_QUEUES;
 
 /** The conditions that a message must all meet. */
 export interface Filter {
-  /** Bulk operations other than a recall skip retained and failed messages unless this names their state. */
+  /** A bulk reschedule, expiry or move leaves out retained and failed messages unless this names their state. */
   state?: Choice<typeof MessageState>;
   /** The exact message ID. */
   id?: string;
@@ -39,13 +39,14 @@ export interface Filter {
   retrying?: boolean;
 }
 
-type Count = Exclude<keyof proto.MutationProgress, "done" | "notFound" | "mayBeIncomplete">;
+type Count = Exclude<keyof proto.MutationProgress, "done" | "notFound" | "mayBeIncomplete" | "holdingQueues">;
+type Counts = { [Name in keyof Pick<proto.MutationProgress, Count>]: number };
 
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
-export type Progress = { [Name in keyof Pick<proto.MutationProgress, Count>]: number } & Pick<
-  proto.MutationProgress,
-  "mayBeIncomplete"
->;
+export interface Progress extends Counts, Pick<proto.MutationProgress, "mayBeIncomplete" | "holdingQueues"> {
+  /** True if the operation has finished, skipped no message or queue, and cannot have missed a match. */
+  complete: boolean;
+}
 
 /** The new due time, as either `delay` or `dueAt`. */
 export type DueTime = { delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never };
@@ -110,8 +111,10 @@ export async function mutateMatching<Fields>(
   return progress;
 }
 
-function decodeProgress({ done: _, notFound: _handles, mayBeIncomplete, ...counts }: proto.MutationProgress): Progress {
-  return { ...toNumbers(counts), mayBeIncomplete };
+function decodeProgress(response: proto.MutationProgress): Progress {
+  const { done, notFound: _, mayBeIncomplete, holdingQueues, ...counts } = response;
+  const complete = done && !counts.skipped && !counts.queuesDenied && !mayBeIncomplete;
+  return { complete, ...toNumbers(counts), holdingQueues, mayBeIncomplete };
 }
 
 export function newTime(delay: Duration | undefined, dueAt: Date | undefined): proto.NewTime {

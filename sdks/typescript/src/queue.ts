@@ -41,9 +41,9 @@ export interface RequestOptions extends Omit<PublishOptions, "replyTo" | "correl
   timeout?: Duration;
 }
 
-export interface RedriveOptions extends Omit<MatchingOptions, "revoke"> {
-  /** The destination queue. By default, each message returns to the queue that last dead-lettered it. */
-  toQueue?: string;
+export interface MoveOptions extends Omit<MatchingOptions, "revoke"> {
+  /** The destination queue. */
+  toQueue: string;
 }
 
 export interface RecallOptions extends CallOptions {
@@ -209,7 +209,10 @@ export class Queue<T = unknown> {
     return new Worker(this.#context, this.name, handler, options);
   }
 
-  /** Removes messages before they are delivered. Check `outcome`: only `"done"` means that they will never run. */
+  /**
+   * Removes messages. Check `outcome`: only `"done"` means that no handler ever received them, and none will.
+   * `"retry_cancelled"`, `"failed"` and `"revoked"` mean that a message was removed too late for that.
+   */
   async recall(message: MessageRef, { revoke = false, signal, ...rest }: RecallOptions = {}): Promise<Mutation> {
     rejectUnknown(rest);
     return mutate(this.#context, this.name, message, revoke, (request) =>
@@ -217,7 +220,7 @@ export class Queue<T = unknown> {
     );
   }
 
-  /** Changes the due time of messages. Check `outcome`: only `"done"` is a success. */
+  /** Changes the due time of messages, but not of failed jobs. Check `outcome`: only `"done"` is a success. */
   async reschedule(message: MessageRef, options: RescheduleOptions): Promise<Mutation> {
     const { delay, dueAt, revoke = false, signal, ...rest } = options;
     rejectUnknown(rest);
@@ -227,13 +230,16 @@ export class Queue<T = unknown> {
     );
   }
 
-  /** Makes the failed messages with this ID ready again, with all their attempts. `"unknown"` means there are none. */
-  async retry(id: string, { signal, ...rest }: CallOptions = {}): Promise<Mutation> {
+  /**
+   * Runs failed jobs again, with all their attempts. Call it on the queue that keeps them. A dead letter returns to the
+   * queue that dead-lettered it. Check `outcome`: only `"done"` is a success. Throws `FailedPrecondition` if the job's
+   * queue is full, and `NotFound` if that queue no longer exists.
+   */
+  async retry(message: MessageRef, { signal, ...rest }: CallOptions = {}): Promise<Mutation> {
     rejectUnknown(rest);
-    return mutate(this.#context, this.name, id, false, ({ target, producer }) => {
-      const request = { target: { ...target, onlyFailed: true }, time: { delayMs: 0n }, producer };
-      return this.#context.transport.invoke(InventoryService.reschedule, request, "idempotent", { signal });
-    });
+    return mutate(this.#context, this.name, message, false, (request) =>
+      this.#context.transport.invoke(InventoryService.retry, request, "idempotent", { signal }),
+    );
   }
 
   /** Expires messages now, which dead-letters or drops them. Check `outcome`: only `"done"` is a success. */
@@ -245,8 +251,9 @@ export class Queue<T = unknown> {
   }
 
   /**
-   * Recalls all matching messages, in batches. Throws `OutcomeUnknown` if it is interrupted. Completed batches are not
-   * rolled back, so call it again for the remaining messages.
+   * Recalls all matching messages, in batches. Check `complete`, because messages that cannot be changed are skipped.
+   * Throws `OutcomeUnknown` if it is interrupted. Completed batches are not rolled back, so call it again for the
+   * remaining messages.
    */
   recallMatching(options: MatchingOptions): Promise<Progress> {
     return mutateMatching(this.#context, this.name, InventoryService.recallMatching, {}, options);
@@ -263,10 +270,15 @@ export class Queue<T = unknown> {
     return mutateMatching(this.#context, this.name, InventoryService.expireMatching, {}, options);
   }
 
-  /** Moves matching dead letters back for another try, and counts those that cannot move. See `recallMatching`. */
-  async redrive({ toQueue, ...options }: RedriveOptions): Promise<Progress> {
+  /** Retries all matching failed jobs, as `retry` does. Other messages do not match. See `recallMatching`. */
+  retryMatching(options: Omit<MatchingOptions, "revoke">): Promise<Progress> {
+    return mutateMatching(this.#context, this.name, InventoryService.retryMatching, {}, options);
+  }
+
+  /** Moves all matching messages to another queue. They keep their due time and deadline. See `recallMatching`. */
+  async moveMatching({ toQueue, ...options }: MoveOptions): Promise<Progress> {
     const fields = { toQueue: text(toQueue, "toQueue") };
-    return mutateMatching(this.#context, this.name, InventoryService.redriveMatching, fields, options);
+    return mutateMatching(this.#context, this.name, InventoryService.moveMatching, fields, options);
   }
 
   /** Returns messages with their bodies, oldest first, without leasing them. Throws `NotFound` if there are none. */
@@ -288,7 +300,7 @@ export class Queue<T = unknown> {
   }
 
   /**
-   * Returns a job's attempts in every queue that it was dead-lettered or redriven through. An ID selects the newest
+   * Returns a job's attempts in every queue that it was dead-lettered or moved through. An ID selects the newest
    * message that has it. Throws `NotFound` if the queue or the ID is unknown.
    */
   jobHistory(message: MessageRef, { signal }: CallOptions = {}): Promise<JobHistory> {

@@ -151,12 +151,17 @@ async function run({ do: action, client: clientName = "client", as: name, ack, .
       const { id, ...rest } = options;
       const method: "recall" | "reschedule" | "expire" | "retry" = action.split(".")[1];
       const { outcome, outcomes } = await queue[method](message ?? id, rest);
-      return { outcome, outcomes: outcomes.map((one) => one.outcome) };
+      const holdingQueues = outcomes.map((one) => one.holdingQueue ?? "");
+      return { outcome, outcomes: outcomes.map((one) => one.outcome), holdingQueues };
     }
     case "queue.recall_matching":
       return queue.recallMatching(options);
-    case "queue.redrive":
-      return queue.redrive(options);
+    case "queue.expire_matching":
+      return queue.expireMatching(options);
+    case "queue.retry_matching":
+      return queue.retryMatching(options);
+    case "queue.move_matching":
+      return queue.moveMatching(options);
     case "queue.get": {
       const { id, ...rest } = options;
       return none(rest) ?? (await queue.get(message ?? id)).map(messageJson);

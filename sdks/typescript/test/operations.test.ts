@@ -113,7 +113,7 @@ test("search and bulk operations cover all queues", async () => {
   assert.equal((await client.expireMatching({ idPrefix: "4" })).mutated, 1);
 });
 
-test("an error group leads to attempts and a redrive", async () => {
+test("an error group leads to attempts and a retry", async () => {
   const { client } = await namespace();
   const dead = await client.queue("dead").declare();
   const jobs = await client.queue("jobs").declare({ deadLetter: "dead" });
@@ -128,6 +128,6 @@ test("an error group leads to attempts and a redrive", async () => {
   const [first, last] = (await dead.jobHistory(group.latestHandle)).stages;
   assert.equal(first?.events.find(({ kind }) => kind === "failed")?.error, group.latest.error);
   assert.deepEqual(last?.lastFailure, group.latest);
-  assert.equal((await client.redrive({ errorGroup: group.latest.errorGroup })).mutated, 2);
+  assert.equal((await client.retryMatching({ errorGroup: group.latest.errorGroup })).mutated, 2);
   assert.equal((await jobs.jobHistory("1")).stages.length, 3);
 });

@@ -158,13 +158,15 @@ class Broker:
                     self._client.schedule(info.name).delete()
 
     def nonempty_queues(self) -> list[str]:
-        """Returns the names of the queues that have scheduled, ready or leased messages, except revocations."""
+        """Returns the names of the queues that have messages in any state, except revocations."""
         queues = (info for info in self._client.queues() if info.name != revocation_log.QUEUE)
-        return [info.name for info in queues if info.scheduled or info.ready or info.leased]
+        return [
+            info.name for info in queues if info.scheduled or info.ready or info.leased or info.failed or info.retained
+        ]
 
     def recall_tasks(self, queue: str, selection: Selection) -> list[RecalledTask]:
         """See `dwell_celery.recall.recall_tasks`."""
-        return recall_tasks(self._client.queue(queue), selection)
+        return recall_tasks(self._client, queue, selection)
 
     def store_revocation(self, selection: Selection) -> None:
         """See `dwell_celery.revocation_log.append`."""

@@ -21,6 +21,8 @@ from dwell.schedules import Recurrence
 STAMPED = {"kombu-stamped": "true"}
 """The header that marks tasks with stamps, so that the broker can skip all other messages in a search."""
 _GROUP_HEADER = "x-dwell-group"
+_CHECKED_HEADERS = ("x-delay", "x-opt-delivery-", "x-dwell-")
+"""The prefixes of headers that are always sent as text, so that the server can refuse a delay that it would ignore."""
 _METADATA_HEADER = "kombu"
 """The header that holds the JSON-encoded metadata."""
 _PROPERTIES = {"delivery_mode", "timestamp", "type", "user_id", "app_id"}
@@ -79,9 +81,7 @@ class ScheduleSpec:
 def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
     """Returns the Dwell publish options for a kombu message."""
     properties = dict(outgoing.properties)
-    texts = {
-        name: value for name, value in outgoing.headers.items() if isinstance(value, str) and name != _METADATA_HEADER
-    }
+    texts = {name: str(value) for name, value in outgoing.headers.items() if _is_sent_as_text(name, value)}
     others = {name: value for name, value in outgoing.headers.items() if name not in texts}
     found: dwell.MessageOptions = {
         "content_type": outgoing.content_type,
@@ -115,6 +115,12 @@ def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
     rest = {"headers": others, "properties": kept, "encoding": outgoing.content_encoding}
     found["headers"] = texts | {_METADATA_HEADER: dumps(rest)}
     return found
+
+
+def _is_sent_as_text(name: str, value: Any) -> bool:
+    if isinstance(value, str):
+        return name != _METADATA_HEADER
+    return value is not None and name != _GROUP_HEADER and str(name).startswith(_CHECKED_HEADERS)
 
 
 def is_from_transport(message: Content) -> bool:

@@ -56,7 +56,9 @@ def _announce(task: RecalledTask) -> None:
     app = _application(name)
     definition = app.tasks.get(name)
     backend = (definition or app).backend
-    if task.was_leased and _has_started(backend, task_id):
+    if task.was_leased and _state_of(backend, task_id) not in (states.PENDING, states.RECEIVED, states.RETRY):
+        return
+    if task.had_failed and _state_of(backend, task_id) in states.READY_STATES:
         return
     args, kwargs, canvas = _decode(message, accept=app.conf.accept_content)
     request = Context(message.headers | (canvas or {}), args=args, kwargs=kwargs)
@@ -69,11 +71,11 @@ def _announce(task: RecalledTask) -> None:
         events.send("task-revoked", uuid=task_id, **details)
 
 
-def _has_started(backend: Any, task_id: str) -> bool:
+def _state_of(backend: Any, task_id: str) -> Any:
     # Reading a state from `rpc://` would consume the caller's results.
     if isinstance(backend, DisabledBackend) or not backend.persistent:
-        return False
-    return backend.get_state(task_id) not in (states.PENDING, states.RECEIVED, states.RETRY)
+        return states.PENDING
+    return backend.get_state(task_id)
 
 
 def _application(task: str) -> Celery:

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use dwell_client::{Client, ClientOptions, ClusterStatus, Consistency, Error, ErrorReason, PublishMessage};
+use dwell_client::{
+    Client, ClientOptions, ClusterStatus, Consistency, Error, ErrorReason, ExchangeSettings, PublishMessage,
+};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, until};
 use dwell_test_support::login::{Issuer, known};
 use serde_json::{Map, Value, json};
@@ -64,6 +66,11 @@ impl Environment {
         let servers = self.cluster.client_addresses();
         let connection = json!({ "servers": servers, "user": ADMINISTRATOR, "password": PASSWORD });
         connection.as_object().cloned().unwrap()
+    }
+
+    /// Declares a fanout exchange that routes messages when they are due.
+    pub async fn declare_delayed_exchange(&self, name: String) {
+        self.client.declare_exchange(name, ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
     }
 
     /// Returns the value of the scenario placeholder `$name`.
@@ -189,11 +196,12 @@ impl Environment {
         for schedule in client.list_schedules("").await.unwrap() {
             client.delete_schedule(schedule.name).await.unwrap();
         }
-        for queue in client.list_queues("").await.unwrap() {
-            client.delete_queue(queue.name, false, false).await.unwrap();
-        }
+        // A holding queue cannot be deleted before its exchange.
         for exchange in client.list_exchanges("").await.unwrap() {
             client.delete_exchange(exchange.name, false).await.unwrap();
+        }
+        for queue in client.list_queues("").await.unwrap() {
+            client.delete_queue(queue.name, false, false).await.unwrap();
         }
         for user in client.list_users().await.unwrap().into_iter().filter(|user| user.name != ADMINISTRATOR) {
             client.remove_user(user.name).await.unwrap();

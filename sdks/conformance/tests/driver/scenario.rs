@@ -30,12 +30,17 @@ pub struct Scenario {
 #[serde(rename_all = "lowercase")]
 enum ScenarioEvent {
     Cluster(String),
+    #[serde(rename = "delayed exchange")]
+    DelayedExchange(String),
     Gateway(Interference),
     Known(String),
     Link(f64),
     Pass(i64),
     Program(Crash),
-    Token { user: String, valid: i64 },
+    Token {
+        user: String,
+        valid: i64,
+    },
     Until(Map<String, Value>),
     Wait(f64),
 }
@@ -175,6 +180,7 @@ impl ScenarioRun<'_> {
     async fn happen(&mut self, event: ScenarioEvent) -> Result<(), String> {
         match event {
             ScenarioEvent::Cluster(what) => self.environment.inject(&what).await?,
+            ScenarioEvent::DelayedExchange(name) => self.environment.declare_delayed_exchange(name).await,
             ScenarioEvent::Gateway(Interference::HoldAnswers) => self.environment.proxy.hold_answers(),
             ScenarioEvent::Gateway(Interference::Cut) => self.environment.proxy.cut(),
             ScenarioEvent::Known(user) => self.environment.known(&user).await,

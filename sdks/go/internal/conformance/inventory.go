@@ -22,8 +22,12 @@ func (r *runner) inventory(ctx context.Context, q *dwell.Queue, method string, a
 		return stored(messages), nil
 	case "recall_matching":
 		return progress(q.RecallMatching(ctx, a.selection()))
-	case "redrive":
-		return progress(q.Redrive(ctx, a.selection(), a.text("to_queue")))
+	case "expire_matching":
+		return progress(q.ExpireMatching(ctx, a.selection()))
+	case "retry_matching":
+		return progress(q.RetryMatching(ctx, a.selection()))
+	case "move_matching":
+		return progress(q.MoveMatching(ctx, a.selection(), a.text("to_queue")))
 	case "expire":
 		return mutation(q.Expire(ctx, r.target(a), revoke(a)...))
 	case "recall":
@@ -31,7 +35,7 @@ func (r *runner) inventory(ctx context.Context, q *dwell.Queue, method string, a
 	case "reschedule":
 		return mutation(q.Reschedule(ctx, r.target(a), a.dueTime(), revoke(a)...))
 	case "retry":
-		return mutation(q.Retry(ctx, dwell.ID(a.text("id"))))
+		return mutation(q.Retry(ctx, r.target(a)))
 	case "history":
 		history, err := q.History(ctx, r.target(a))
 		events := []object{}
@@ -69,21 +73,28 @@ func revoke(a arguments) []dwell.MutationOption {
 
 func mutation(m dwell.Mutation, err error) (any, error) {
 	var outcomes []dwell.Outcome
+	var holdingQueues []string
 	for _, one := range m.Messages {
 		outcomes = append(outcomes, one.Outcome)
+		holdingQueues = append(holdingQueues, one.HoldingQueue)
 	}
-	return object{"outcome": m.Outcome, "outcomes": outcomes}, err
+	return object{"outcome": m.Outcome, "outcomes": outcomes, "holding_queues": holdingQueues}, err
 }
 
 func (a arguments) selection() dwell.Selection {
 	return dwell.Selection{
-		Filter: dwell.Filter{Headers: take[map[string]string](a, "headers")},
+		Filter: dwell.Filter{Headers: take[map[string]string](a, "headers"), State: dwell.State(a.text("state"))},
 		All:    take[bool](a, "all"), DryRun: take[bool](a, "dry_run"),
 	}
 }
 
 func progress(p dwell.Progress, err error) (any, error) {
-	return object{"matched": p.Matched, "mutated": p.Mutated, "leased": p.Leased}, err
+	return object{
+		"complete": p.Complete, "matched": p.Matched, "mutated": p.Mutated, "revoked": p.Revoked,
+		"retries_cancelled": p.RetriesCancelled, "failed_removed": p.FailedRemoved, "skipped": p.Skipped, "leased": p.Leased,
+		"held": p.Held, "holding_queues": p.HoldingQueues, "failed": p.Failed, "expired": p.Expired,
+		"queue_missing": p.QueueMissing, "queue_full": p.QueueFull, "superseded": p.Superseded,
+	}, err
 }
 
 func stored(messages []dwell.StoredMessage) []object {

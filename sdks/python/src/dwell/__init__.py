@@ -39,7 +39,7 @@ from dwell.errors import (
     Unroutable,
 )
 from dwell.history import History, HistoryEvent, JobHistory, JobStage, LastFailure
-from dwell.outcomes import ConflictResult, Mutation, Progress, Published
+from dwell.outcomes import ConflictResult, MessageOutcome, Mutation, Progress, Published
 from dwell.outgoing import MessageOptions
 from dwell.policies import PolicyInfo
 from dwell.rate_limits import RateLimit
@@ -91,6 +91,7 @@ __all__ = [
     "LeaseLost",
     "Message",
     "MessageOptions",
+    "MessageOutcome",
     "Mutation",
     "NoReply",
     "NotFound",

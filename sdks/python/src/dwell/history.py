@@ -21,7 +21,7 @@ class HistoryEvent:
     """One of "published", "rescheduled", "delivered", "failed", "timed_out", "consumer_lost", "snoozed" and "returned".
 
     The final event of a message is one of "acknowledged", "recalled", "revoked", "replaced", "expired", "rejected",
-    "exhausted", "evicted", "redriven", "routed", "unroutable" and "dropped", unless its `disposition` keeps the message
+    "exhausted", "evicted", "moved", "routed", "unroutable" and "dropped", unless its `disposition` keeps the message
     in the queue. A reschedule or expiry that ends a lease is preceded by a "revoked" event that has an `attempt`.
     """
     at: datetime
@@ -38,7 +38,7 @@ class HistoryEvent:
     worker: str
     """The name of the worker that reported the failure, or empty if there is none."""
     user: str
-    """The user who recalled, rescheduled, expired or redrove the message, or empty if there is none."""
+    """The user who recalled, rescheduled, expired, retried or moved the message, or empty if there is none."""
     disposition: str | None
     """What became of the message: "dead_lettered", "lost" (it reached no queue), "retained" or "failed".
 

@@ -1,4 +1,4 @@
-"""Results of publishing, recalling, rescheduling and expiring messages."""
+"""Results of publishing, recalling, rescheduling, expiring, retrying and moving messages."""
 
 from __future__ import annotations
 
@@ -25,16 +25,23 @@ Outcome: TypeAlias = Literal[
     "expired",
     "discarded",
     "routed",
+    "retry_cancelled",
+    "failed",
+    "held",
     "unspecified",
 ]
-"""The outcome of recalling, rescheduling or expiring one message.
+"""The outcome of recalling, rescheduling, expiring or retrying one message.
 
-- "done": the operation succeeded.
-- "leased": a consumer holds the message.
+- "done": the operation succeeded. For a recall, this also means that no handler ever received the job.
+- "leased": a consumer holds the message, which is unchanged.
+- "held": a delayed exchange holds the message, which is unchanged. Repeat the call in its `holding_queue`.
 - "revoked": the operation ended a consumer's lease, so a handler may have started or may still be running.
   A recall also has this outcome if it removed a message whose earlier lease was revoked, timed out or was lost.
-- "unknown": there is no record of the message.
+- "retry_cancelled": the message was recalled while it waited for another attempt, so a handler had received it.
+- "failed": the job has failed. A recall has removed it, and a reschedule or an expiry has left it unchanged.
+- "unknown": there is no record of the message. For a retry, it is not a failed job.
 - "recalled", "replaced", "acknowledged", "expired", "discarded": the message was already removed for this reason.
+  For a retry, "expired" and "replaced" mean that the job stays where it is.
 - "routed": the message has left its delayed exchange. Select it by ID in its destination queue.
 - "gone": the message is not in the queue, and any outcome is too old to be listed here. See `Queue.history`.
 """
@@ -114,10 +121,21 @@ def _conflict_result(result: messages_pb2.ConflictResult) -> ConflictResult:
 
 
 @dataclass(frozen=True, slots=True)
-class Mutation:
-    """The result of `recall`, `reschedule` or `expire`. Truthy only if `outcome` is "done"."""
+class MessageOutcome:
+    """The outcome for one message of a `Mutation`."""
 
-    outcomes: tuple[tuple[Handle | None, Outcome], ...]
+    handle: Handle | None
+    """None if no message has the ID."""
+    outcome: Outcome
+    holding_queue: str = ""
+    """With the outcome "held", the queue in which the delayed exchange keeps the message."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mutation:
+    """The result of `recall`, `reschedule`, `expire` or `retry`. Truthy only if `outcome` is "done"."""
+
+    outcomes: tuple[MessageOutcome, ...]
     """The outcome for each message, oldest first. An unknown ID yields a single entry with no handle."""
 
     def __bool__(self) -> bool:
@@ -127,12 +145,13 @@ class Mutation:
     def outcome(self) -> Outcome:
         """A summary of `outcomes`, which is "done" only if all of them are.
 
-        "leased" takes precedence over "revoked". If all messages with an ID were already removed, this is the outcome
-        of the newest one.
+        Otherwise, it is "leased" if any is, then "held" if any is, or else the newest outcome that is not "done".
         """
-        others = [outcome for _, outcome in self.outcomes if outcome != "done"]
+        others = [one.outcome for one in self.outcomes if one.outcome != "done"]
         if "leased" in others:
             return "leased"
+        if "held" in others:
+            return "held"
         return others[-1] if others else "done"
 
 
@@ -140,9 +159,10 @@ def mutation(mutated: Sequence[inventory_pb2.MutationResult]) -> Mutation:
     """Converts protobuf mutation results to a `Mutation`."""
     return Mutation(
         tuple(
-            (
+            MessageOutcome(
                 handle_from_proto(one.handle) if one.HasField("handle") else None,
                 cast(Outcome, word(inventory_pb2.MutationOutcome, one.outcome)),
+                one.holding_queue,
             )
             for one in mutated
         )
@@ -151,34 +171,58 @@ def mutation(mutated: Sequence[inventory_pb2.MutationResult]) -> Mutation:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The progress of a bulk operation such as `recall_matching`."""
+    """The progress of a bulk operation such as `recall_matching`.
 
+    Like a `Mutation`, it is truthy only if every match had the outcome "done": the operation is `complete`, and
+    `revoked`, `retries_cancelled` and `failed_removed` are 0.
+    """
+
+    complete: bool = False
+    """True if the operation has finished, skipped no message or queue, and cannot have missed a match."""
     examined: int = 0
     """The number of messages scanned."""
     matched: int = 0
-    """The number of messages that match the filter (`mutated` plus `leased`). A dry run also reports this count."""
+    """The number of messages that were changed, or would be in a dry run, plus `skipped`."""
     mutated: int = 0
-    """The number of messages that were recalled, rescheduled, expired or redriven. Always 0 in a dry run."""
-    leased: int = 0
-    """The number of matching messages that were skipped because they are leased to a consumer."""
+    """The number of messages that were recalled, rescheduled, expired, retried or moved. Always 0 in a dry run."""
+    revoked: int = 0
+    """The number of `mutated` messages whose lease was revoked or lost. Their handlers may still be running."""
+    retries_cancelled: int = 0
+    """The number of recalled messages that waited for another attempt, so a handler had received them."""
+    failed_removed: int = 0
+    """The number of recalled messages that were failed jobs."""
     unchanged: int = 0
     """The number of messages that were not rescheduled because they were already due at the requested time."""
-    without_origin: int = 0
-    """The number of messages that could not be redriven because no original queue is recorded for them."""
+    skipped: int = 0
+    """The sum of `leased`, `held`, `failed`, `expired`, `queue_missing`, `queue_full` and `superseded`."""
+    leased: int = 0
+    """The number of matches skipped because they are leased to a consumer."""
+    held: int = 0
+    """The number of matches skipped because a delayed exchange holds them. Repeat the call in `holding_queues`."""
+    holding_queues: tuple[str, ...] = ()
+    """The queues that contain the `held` messages. At most 20 are listed."""
+    failed: int = 0
+    """The number of failed jobs that a reschedule or an expiry skipped. Only a retry revives them."""
+    expired: int = 0
+    """The number of matches that a retry or a move skipped because their deadline has passed."""
     queue_missing: int = 0
-    """The number of messages that could not be redriven because their original queue no longer exists."""
+    """The number of dead letters that a retry skipped because their original queue no longer exists."""
     queue_full: int = 0
-    """The number of messages that could not be redriven because the destination queue is full."""
+    """The number of matches that a retry or a move skipped because the destination is full."""
     superseded: int = 0
-    """The number of messages that were dropped in favor of a newer message with the same ID."""
-    revoked: int = 0
-    """The number of `mutated` messages that were leased. Their handlers may have started."""
+    """The number of matches whose place a newer message with their ID takes. Only a reschedule removes them."""
     queues_denied: int = 0
     """The number of non-empty queues that an operation on all queues skipped for lack of permission."""
     may_be_incomplete: bool = False
-    """True if an operation on all queues may have missed messages that moved between queues."""
+    """True if the operation may have missed messages that moved between queues."""
+
+    def __bool__(self) -> bool:
+        return self.complete and not (self.revoked or self.retries_cancelled or self.failed_removed)
 
 
 def progress(step: inventory_pb2.MutationProgress) -> Progress:
     """Converts a protobuf progress report to a `Progress`."""
-    return Progress(**{field.name: getattr(step, field.name) for field in fields(Progress)})
+    values = {field.name: getattr(step, field.name) for field in fields(Progress) if field.name != "complete"}
+    values["holding_queues"] = tuple(step.holding_queues)
+    complete = step.done and not (step.skipped or step.queues_denied or step.may_be_incomplete)
+    return Progress(complete=complete, **values)

@@ -27,7 +27,7 @@ class Filter(TypedDict, total=False):
     state: State
     """The required state. By default, any state matches.
 
-    Bulk operations other than a recall skip "retained" and "failed" messages unless that state is named.
+    A bulk reschedule, expiry or move leaves out "retained" and "failed" messages unless that state is named.
     """
     id: str
     """The exact message ID."""

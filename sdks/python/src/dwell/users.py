@@ -22,7 +22,7 @@ class UserInfo:
     read: str
     """The pattern for queues that the user can consume and browse."""
     recall: str
-    """A pattern selecting the queues in which the user can recall, reschedule, expire and redrive messages."""
+    """A pattern selecting the queues in which the user can recall, reschedule, expire, retry and move messages."""
     view: str
     """The pattern for resources whose settings and counts the user can see."""
     browse: str

@@ -11,7 +11,7 @@ from typing_extensions import Unpack
 from dwell.error_groups import ErrorGroups, error_groups_from_proto
 from dwell.errors import InvalidArgument, Unavailable
 from dwell.outcomes import Progress, progress
-from dwell.outgoing import Named, name_of, require_integer
+from dwell.outgoing import require_integer
 from dwell.received import StoredMessage
 from dwell.search import SearchResult, search_result
 from dwell.selection import Filter, State, message_filter, new_time
@@ -90,8 +90,8 @@ class Inventory:
         """Recalls all messages that match the conditions, or all messages if `all` is set.
 
         With `dry_run`, the messages are only counted. The operation runs in batches and calls `on_progress` after each
-        batch. On a client, it covers all queues and does not accept `all`. Check `queues_denied` and
-        `may_be_incomplete` in the result.
+        batch. On a client, it covers all queues and does not accept `all`. Check `complete` in the result, because
+        messages that cannot be changed are skipped.
 
         Raises `InvalidArgument` if no condition is given, `NotFound` if the queue does not exist, and `OutcomeUnknown`
         if the operation is interrupted. Completed batches are not rolled back, so call this method again to process the
@@ -128,23 +128,19 @@ class Inventory:
         """Immediately expires all messages that match the conditions. See `recall_matching`."""
         return await self._mutate_matching(methods.EXPIRE_MATCHING, all, dry_run, revoke, on_progress, conditions)
 
-    async def redrive(
+    async def retry_matching(
         self,
         *,
-        to_queue: str | Named = "",
         all: bool = False,
         dry_run: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
         **conditions: Unpack[Filter],
     ) -> Progress:
-        """Moves matching dead letters back to their original queues, or to `to_queue`, for another try.
+        """Retries all failed jobs that match the conditions, as `Queue.retry` does. See `recall_matching`.
 
-        Messages that cannot be moved stay in place and are counted in the result. On a client, this also retries failed
-        and retained messages, and does not accept `to_queue`. See `recall_matching` for the other arguments and errors.
+        Jobs that cannot be retried stay in place and are counted in the result.
         """
-        return await self._mutate_matching(
-            methods.REDRIVE_MATCHING, all, dry_run, False, on_progress, conditions, to_queue=name_of(to_queue)
-        )
+        return await self._mutate_matching(methods.RETRY_MATCHING, all, dry_run, False, on_progress, conditions)
 
     async def _mutate_matching(
         self,

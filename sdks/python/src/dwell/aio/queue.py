@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -13,9 +13,10 @@ from typing_extensions import Self, Unpack
 from dwell.aio.consumer import Consumer
 from dwell.aio.inventory import Inventory
 from dwell.aio.message import Message
+from dwell.errors import DwellError, OutcomeUnknown
 from dwell.history import History, JobHistory, history_from_proto, job_history_from_proto
-from dwell.outcomes import Mutation, Published, mutation, published
-from dwell.outgoing import Body, MessageOptions, chunks, outgoing, require_integer
+from dwell.outcomes import Mutation, Progress, Published, mutation, published
+from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing, require_integer
 from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, new_time, target
 from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
@@ -197,9 +198,9 @@ class Queue(Inventory):
     ) -> Mutation:
         """Recalls (cancels) a message, or all messages with the given `id`.
 
-        The result is truthy only if the messages will never be delivered; see its `outcome` for details. With `revoke`,
-        leased messages are removed too, and their consumers see `Message.cancelled`. The outcome is then "revoked",
-        which is falsy because a handler may have started.
+        The result is truthy only if no handler ever received the messages, and none will. The falsy outcomes
+        "retry_cancelled", "failed" and "revoked" mean that a message was removed too late for that. With `revoke`,
+        leased messages are removed too, and their consumers see `Message.cancelled`.
 
         Raises `NotFound` if the queue does not exist.
         """
@@ -216,19 +217,21 @@ class Queue(Inventory):
     ) -> Mutation:
         """Reschedules a message, or all messages with the given `id`.
 
-        Specify either `delay` (from now) or `due_at`. The result is truthy only on success.
+        Specify either `delay` (from now) or `due_at`. The result is truthy only on success. A failed job is not
+        changed; use `retry`.
         """
         return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=new_time(delay, due_at))
 
-    async def retry(self, id: str) -> Mutation:
-        """Makes the failed messages with the given `id` ready again, with all their attempts.
+    async def retry(self, message: MessageRef | None = None, *, id: str | None = None) -> Mutation:
+        """Runs a failed job again with all its attempts, or all failed jobs with the given `id`.
 
-        The result is truthy only on success. Its outcome is "unknown" if no failed message has the ID. To retry all
-        failed messages, use `reschedule_matching(state="failed", delay=0)`.
+        Call it on the queue that keeps the job. A dead letter returns to the queue that dead-lettered it. The result is
+        truthy only on success. Its outcome is "unknown" if there is no such failed job, and "expired" or "replaced" if
+        the job stays where it is because its deadline has passed or a newer message takes its place.
+
+        Raises `FailedPrecondition` if the job's queue is full, and `NotFound` if that queue no longer exists.
         """
-        failed = self._target(None, id, False)
-        failed.only_failed = True
-        return await self._mutate(methods.RESCHEDULE, failed, time=new_time(0, None))
+        return await self._mutate(methods.RETRY, self._target(message, id, False))
 
     async def expire(
         self, message: MessageRef | None = None, *, id: str | None = None, revoke: bool = False
@@ -238,6 +241,24 @@ class Queue(Inventory):
         The result is truthy only on success.
         """
         return await self._mutate(methods.EXPIRE_NOW, self._target(message, id, revoke))
+
+    async def move_matching(
+        self,
+        to_queue: str | Named,
+        *,
+        all: bool = False,
+        dry_run: bool = False,
+        on_progress: Callable[[Progress], object] | None = None,
+        **conditions: Unpack[Filter],
+    ) -> Progress:
+        """Moves all messages that match the conditions to another queue. See `recall_matching`.
+
+        They keep their due time and deadline. Messages that cannot be moved stay in place and are counted in the
+        result.
+        """
+        return await self._mutate_matching(
+            methods.MOVE_MATCHING, all, dry_run, False, on_progress, conditions, to_queue=name_of(to_queue)
+        )
 
     def _target(self, message: MessageRef | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
         return target(self._session.cluster.namespace, self.name, message, id, revoke)
@@ -250,7 +271,12 @@ class Queue(Inventory):
                 request = method.request(target=target, producer=producer, **more)
                 return await self._session.cluster.call(method, request, Idempotency.IDEMPOTENT)
 
-            answer = await self._session.producers.number(call)
+            try:
+                answer = await self._session.producers.number(call)
+            except DwellError as error:
+                if not mutated:
+                    raise
+                raise OutcomeUnknown(f"interrupted after {len(mutated)} messages; call again: {error}") from error
             response = answer.response
             mutated.extend(response.mutated)
             if not response.has_more:
@@ -310,7 +336,7 @@ class Queue(Inventory):
         return history_from_proto(result.response)
 
     async def job_history(self, message: MessageRef | None = None, *, id: str | None = None) -> JobHistory:
-        """Returns a job's attempts in every queue that it was dead-lettered or redriven through.
+        """Returns a job's attempts in every queue that it was dead-lettered or moved through.
 
         `id` selects the newest message that has it. Raises `NotFound` if the queue or the ID is unknown.
         """

@@ -18,7 +18,7 @@ class User:
     - `configure`: declare, update and delete.
     - `write`: publish.
     - `read`: consume and browse.
-    - `recall`: recall, reschedule, expire and redrive messages from any publisher.
+    - `recall`: recall, reschedule, expire, retry and move messages from any publisher.
 
     The methods that change or remove the user return the IDs of the nodes that have not confirmed the change. Those
     nodes may honor the old access until they reach the leader again.

@@ -83,7 +83,7 @@ class Client:
     recall_matching = blocking(aio.Client.recall_matching)
     reschedule_matching = blocking(aio.Client.reschedule_matching)
     expire_matching = blocking(aio.Client.expire_matching)
-    redrive = blocking(aio.Client.redrive)
+    retry_matching = blocking(aio.Client.retry_matching)
     timeline = blocking(aio.Client.timeline)
     default_queue_type = blocking(aio.Client.default_queue_type)
     set_default_queue_type = blocking(aio.Client.set_default_queue_type)

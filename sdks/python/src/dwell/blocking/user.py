@@ -15,7 +15,7 @@ class User:
     - `configure`: declare, update and delete.
     - `write`: publish.
     - `read`: consume and browse.
-    - `recall`: recall, reschedule, expire and redrive messages from any publisher.
+    - `recall`: recall, reschedule, expire, retry and move messages from any publisher.
     """
 
     def __init__(self, inner: aio.User) -> None:
