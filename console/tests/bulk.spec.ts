@@ -24,7 +24,8 @@ test("a progress stream that ends early has an unknown outcome", async ({ page, 
   await page.goto("/messages?queue=emails");
   await ui.button("Recall all").click();
   await expect(ui.button("Recall 3 messages")).toBeEnabled();
-  await page.route("**/bulk/recall?*", (route) => route.fulfill({ body: '{"done":false,"mutated":2}\n{"done":tr' }));
+  const body = '{"done":false,"mutated":2,"holding_queues":[]}\n{"done":tr';
+  await page.route("**/bulk/recall?*", (route) => route.fulfill({ body }));
   await ui.submit();
   await expect(ui.dialog).toContainText(/Outcome unknown.*At least 2 messages recalled/);
   await expect(ui.dialog).not.toContainText("Finished");
@@ -62,4 +63,17 @@ test("Stop ends a bulk action, but a double click or the Back button does not", 
   await ui.button("Stop").click();
   await aborted;
   await expect(ui.dialog).toContainText("Stopped. More messages may have been recalled");
+});
+
+test("a move that skips messages is not shown as a success", async ({ page, broker, ui }) => {
+  await broker.createQueue("old", repeat(3, {}));
+  await broker.createQueue("new", [], { messages_max: 2 });
+  await page.goto("/messages?queue=old");
+  await ui.button("Move all").click();
+  await ui.fill({ Destination: "new" });
+  await ui.submit();
+  await ui.button("Move 2 messages").click();
+  await expect(ui.dialog.getByRole("alert")).toHaveText("Incomplete: 2 messages moved, 1 skipped.");
+  await expect(ui.value("Skipped: destination is full")).toHaveText(/^1Try again/);
+  expect(await broker.counts("old")).toMatchObject({ ready: 1 });
 });

@@ -1,6 +1,6 @@
 import { expect, test } from "./support/fixtures";
 
-test("dead letters are redriven by group, and retained ones from their own queue", async ({ page, broker, ui }) => {
+test("dead letters are retried by group, and retained ones from their own queue", async ({ page, broker, ui }) => {
   await broker.createQueue("dead");
   await broker.createQueue("hooks", [], { dead_letter: { routing_key: "dead" } });
   await broker.deadLetter("hooks", ["timeout", "timeout", "HTTP 500", ""]);
@@ -32,6 +32,8 @@ test("failed messages are retried from their own queue", async ({ page, broker, 
   await broker.createQueue("jobs");
   await broker.deadLetter("jobs", ["timeout"]);
   await page.goto("/messages?queue=jobs&state=failed");
+  await expect(ui.button("Retry all")).toBeVisible();
+  await expect(ui.button("Reschedule all")).toBeHidden();
   await ui.button("Retry all").click();
   await ui.submit();
   await ui.expectText("Finished: 1 message retried");
@@ -58,4 +60,24 @@ test("a failing queue leads to its own dead letters, whose list shows errors and
   await ui.submit();
   await ui.expectText("Finished: 1 message retried");
   expect(await broker.counts("hooks")).toMatchObject({ ready: 1 });
+});
+
+test("a dead letter whose queue was deleted is not retried, but can be moved", async ({ page, broker, ui }) => {
+  for (const queue of ["dead", "new"]) await broker.createQueue(queue);
+  await broker.createQueue("old", [], { dead_letter: { routing_key: "dead" } });
+  await broker.deadLetter("old", ["timeout"]);
+  await broker.call("DELETE", "/queues/old");
+  await page.goto("/messages?queue=dead");
+  await ui.row("Dead letter").getByRole("checkbox").check();
+  await ui.button("Retry selected").click();
+  await expect(ui.value("Skipped: origin was deleted")).toHaveText(/^1.*use Move/);
+  await expect(ui.button("Retry 0 messages")).toBeDisabled();
+  await ui.button("Cancel").click();
+
+  await ui.button("Move selected").click();
+  await ui.fill({ Destination: "new" });
+  await ui.submit();
+  await ui.button("Move 1 message").click();
+  await ui.expectText("Finished: 1 message moved");
+  expect(await broker.counts("new")).toMatchObject({ ready: 1 });
 });

@@ -42,3 +42,26 @@ test("removing a binding with typed headers leaves one that differs only in the 
   await ui.submit();
   await expect(rows).toHaveText([/archive.*level=3$/]);
 });
+
+test("a message that is held for several queues is recalled in its holding queue", async ({ page, broker, ui }) => {
+  await broker.call("PUT", "/exchanges/later", { kind: "fanout", routes_when_due: true });
+  for (const queue of ["emails", "audit"]) {
+    await broker.createQueue(queue);
+    await broker.call("POST", "/exchanges/later/bindings", { queue });
+  }
+  await broker.call("POST", "/exchanges/later/messages", { id: "reminder", delay: "1h" });
+  await page.goto("/messages?queue=emails&state=scheduled");
+  await ui.button("Recall all").click();
+  await expect(ui.value("Skipped: in a delayed exchange").getByRole("link")).toHaveText("later@delayed");
+  await expect(ui.button("Recall 0 messages")).toBeDisabled();
+  await ui.expectAccessible();
+  await ui.button("Cancel").click();
+
+  await ui.link("reminder").click();
+  await ui.act("Recall");
+  await page.getByRole("alert").filter({ hasText: "Nothing changed" }).getByRole("link").click();
+  await expect(ui.value("Queue")).toHaveText("later@delayed");
+  await ui.act("Recall");
+  await ui.expectText("The message was recalled");
+  expect(await broker.counts("later@delayed")).toMatchObject({ scheduled: 0 });
+});

@@ -28,6 +28,7 @@ test("one page says why a job failed, and retries it", async ({ page, broker, ui
   await expect(page.getByText("payments.ts:3")).toBeVisible();
   await expect(page.locator("h1 + .badge")).toHaveText("Dead letter");
   await expect(ui.value("Failed attempts")).toHaveText("3");
+  await expect(ui.button("Reschedule")).toBeHidden();
   await ui.expectAccessible();
 
   await ui.act("Retry");
@@ -74,4 +75,17 @@ test("jobs that await a retry have their own view", async ({ page, broker, ui })
   const due = (await ui.value("Due").innerText()).slice(0, 16).replace(" ", "T");
   await ui.button("Reschedule").click();
   await expect(ui.dialog.locator("[name=due_at]")).toHaveValue(new RegExp(`^${due}`));
+});
+
+test("a recall says that the job had already run", async ({ page, broker, ui }) => {
+  await broker.createQueue("payments", [{ id: "backoff" }, { id: "rejected" }]);
+  await fail(broker, 1, { delay: "1h" });
+  await fail(broker, 2, { reject: true });
+  const reports = { backoff: "The retry was cancelled, but", rejected: "The failed job was removed" };
+  for (const [id, report] of Object.entries(reports)) {
+    await page.goto(`/messages?id=${id}`);
+    await ui.link(id).click();
+    await ui.act("Recall");
+    await ui.expectText(report);
+  }
 });

@@ -36,7 +36,7 @@ test("everything for customer 42 is found with one search and cancelled with one
   await ui.expectAccessible();
 
   await ui.button("Recall all").click();
-  await expect(ui.value("Skipped: leased")).toHaveText("1");
+  await expect(ui.value("Skipped: leased")).toHaveText(/^1Try again/);
   await ui.dialog.getByRole("checkbox").check();
   await ui.button("Recall 5 messages").click();
   await ui.expectText("Finished: 5 messages recalled");

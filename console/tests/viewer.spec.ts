@@ -3,7 +3,7 @@ import { expect, test } from "./support/fixtures";
 
 test.use({ clusterOptions: { users: true } });
 
-const ACTIONS = /^(Add|Remove|Create|Edit|Delete|Pause|Purge|Publish|Trigger|Run|Retry|Redrive|Reschedule|Recall)\b/;
+const ACTIONS = /^(Add|Remove|Create|Edit|Delete|Pause|Purge|Publish|Trigger|Run|Retry|Move|Reschedule|Recall)\b/;
 const PAGES = [
   "/",
   "/queues",

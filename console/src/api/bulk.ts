@@ -1,13 +1,14 @@
 import { api, read, write } from "./client";
 import { ApiError } from "./errors";
-import type { BulkReschedule, Progress, Redrive, Selection } from "./schema";
+import type { BulkMove, BulkReschedule, BulkRetry, Progress, Selection } from "./schema";
 import { STREAMED, updates } from "./stream";
 
 /** Without a queue, an operation applies to its handles, or else to all queues. */
 export type BulkOperation = { queue?: string } & (
   | { kind: "recall"; body: Selection }
   | { kind: "reschedule"; body: BulkReschedule }
-  | { kind: "redrive"; body: Redrive }
+  | { kind: "retry"; body: BulkRetry }
+  | { kind: "move"; body: BulkMove }
 );
 
 type OnProgress = (progress: Progress) => void;
@@ -28,7 +29,7 @@ export async function countBulk(operation: BulkOperation, signal: AbortSignal, o
   throw new ApiError("unavailable", "the count was interrupted");
 }
 
-/** Runs an operation, and resolves only if the server confirms that it is complete. */
+/** Runs an operation, and resolves only if the server confirms that it has finished. */
 export async function runBulk(operation: BulkOperation, signal: AbortSignal, onProgress: OnProgress) {
   let reason = "the operation was interrupted";
   for await (const progress of updates<Progress>(await write(start(operation, false, signal)))) {

@@ -116,7 +116,7 @@ interface RetryProps {
 
 export function RetryButton({ label, queue, filter, summary }: RetryProps) {
   const dialog = (
-    <BulkDialog title="Retry messages" operation={{ queue, kind: "redrive", body: { filter } }}>
+    <BulkDialog title="Retry messages" operation={{ queue, kind: "retry", body: { filter } }}>
       {summary}
     </BulkDialog>
   );

@@ -3,12 +3,12 @@ import { useEffect, useState } from "preact/hooks";
 import { type BulkOperation, countBulk, runBulk } from "../../api/bulk";
 import { useAction, useResource } from "../../api/queries";
 import type { Progress } from "../../api/schema";
-import { capitalize, plural } from "../../lib/format";
+import { capitalize, formatCount, plural } from "../../lib/format";
 import { Dialog } from "../../ui/dialog";
 import { ErrorNotice, Loaded, Notice } from "../../ui/feedback";
-import { Properties } from "../../ui/layout";
+import { BulkExceptions } from "./BulkExceptions";
 
-const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", retry: "retried" };
+const PARTICIPLES = { recall: "recalled", reschedule: "rescheduled", retry: "retried", move: "moved" };
 
 interface BulkDialogProps {
   title: string;
@@ -18,40 +18,40 @@ interface BulkDialogProps {
 /** Counts the messages that an operation affects, asks for confirmation, and shows its progress and outcome. */
 export function BulkDialog({ title, operation, children }: RenderableProps<BulkDialogProps>) {
   const { kind, queue } = operation;
-  const verb = kind === "redrive" ? "retry" : kind;
   const [revoke, setRevoke] = useState(false);
   const [progress, setProgress] = useState<Progress>();
   const [counted, setCounted] = useState<Progress>();
   const [controller] = useState(() => new AbortController());
   useEffect(() => () => controller.abort(), [controller]);
 
-  const request = revoke ? { ...operation, body: { ...operation.body, revoke } } : operation;
+  const isRevocable = kind === "recall" || kind === "reschedule";
+  const request = isRevocable && revoke ? { ...operation, body: { ...operation.body, revoke } } : operation;
   const run = useAction(() => runBulk(request, controller.signal, setProgress));
   const dryRun = useResource(["dry-run", request], () => countBulk(request, controller.signal, setCounted), {
     enabled: run.isIdle,
   });
-  const expected = dryRun.data ? affected(dryRun.data) : 0;
-  const canRevoke = kind !== "redrive" && (revoke || Boolean(dryRun.data?.leased));
-  const changed = `${plural(progress?.mutated ?? 0, "message")} ${PARTICIPLES[verb]}`;
+  const expected = dryRun.data ? dryRun.data.matched - dryRun.data.skipped : 0;
+  const canRevoke = isRevocable && (revoke || Boolean(dryRun.data?.leased));
+  const changed = `${plural(progress?.mutated ?? 0, "message")} ${PARTICIPLES[kind]}`;
 
   const confirmation = (
     <>
       {children}
-      {kind === "redrive" && <p>Each message returns to the queue that gave up on it, with its attempts reset.</p>}
+      {kind === "retry" && <p>Each message returns to the queue that gave up on it, with its attempts reset.</p>}
       <Loaded resource={dryRun}>
         {(count) => (
           <>
             <Notice tone="info">
-              <strong>{plural(expected - count.superseded, "message")}</strong>{" "}
+              <strong>{plural(expected, "message")}</strong>{" "}
               {queue && (
                 <>
                   in <code>{queue}</code>{" "}
                 </>
               )}
-              will be {PARTICIPLES[verb]}.
+              will be {PARTICIPLES[kind]}.
               {kind === "recall" && " Recalled messages are deleted, and cannot be restored."}
             </Notice>
-            <Properties values={exceptions(count)} />
+            <BulkExceptions kind={kind} progress={count} />
             <p class="muted small">The number can change while queues are in use.</p>
           </>
         )}
@@ -65,7 +65,6 @@ export function BulkDialog({ title, operation, children }: RenderableProps<BulkD
       )}
     </>
   );
-  const hasExceptions = progress && Object.values(exceptions(progress)).some(Boolean);
   const outcome = (
     <>
       {run.isPending && (
@@ -74,21 +73,21 @@ export function BulkDialog({ title, operation, children }: RenderableProps<BulkD
           <p>{changed} so far.</p>
         </>
       )}
-      {run.isSuccess && <Notice tone={hasExceptions ? "warning" : "success"}>Finished: {changed}.</Notice>}
+      {run.isSuccess && progress && <Verdict progress={progress} changed={changed} />}
       {run.isError && controller.signal.aborted ? (
-        <Notice tone="warning">Stopped. More messages may have been {PARTICIPLES[verb]} than are shown.</Notice>
+        <Notice tone="warning">Stopped. More messages may have been {PARTICIPLES[kind]} than are shown.</Notice>
       ) : (
         <ErrorNotice error={run.error} />
       )}
       {run.isError && progress && <p>At least {changed}. Start the action again to count what remains.</p>}
-      {progress && <Properties values={exceptions(progress)} />}
+      {progress && <BulkExceptions kind={kind} progress={progress} />}
     </>
   );
   const actions = (
     <>
       {run.isIdle && (
         <button type="submit" class={kind === "recall" ? "danger" : "primary"} disabled={expected === 0}>
-          {capitalize(verb)} {dryRun.data && plural(expected, "message")}
+          {capitalize(kind)} {dryRun.data && plural(expected, "message")}
         </button>
       )}
       {run.isPending && (
@@ -111,21 +110,17 @@ export function BulkDialog({ title, operation, children }: RenderableProps<BulkD
   );
 }
 
-function affected({ matched, leased, without_origin, queue_missing }: Progress) {
-  return matched - leased - without_origin - queue_missing;
-}
-
-function exceptions(progress: Progress) {
-  return {
-    "Possibly processed by a consumer": progress.revoked || null,
-    "Skipped: leased": progress.leased || null,
-    "Skipped: already due then": progress.unchanged || null,
-    "Skipped: not a dead letter": progress.without_origin || null,
-    "Skipped: origin was deleted": progress.queue_missing || null,
-    "Skipped: destination is full": progress.queue_full || null,
-    "Skipped: no longer in the queue": progress.not_found || null,
-    "Queues skipped: no permission": progress.queues_denied || null,
-    "Possibly missed": progress.may_be_incomplete ? "Messages that moved between queues meanwhile" : null,
-    "Dropped: a newer message has the ID": progress.superseded || null,
-  };
+/** The result of an operation that has finished. It is a success only if the operation reached every match. */
+function Verdict({ progress, changed }: { progress: Progress; changed: string }) {
+  const skipped = progress.skipped + progress.not_found;
+  if (skipped || progress.queues_denied || progress.may_be_incomplete) {
+    return (
+      <Notice tone="warning">
+        <strong>Incomplete:</strong> {changed}
+        {skipped > 0 && `, ${formatCount(skipped)} skipped`}.
+      </Notice>
+    );
+  }
+  const mayHaveRun = progress.revoked || progress.retries_cancelled;
+  return <Notice tone={mayHaveRun ? "warning" : "success"}>Finished: {changed}.</Notice>;
 }

@@ -18,7 +18,7 @@ const VIEWS = new Map<string, HistoryEventKind[]>([
   ["succeeded", ["acknowledged"]],
   ["failed", ["exhausted", "rejected", "dropped"]],
   ["recalled", ["recalled", "revoked"]],
-  ["other", ["expired", "evicted", "replaced", "redriven", "routed"]],
+  ["other", ["expired", "evicted", "replaced", "moved", "routed"]],
 ]);
 
 const columns = (queue: string): Column<FinishedJob>[] => [

@@ -1,18 +1,23 @@
 import { Clock, Play, RotateCcw, Trash2 } from "lucide-preact";
 import { api, write } from "../../api/client";
 import type { IdempotencyHeader } from "../../api/queries";
-import type { Message, Mutated, MutationOutcome, Progress } from "../../api/schema";
+import type { Message, Mutated, MutationOutcome } from "../../api/schema";
 import type { FormValues } from "../../lib/forms";
+import { messageHref } from "../../lib/navigation";
 import { ActionDialog, DialogButton } from "../../ui/dialog";
+import type { Tone } from "../../ui/feedback";
 import { Permitted } from "../../ui/Permitted";
 import { showToast } from "../../ui/toast";
 import { DueFields, dueFrom } from "./DueFields";
 
-const REASONS: Record<Exclude<MutationOutcome, "done" | "revoked">, string> = {
+/** Why an action left a message unchanged. */
+const REASONS: Record<Exclude<MutationOutcome, "done" | "revoked" | "held">, string> = {
   leased: "is leased to a consumer",
   gone: "has left the queue",
   unknown: "is unknown to the queue",
   recalled: "was already recalled",
+  retry_cancelled: "was already recalled",
+  failed: "has failed. Use Retry to run it again",
   acknowledged: "was already acknowledged",
   expired: "has expired",
   routed: "has already left its delayed exchange",
@@ -20,28 +25,48 @@ const REASONS: Record<Exclude<MutationOutcome, "done" | "revoked">, string> = {
   replaced: "was replaced by a newer one",
 };
 
+/** The outcomes that have a meaning of their own for an action. */
+type Reports = Partial<Record<MutationOutcome, [Tone, string]>> & { done: [Tone, string] };
+
+const RESCHEDULE: Reports = {
+  done: ["success", "The message was rescheduled."],
+  replaced: ["warning", "The message was replaced by a newer one."],
+};
+const RECALL: Reports = {
+  done: ["success", "The message was recalled before any consumer received it."],
+  retry_cancelled: ["warning", "The retry was cancelled, but a consumer had already attempted the job."],
+  failed: ["success", "The failed job was removed."],
+};
+const RETRY: Reports = {
+  done: ["success", "The job was queued again."],
+  unknown: ["warning", "Nothing changed: the message is no longer a failed job in this queue."],
+  expired: ["warning", "Nothing changed: the job's deadline has passed. Publish it again if it should still run."],
+  replaced: ["warning", "Nothing changed: a newer message with the job's ID takes its place."],
+};
+
 /** Reports what happened to the message, because a successful request can leave it unchanged. */
-function report({ results }: Mutated, success: string) {
-  const outcome = results[0]?.outcome;
-  if (outcome === "done") showToast("success", success);
+function report({ results }: Mutated, reports: Reports) {
+  const { outcome, holding_queue, sequence } = results[0] ?? {};
+  const own = outcome ? reports[outcome] : undefined;
+  if (own) showToast(own[0], own[1]);
   else if (outcome === "revoked")
     showToast("warning", "The lease was revoked, but a consumer may have processed the message.");
-  else if (outcome === "replaced") showToast("warning", `The message ${REASONS.replaced}.`);
-  else if (outcome) showToast("warning", `Nothing changed: the message ${REASONS[outcome]}.`);
+  else if (holding_queue && sequence)
+    showToast(
+      "warning",
+      <>
+        Nothing changed: a delayed exchange holds the message. Repeat the action in{" "}
+        <a href={messageHref(holding_queue, sequence)}>{holding_queue}</a>, where it affects all destinations.
+      </>,
+    );
+  else if (outcome && outcome !== "done" && outcome !== "held")
+    showToast("warning", `Nothing changed: the message ${REASONS[outcome]}.`);
   else showToast("warning", "The outcome is unknown. Check the message's history.");
-}
-
-function reportRedrive(progress: Progress) {
-  if (progress.mutated) showToast("success", "The job was queued again.");
-  else if (progress.superseded) showToast("warning", `The message ${REASONS.replaced}.`);
-  else if (progress.queue_full) showToast("warning", "Nothing changed: the job's queue is full.");
-  else if (progress.queue_missing) showToast("warning", "Nothing changed: the job's queue was deleted.");
-  else showToast("warning", `Nothing changed: the message ${progress.leased ? REASONS.leased : REASONS.gone}.`);
 }
 
 /** Returns the queue to which a retry returns a message, if it is a dead letter or has failed. */
 function retryQueue({ queue, state, deaths: [death] }: Message) {
-  if (!death || death.redriven || state === "leased") return undefined;
+  if (!death || death.moved || state === "leased") return undefined;
   return state === "failed" || state === "retained" || death.queue !== queue ? death.queue : undefined;
 }
 
@@ -53,16 +78,17 @@ export function MessageActions({ message }: { message: Message }) {
 
   async function reschedule(values: FormValues, header: IdempotencyHeader) {
     const request = { params: { path, header }, body: { ...target(values), ...dueFrom(values) } };
-    report(await write(api.POST("/api/v1/queues/{queue}/reschedule", request)), "The message was rescheduled.");
+    report(await write(api.POST("/api/v1/queues/{queue}/reschedule", request)), RESCHEDULE);
   }
 
   async function recall(values: FormValues, header: IdempotencyHeader) {
     const request = { params: { path, header }, body: target(values) };
-    report(await write(api.POST("/api/v1/queues/{queue}/recall", request)), "The message was recalled.");
+    report(await write(api.POST("/api/v1/queues/{queue}/recall", request)), RECALL);
   }
 
-  async function retry() {
-    reportRedrive(await write(api.POST("/api/v1/bulk/redrive", { body: { handles: [{ queue, sequence }] } })));
+  async function retry(_: FormValues, header: IdempotencyHeader) {
+    const request = { params: { path, header }, body: { sequences: [sequence] } };
+    report(await write(api.POST("/api/v1/queues/{queue}/retry", request)), RETRY);
   }
 
   const revoke = state === "leased" && (
@@ -96,9 +122,9 @@ export function MessageActions({ message }: { message: Message }) {
   );
   return (
     <Permitted to="recall" on={queue}>
-      {state === "scheduled" && <DialogButton label="Run now" icon={Play} dialog={runDialog} />}
+      {!origin && state === "scheduled" && <DialogButton label="Run now" icon={Play} dialog={runDialog} />}
       {origin && <DialogButton variant="primary" label="Retry" icon={RotateCcw} dialog={retryDialog} />}
-      <DialogButton label="Reschedule" icon={Clock} dialog={rescheduleDialog} />
+      {!origin && <DialogButton label="Reschedule" icon={Clock} dialog={rescheduleDialog} />}
       <DialogButton label="Recall" icon={Trash2} variant="danger" dialog={recallDialog} />
     </Permitted>
   );

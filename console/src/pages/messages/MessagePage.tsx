@@ -97,7 +97,7 @@ function FailureNotice({ message: { queue, state, due_at, last_failure: failure 
 function Details({ message }: { message: Message }) {
   const [death] = message.deaths;
   // A message's publish time is reset when it moves to another queue.
-  const hasMoved = message.deaths.some(({ queue, redriven }) => redriven || queue !== message.queue);
+  const hasMoved = message.deaths.some(({ queue, moved }) => moved || queue !== message.queue);
   const values = {
     Queue: <a href={queueHref(message.queue)}>{message.queue}</a>,
     "Sequence number": String(message.sequence),
